@@ -24,10 +24,11 @@ use mainstay_drivers::{
 };
 use mainstay_model::{ClusterId, NodeId, Result, Seal, Time, fleet::FarNode, route::ClusterRoute};
 use mainstay_rpc::Out;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     path::PathBuf,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, OnceLock},
 };
 
 /// Locked while directories are checked, so that a disk that hangs blocks only one thread.

@@ -8,11 +8,12 @@ use axum::{
 };
 use flate2::{Compression, write::GzEncoder};
 use mainstay_model::{Error, ErrorCode, Kind};
+use parking_lot::Mutex;
 use rust_embed::{EmbeddedFile, RustEmbed};
 use std::{
     collections::HashMap,
     io::Write,
-    sync::{Arc, LazyLock, Mutex},
+    sync::{Arc, LazyLock},
 };
 
 #[derive(RustEmbed)]
@@ -126,7 +127,7 @@ fn is_text(kind: &str) -> bool {
 /// Compresses each file once: there are a few dozen, and they do not change while the process runs.
 fn zipped_of(tag: &str, data: &[u8]) -> Arc<Vec<u8>> {
     static ZIPPED: LazyLock<Mutex<HashMap<String, Arc<Vec<u8>>>>> = LazyLock::new(Mutex::default);
-    let mut known = rate::lock(&ZIPPED);
+    let mut known = ZIPPED.lock();
     if let Some(zipped) = known.get(tag) {
         return zipped.clone();
     }

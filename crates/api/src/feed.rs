@@ -9,12 +9,12 @@
 pub mod follow;
 pub mod objects;
 
-use crate::rate::lock;
 use mainstay_model::ProjectId;
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::{
     collections::{HashMap, VecDeque},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::sync::{Notify, broadcast, watch};
@@ -94,7 +94,7 @@ pub struct Subscription {
 impl Feed {
     /// `last` is the ID of the last event that the client received.
     pub fn subscribe(&self, project: &ProjectId, last: Option<&str>) -> Subscription {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let channel = state.channels.entry(project.clone()).or_default();
         let last = last.map(|id| id.split_once('-').filter(|(run, _)| *run == self.run).and_then(|(_, seq)| seq.parse::<u64>().ok()));
         let first = channel.kept.front().and_then(|t| t.seq).unwrap_or(channel.next);
@@ -122,12 +122,12 @@ impl Feed {
     }
 
     pub fn listeners(&self) -> usize {
-        lock(&self.state).channels.values().map(|c| c.live.receiver_count()).sum()
+        self.state.lock().channels.values().map(|c| c.live.receiver_count()).sum()
     }
 
     /// No client is connected: kept events are outdated from now on.
     fn forget(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.shown.clear();
         for channel in state.channels.values_mut() {
             // Clients that reconnect notice the gap in the sequence numbers.
@@ -139,7 +139,7 @@ impl Feed {
     /// Sends the current state of an object, unless it is the same as the last one sent.
     fn put(&self, noun: &str, id: &str, project: &ProjectId, object: &Value) {
         let hash = hash(object);
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let key = (noun.to_string(), id.to_string());
         if state.shown.get(&key).is_some_and(|shown| shown.hash == hash) {
             return;
@@ -149,7 +149,7 @@ impl Feed {
     }
 
     fn remove(&self, noun: &str, id: &str, project: &ProjectId) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let shown = state.shown.remove(&(noun.to_string(), id.to_string()));
         let project = shown.map_or_else(|| project.clone(), |s| s.project);
         state.channels.entry(project).or_default().tell(noun, id, "remove", &Value::Null);

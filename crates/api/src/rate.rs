@@ -1,10 +1,10 @@
 //! Rate limits per minute and key.
 
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     hash::Hash,
     net::{IpAddr, Ipv6Addr},
-    sync::{Mutex, MutexGuard},
     time::{Duration, Instant},
 };
 
@@ -24,7 +24,7 @@ impl<K: Eq + Hash + Clone> Rate<K> {
 
     /// Counts one request. If the limit is exceeded, returns the seconds to wait.
     pub fn note(&self, who: K) -> Option<u64> {
-        let mut seen = lock(&self.seen);
+        let mut seen = self.seen.lock();
         if seen.len() >= REMEMBERED && !seen.contains_key(&who) {
             seen.retain(|_, (_, since)| since.elapsed() < WINDOW);
             // If the table is full, the key with the fewest requests is removed for a new one.
@@ -44,7 +44,7 @@ impl<K: Eq + Hash + Clone> Rate<K> {
 
     /// Does not count the request after all.
     pub fn forgive(&self, who: &K) {
-        if let Some(entry) = lock(&self.seen).get_mut(who) {
+        if let Some(entry) = self.seen.lock().get_mut(who) {
             entry.0 = entry.0.saturating_sub(1);
         }
     }
@@ -56,10 +56,6 @@ pub fn counted(peer: IpAddr) -> IpAddr {
         IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from(u128::from(v6) >> 64 << 64)),
         v4 => v4,
     }
-}
-
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(|e| e.into_inner())
 }
 
 #[cfg(test)]
@@ -83,7 +79,7 @@ mod tests {
         assert!([0, 0].map(|who| rate.note(who))[1].is_some());
         assert!((1..=REMEMBERED + 5).all(|who| rate.note(who).is_none()));
         assert!(rate.note(0).is_some());
-        assert_eq!(lock(&rate.seen).len(), REMEMBERED);
+        assert_eq!(rate.seen.lock().len(), REMEMBERED);
     }
 
     #[test]

@@ -1,12 +1,9 @@
 //! When each token and session was last used.
 
-use crate::rate::lock;
 use mainstay_control::{Actor, App, requests::people};
 use mainstay_model::{Result, Time};
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::Arc};
 
 /// When the use of each token and session was last recorded. Once a minute is enough, so that reads do not cause
 /// writes.
@@ -21,10 +18,10 @@ impl Touched {
         let session = actor.person.as_ref().map(|p| p.session.id.to_string());
         let Some(key) = actor.token.as_ref().map(ToString::to_string).or(session) else { return };
         let now = app.now();
-        if lock(&self.0).get(&key).is_some_and(|last| now < last.plus_seconds(TOUCH_SECONDS)) {
+        if self.0.lock().get(&key).is_some_and(|last| now < last.plus_seconds(TOUCH_SECONDS)) {
             return;
         }
-        lock(&self.0).insert(key.clone(), now);
+        self.0.lock().insert(key.clone(), now);
         let (app, actor) = (app.clone(), actor.clone());
         tokio::spawn(async move {
             if let Err(e) = write_touch(&app, &actor, now).await {

@@ -18,13 +18,10 @@ use mainstay_api_types::{
     routes,
 };
 use mainstay_model::{Error, ErrorCode, Result, error::shown};
+use parking_lot::Mutex;
 use reqwest::{Method, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
-use std::{
-    pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{pin::Pin, sync::Arc, time::Duration};
 
 /// Where the API lies below the server's address.
 pub const BASE: &str = "/api/v1";
@@ -87,12 +84,12 @@ impl Client {
 
     /// What answers warned of since the last call.
     pub fn take_warnings(&self) -> Vec<String> {
-        std::mem::take(&mut *self.warnings.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.warnings.lock())
     }
 
     fn note_warnings(&self, response: &Response) {
         let texts = response.headers().get_all(WARNING).iter().map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned());
-        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).extend(texts);
+        self.warnings.lock().extend(texts);
     }
 
     pub fn server(&self) -> &str {

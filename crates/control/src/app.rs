@@ -35,10 +35,11 @@ use mainstay_model::{
 use mainstay_operations::{Clock, Cx, Runner, RunnerOptions};
 use mainstay_rpc::{Agent, Verb, verbs::Description};
 use mainstay_store::Store;
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
     time::Duration,
 };
 use tokio::sync::Notify;
@@ -301,17 +302,17 @@ impl App {
 
     /// What the first host offers. Asked once and kept until [`App::forget_description`].
     pub async fn description(&self) -> Result<Description> {
-        if let Some(d) = lock(&self.description).clone() {
+        if let Some(d) = self.description.lock().clone() {
             return Ok(d);
         }
         let fresh = self.agent.look(&mainstay_rpc::verbs::Describe {}).await?;
-        *lock(&self.description) = Some(fresh.clone());
+        *self.description.lock() = Some(fresh.clone());
         Ok(fresh)
     }
 
     pub(crate) async fn engine_can(&self, engine: &str, capability: &str) -> Result<bool> {
         let can = |d: &Description| d.engines.iter().any(|e| e.name == engine && e.capabilities.iter().any(|c| c == capability));
-        let known = lock(&self.description).as_ref().map(can);
+        let known = self.description.lock().as_ref().map(can);
         match known {
             Some(known) => Ok(known),
             None => Ok(can(&self.description().await?)),
@@ -320,17 +321,13 @@ impl App {
 
     /// Call this after an engine was installed: the next [`App::description`] asks the agent again.
     pub fn forget_description(&self) {
-        *lock(&self.description) = None;
+        *self.description.lock() = None;
     }
 
     /// The result of the latest probe of a node.
     pub fn observed(&self, node: &NodeId) -> Observed {
         self.probes.latest(node).unwrap_or_else(|| Observed::unknown(self.now(), "not checked yet"))
     }
-}
-
-pub(crate) fn lock<T>(m: &Mutex<T>) -> MutexGuard<'_, T> {
-    m.lock().unwrap_or_else(|e| e.into_inner())
 }
 
 /// Performs a verb for a step of an operation, and reports its progress.

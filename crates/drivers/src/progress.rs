@@ -1,7 +1,8 @@
 //! How long work says how far it is. Cheap to call often; the receiver samples.
 
+use parking_lot::Mutex;
 use std::sync::{
-    Arc, Mutex,
+    Arc,
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
@@ -40,29 +41,29 @@ impl Progress {
     pub fn say(&self, sentence: &str) {
         self.0.done.store(0, Ordering::Relaxed);
         self.0.total.store(0, Ordering::Relaxed);
-        *self.0.sentence.lock().unwrap_or_else(|e| e.into_inner()) = sentence.into();
+        *self.0.sentence.lock() = sentence.into();
     }
     pub fn look(&self) -> Snapshot {
         Snapshot {
             done: self.0.done.load(Ordering::Relaxed),
             total: self.0.total.load(Ordering::Relaxed),
-            sentence: self.note().unwrap_or_else(|| self.0.sentence.lock().unwrap_or_else(|e| e.into_inner()).clone()),
+            sentence: self.note().unwrap_or_else(|| self.0.sentence.lock().clone()),
         }
     }
     fn note(&self) -> Option<String> {
-        [&self.0.note, &self.0.traffic].into_iter().find_map(|note| note.lock().unwrap_or_else(|e| e.into_inner()).clone())
+        [&self.0.note, &self.0.traffic].into_iter().find_map(|note| note.lock().clone())
     }
     /// What is to be known of it now, whatever phase it is in: that it waits, and for what.
     pub fn set_note(&self, note: Option<String>) {
-        *self.0.note.lock().unwrap_or_else(|e| e.into_inner()) = note;
+        *self.0.note.lock() = note;
     }
     /// Says how much a slow storage has transferred, while the count of bytes stands still.
     pub fn set_traffic(&self, traffic: Option<String>) {
-        *self.0.traffic.lock().unwrap_or_else(|e| e.into_inner()) = traffic;
+        *self.0.traffic.lock() = traffic;
     }
     /// Shows what another one says: where several do the work of one.
     pub fn show(&self, said: &Snapshot) {
-        *self.0.sentence.lock().unwrap_or_else(|e| e.into_inner()) = said.sentence.clone();
+        *self.0.sentence.lock() = said.sentence.clone();
         self.0.total.store(said.total, Ordering::Relaxed);
         self.0.done.store(said.done, Ordering::Relaxed);
     }

@@ -1,15 +1,12 @@
 //! SSH connections to a server whose host key is known by its fingerprint.
 
 use mainstay_model::{Error, Result};
+use parking_lot::Mutex;
 use russh::{
     client::{self, AuthResult, Config, Handler, KeyboardInteractiveAuthResponse as Asked},
     keys::{Algorithm, HashAlg, PrivateKey, PrivateKeyWithHashAlg, PublicKey, PublicKeyOrCertificate, decode_secret_key},
 };
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::net::TcpStream;
 
 /// Dropped, it closes the connection.
@@ -42,7 +39,7 @@ pub async fn connect(
         let shown = Arc::new(Mutex::new(None));
         let handler = Pinned { wanted: wanted.map(String::from), shown: shown.clone() };
         let connected = client::connect_stream(Arc::new(config), stream.map_err(|e| NotConnected::Failed(e.into()))?, handler).await;
-        let shown = shown.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let shown = shown.lock().take();
         match (connected, shown) {
             (_, Some(key)) if wanted != Some(&fingerprint(&key)) => {
                 kinds.retain(|kind| !is_kind(kind, &key.algorithm()));
@@ -71,7 +68,7 @@ impl Handler for Pinned {
 
     async fn check_server_key(&mut self, shown: &PublicKeyOrCertificate) -> Result<bool, russh::Error> {
         let PublicKeyOrCertificate::PublicKey { key, .. } = shown else { return Ok(false) };
-        *self.shown.lock().unwrap_or_else(PoisonError::into_inner) = Some(key.clone());
+        *self.shown.lock() = Some(key.clone());
         Ok(self.wanted == Some(fingerprint(key)))
     }
 }

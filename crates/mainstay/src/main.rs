@@ -20,7 +20,7 @@ use mainstay_model::Error;
 use output::note;
 use process::{data_dir, down, finish, gateway, member, role, up};
 use session::{Begun, Session};
-use std::{path::PathBuf, sync::PoisonError, time::Duration};
+use std::{path::PathBuf, time::Duration};
 use tokio::signal::unix::{SignalKind, signal};
 
 fn main() {
@@ -173,7 +173,7 @@ async fn ask(common: Common, verb: Command) -> Outcome {
     // A console takes a Ctrl-C itself: it is about the statement that runs.
     let takes_interrupts = matches!(&verb, Command::Cluster(args::cluster::Cluster { verb: args::cluster::Verb::Connect(_) }));
     let follows = matches!(&verb, Command::Node(args::node::Node { verb: args::node::Verb::Logs(logs) }) if logs.follow);
-    let operation = || begun.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let operation = || begun.lock().clone();
     let goes_on = |id: &str| {
         format!("operation {id} continues; to follow it: mainstay operation watch {id}; to cancel it: mainstay operation cancel {id}")
     };

@@ -15,12 +15,9 @@ use mainstay_api_types::{
 };
 use mainstay_client::Client;
 use mainstay_model::{Error, Kind, Result, text};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use std::{
-    io::IsTerminal,
-    path::Path,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{io::IsTerminal, path::Path, sync::Arc};
 
 /// The operation that was begun: what is said of it when the command ends before it does.
 pub type Begun = Arc<Mutex<Option<String>>>;
@@ -121,7 +118,7 @@ impl Session {
     }
 
     pub fn remember(&self, operation: &str) {
-        *self.begun.lock().unwrap_or_else(PoisonError::into_inner) = Some(operation.into());
+        *self.begun.lock() = Some(operation.into());
     }
 
     pub async fn send<T: DeserializeOwned, O>(&self, ask: &Request<T, O>) -> Outcome<T> {
@@ -172,7 +169,7 @@ impl Session {
         let operation = self.heard(self.try_send(&ask).await)?;
         self.remember(&operation.id);
         let ended = follow::to_the_end(&self.client, operation).await?;
-        *self.begun.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.begun.lock() = None;
         if ended.status == mainstay_api_types::OperationStatus::Succeeded { Ok(()) } else { Err(Failure::of_operation(&ended)) }
     }
 

@@ -11,7 +11,7 @@ use crate::{
     record::{Ending, Record},
     recovery::fitting,
     run::ways_out,
-    runner::{Runner, lock},
+    runner::Runner,
     step::within,
     view::{Status, StepStatus, View},
 };
@@ -36,7 +36,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
             .boxed()
         })
         .await?;
-        if let Some(run) = lock(&self.inner.local).get(id) {
+        if let Some(run) = self.inner.local.lock().get(id) {
             run.cancel.cancel();
         }
         tracing::info!(operation = %id, requested_by, "operation is to be cancelled");

@@ -3,7 +3,7 @@
 use crate::{
     operation::Handle,
     progress::Progress,
-    runner::{Runner, lock},
+    runner::Runner,
     view::{Status, View},
 };
 use async_trait::async_trait;
@@ -38,7 +38,7 @@ impl<W: Send + Sync + 'static> Handle for StepHandle<W> {
     }
 
     fn set_aside(&self, aside: bool) {
-        if let Some(local) = lock(&self.runner.inner.local).get_mut(&self.operation) {
+        if let Some(local) = self.runner.inner.local.lock().get_mut(&self.operation) {
             local.is_aside = aside;
         }
         self.runner.wake();

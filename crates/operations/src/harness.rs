@@ -17,10 +17,11 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_model::{Error, ErrorCode, OperationId, Result};
+use parking_lot::Mutex;
 use places::Place;
 use std::{
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -254,13 +255,13 @@ impl Script {
         Arc::new(Script { rule: Mutex::new(Box::new(rule)), seen: Mutex::default(), hits: AtomicUsize::new(0) })
     }
     fn calm(&self) {
-        *crate::runner::lock(&self.rule) = Box::new(|_, _| Verdict::Go);
+        *self.rule.lock() = Box::new(|_, _| Verdict::Go);
     }
     fn fired(&self) -> usize {
         self.hits.load(Ordering::SeqCst)
     }
     fn seen(&self) -> Vec<Point> {
-        crate::runner::lock(&self.seen).clone()
+        self.seen.lock().clone()
     }
 }
 
@@ -268,12 +269,12 @@ impl Script {
 impl Faults for Script {
     async fn at(&self, point: Point) -> Verdict {
         let times = {
-            let mut seen = crate::runner::lock(&self.seen);
+            let mut seen = self.seen.lock();
             let times = seen.iter().filter(|p| **p == point).count();
             seen.push(point.clone());
             times
         };
-        let verdict = (*crate::runner::lock(&self.rule))(&point, times);
+        let verdict = (*self.rule.lock())(&point, times);
         if verdict != Verdict::Go {
             self.hits.fetch_add(1, Ordering::SeqCst);
         }

@@ -3,12 +3,10 @@
 //! Kept in memory and shown at once; the journal gets it now and then, so that a runner elsewhere,
 //! or this one after a restart, shows about the same.
 
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::{
-    sync::{
-        Mutex, MutexGuard,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
 };
 
@@ -57,12 +55,8 @@ impl Default for Progress {
 }
 
 impl Progress {
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-    }
-
     pub fn begin(&self, step: &str, done: usize, total: usize, sentence: &str) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         *inner = Inner {
             step: step.into(),
             done,
@@ -78,7 +72,7 @@ impl Progress {
 
     /// `part` never goes back within a step.
     pub fn say(&self, part: Option<f64>, sentence: &str) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if let Some(part) = part.filter(|p| p.is_finite()) {
             inner.part = inner.part.max(part.clamp(0.0, 1.0));
         }
@@ -89,16 +83,16 @@ impl Progress {
     }
 
     pub fn set_facts(&self, facts: Value) {
-        self.inner().facts = facts;
+        self.inner.lock().facts = facts;
     }
 
     pub fn facts(&self) -> Value {
-        self.inner().facts.clone()
+        self.inner.lock().facts.clone()
     }
 
     /// The same step is tried once more.
     pub fn again(&self) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         (inner.part, inner.said) = (0.0, Instant::now());
         self.forget_children();
     }
@@ -110,21 +104,21 @@ impl Progress {
 
     /// A sign of life without news.
     pub fn touch(&self) {
-        self.inner().said = Instant::now();
+        self.inner.lock().said = Instant::now();
     }
 
     /// How long ago the last sign of life was.
     pub fn idle(&self) -> Duration {
-        self.inner().said.elapsed()
+        self.inner.lock().said.elapsed()
     }
 
     pub fn seen(&self) -> Seen {
-        self.inner().seen()
+        self.inner.lock().seen()
     }
 
     /// What the journal does not have yet.
     pub fn take(&self) -> Option<Seen> {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         std::mem::take(&mut inner.fresh).then(|| inner.seen())
     }
 

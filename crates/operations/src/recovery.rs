@@ -10,7 +10,7 @@ use crate::{
     progress::Progress,
     record::Record,
     run::{Run, Spot, stuck_sentence},
-    runner::{Local, NotCommitted, Paused, Runner, Stop, WRITES, collision, lock},
+    runner::{Local, NotCommitted, Paused, Runner, Stop, WRITES, collision},
     view::Status,
 };
 use mainstay_model::{Error, ErrorCode, OperationId, Result};
@@ -73,9 +73,9 @@ impl<W: Send + Sync + 'static> Runner<W> {
 
     /// Starts a run if there is room. Cancelled ones need none: they only have to end.
     fn take(&self, ready: Ready) {
-        let mut local = lock(&self.inner.local);
+        let mut local = self.inner.local.lock();
         let now = Instant::now();
-        let is_paused = lock(&self.inner.paused).get(&ready.id).is_some_and(|p| p.until > now);
+        let is_paused = self.inner.paused.lock().get(&ready.id).is_some_and(|p| p.until > now);
         let is_full = local.values().filter(|l| !l.is_child && !l.is_aside).count() >= self.options().max_parallel;
         if local.contains_key(&ready.id) || is_paused || is_full && !ready.is_child && !ready.is_cancelled {
             return;
@@ -104,7 +104,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
 
     async fn run(&self, id: &OperationId, progress: Arc<Progress>, cancel: CancellationToken) -> Result<(), Stop> {
         let Some(mut record) = self.adopt(id).await? else { return Ok(()) };
-        if let Some(local) = lock(&self.inner.local).get_mut(id) {
+        if let Some(local) = self.inner.local.lock().get_mut(id) {
             local.is_claimed = true;
         }
         self.publish(id);
@@ -192,7 +192,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
 
     /// Tidies up after a run, and decides when the operation may be taken again.
     fn ran(&self, id: &OperationId, ended: Result<(), Stop>) {
-        let mut paused = lock(&self.inner.paused);
+        let mut paused = self.inner.paused.lock();
         match ended {
             Ok(()) => drop(paused.remove(id)),
             Err(Stop::Fatal(e)) => self.die(Some(e)),
@@ -205,14 +205,14 @@ impl<W: Send + Sync + 'static> Runner<W> {
             }
         }
         drop(paused);
-        lock(&self.inner.local).remove(id);
+        self.inner.local.lock().remove(id);
         self.publish(id);
         self.wake();
     }
 
     /// Keeps what is ours, notices what is not any more, and hears of cancels from elsewhere.
     async fn beat(&self) {
-        let mine: Vec<OperationId> = lock(&self.inner.local).iter().filter(|(_, l)| l.is_claimed).map(|(id, _)| id.clone()).collect();
+        let mine: Vec<OperationId> = self.inner.local.lock().iter().filter(|(_, l)| l.is_claimed).map(|(id, _)| id.clone()).collect();
         if mine.is_empty() {
             return;
         }
@@ -220,7 +220,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
             Ok(owned) => owned,
             Err(e) => return tracing::warn!(error = %e, inside = e.inside, "the leases of the running operations were not extended"),
         };
-        let local = lock(&self.inner.local);
+        let local = self.inner.local.lock();
         for (id, run) in mine.iter().filter_map(|id| Some((id, local.get(id)?))) {
             match owned.iter().find(|o| o.id == *id) {
                 None => run.stop.cancel(),
@@ -233,12 +233,12 @@ impl<W: Send + Sync + 'static> Runner<W> {
     async fn wind_down(&self) {
         self.inner.stopping.cancel();
         self.inner.tasks.close();
-        let idle = || lock(&self.inner.local).is_empty();
+        let idle = || self.inner.local.lock().is_empty();
         let until = Instant::now() + self.options().grace;
         while !idle() && Instant::now() < until {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        lock(&self.inner.local).values().for_each(|l| l.stop.cancel());
+        self.inner.local.lock().values().for_each(|l| l.stop.cancel());
         while !idle() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }

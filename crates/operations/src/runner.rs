@@ -9,10 +9,11 @@ use crate::{
     view::{Filter, Page, View},
 };
 use mainstay_model::{Error, ErrorCode, OperationId, Result, Time};
+use parking_lot::{Mutex, RwLock};
 use sqlx::{Any, Transaction};
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, RwLock, Weak},
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 use tokio::sync::{Notify, broadcast};
@@ -161,10 +162,6 @@ pub(crate) struct Inner<W> {
     pub tasks: TaskTracker,
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-}
-
 pub struct Runner<W> {
     pub(crate) inner: Arc<Inner<W>>,
 }
@@ -199,11 +196,11 @@ impl<W: Send + Sync + 'static> Runner<W> {
 
     /// What the steps get as their world. Weak, because the world holds the runner.
     pub fn set_world(&self, world: Weak<W>) {
-        *self.inner.world.write().unwrap_or_else(|poisoned| poisoned.into_inner()) = world;
+        *self.inner.world.write() = world;
     }
 
     pub(crate) fn world(&self) -> Option<Arc<W>> {
-        self.inner.world.read().unwrap_or_else(|poisoned| poisoned.into_inner()).upgrade()
+        self.inner.world.read().upgrade()
     }
 
     /// The highest generation that was ever drawn, as far as the store knows.
@@ -260,7 +257,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
 
     /// The view with what the running step said last.
     fn live(&self, mut view: View) -> View {
-        let seen = lock(&self.inner.local).get(&view.id).filter(|l| l.is_claimed).map(|l| (l.progress.seen(), l.progress.facts()));
+        let seen = self.inner.local.lock().get(&view.id).filter(|l| l.is_claimed).map(|l| (l.progress.seen(), l.progress.facts()));
         if let Some((seen, facts)) =
             seen.filter(|(s, _)| view.status.is_active() && !s.step.is_empty() && view.status != crate::Status::Stuck)
         {
@@ -275,7 +272,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
     /// The process should then end: a store whose disk fails must not be trusted any further.
     pub async fn died(&self) -> Option<Error> {
         self.inner.dead.cancelled().await;
-        lock(&self.inner.fatal).clone()
+        self.inner.fatal.lock().clone()
     }
 
     /// Whether this runner has taken over the operations of the previous process. Before that, no runner works on them.
@@ -292,7 +289,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         if let Some(e) = &why {
             tracing::error!(error = %e, inside = e.inside, "the operations' journal failed; stopping");
         }
-        let mut fatal = lock(&self.inner.fatal);
+        let mut fatal = self.inner.fatal.lock();
         *fatal = fatal.take().or(why);
         self.inner.dead.cancel();
         self.inner.tasks.close();
@@ -383,7 +380,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
                         "operations have stopped because Mainstay's database failed; restart Mainstay",
                     )
                 };
-                return Err(lock(&self.inner.fatal).clone().unwrap_or_else(stopped));
+                return Err(self.inner.fatal.lock().clone().unwrap_or_else(stopped));
             }
             let mut tx = self.inner.journal.begin().await?;
             let committed = match write(&mut tx).await {

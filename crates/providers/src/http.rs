@@ -10,15 +10,11 @@ use mainstay_model::{
     Error, ErrorCode, Result,
     error::{Kind, shown},
 };
+use parking_lot::Mutex;
 use reqwest::{Certificate, Client, Method, Proxy, Url, header::HeaderMap, redirect::Policy};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use std::{
-    collections::BTreeMap,
-    fmt::Display,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 use tokio::{sync::OwnedMutexGuard, time::sleep};
 
 pub const MAX_PAGES: u32 = 200;
@@ -133,7 +129,7 @@ impl Http {
     pub async fn lock_firewall(&self, region: Option<&str>) -> OwnedMutexGuard<()> {
         static LOCKS: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>> = Mutex::new(BTreeMap::new());
         let key = format!("{} {}", self.spec.account.id, region.unwrap_or_default());
-        let lock = LOCKS.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone();
+        let lock = LOCKS.lock().entry(key).or_default().clone();
         lock.lock_owned().await
     }
 

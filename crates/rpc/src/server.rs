@@ -9,11 +9,12 @@ use async_trait::async_trait;
 use futures::{Stream, StreamExt};
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{Error, ErrorCode, Result};
+use parking_lot::Mutex;
 use std::{
     convert::Infallible,
     path::Path,
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -113,7 +114,7 @@ struct Running(Mutex<Vec<(String, Progress, watch::Receiver<bool>)>>);
 impl Running {
     fn begin(&self, operation: &str, progress: &Progress) -> watch::Sender<bool> {
         let (done, receiver) = watch::channel(false);
-        let mut all = self.0.lock().unwrap_or_else(|e| e.into_inner());
+        let mut all = self.0.lock();
         all.retain(|(_, _, r)| !*r.borrow() && r.has_changed().is_ok());
         all.push((operation.into(), progress.clone(), receiver));
         done
@@ -122,7 +123,7 @@ impl Running {
     /// Asks all effects of `operation` to stop and waits until they ended, however they did.
     async fn cancel(&self, operation: &str) {
         let mine: Vec<_> = {
-            let all = self.0.lock().unwrap_or_else(|e| e.into_inner());
+            let all = self.0.lock();
             all.iter().filter(|(o, _, _)| o == operation).cloned().collect()
         };
         for (_, progress, mut done) in mine {

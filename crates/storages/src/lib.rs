@@ -33,6 +33,7 @@ use mainstay_drivers::storage::{
     Place, RepositoryRef, S3Place, STORAGE_EMPTY, SftpPlace, Spot, Storage, StorageReport, StorageSpec, Storages,
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, Kind, Result, StorageId, backup::Check};
+use parking_lot::Mutex;
 use place::{
     Local, Objects, S3, Sftp, check, local,
     s3::{self, Limits},
@@ -46,7 +47,7 @@ use snapshot::Snapshots;
 use std::{
     collections::{BTreeSet, HashMap},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -219,7 +220,7 @@ impl OpenStorages {
             }
             open.clear();
         }
-        shared.owners.lock().unwrap_or_else(PoisonError::into_inner).insert((repository.storage.id.clone(), repository.cluster.clone()));
+        shared.owners.lock().insert((repository.storage.id.clone(), repository.cluster.clone()));
         let opening = Opening {
             objects,
             keys: repository.keys.clone(),
@@ -271,7 +272,7 @@ impl OpenStorages {
     }
 
     fn bucket(&self, spec: &StorageSpec, place: &S3Place) -> Result<Arc<s3::Client>> {
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.buckets.lock();
         let pace = self.paces.of(spec);
         if let Some((_, client)) = buckets.get(&spec.id).filter(|(known, _)| *known == unlimited(spec)) {
             return Ok(client.clone());
@@ -284,7 +285,7 @@ impl OpenStorages {
     }
 
     fn link(&self, spec: &StorageSpec, place: &SftpPlace) -> Result<Arc<sftp::Link>> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         let pace = self.paces.of(spec);
         if let Some((_, link)) = links.get(&spec.id).filter(|(known, _)| *known == unlimited(spec)) {
             return Ok(link.clone());
@@ -295,7 +296,7 @@ impl OpenStorages {
     }
 
     fn shared(&self, location: &str) -> Arc<Repository> {
-        let mut all = self.repositories.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.repositories.lock();
         all.entry(location.to_owned()).or_default().clone()
     }
 }
@@ -392,15 +393,15 @@ impl Storages for OpenStorages {
 
     fn limit(&self, spec: &StorageSpec) {
         self.paces.of(spec);
-        if let Some((_, client)) = self.buckets.lock().unwrap_or_else(PoisonError::into_inner).get(&spec.id) {
+        if let Some((_, client)) = self.buckets.lock().get(&spec.id) {
             client.renew(spec);
         }
     }
 
     fn with_new_damage(&self) -> Vec<(StorageId, ClusterId)> {
-        let all = self.repositories.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.repositories.lock();
         let damaged = all.values().filter(|repository| repository.site.has_new_damage());
-        damaged.flat_map(|repository| repository.owners.lock().unwrap_or_else(PoisonError::into_inner).clone()).collect()
+        damaged.flat_map(|repository| repository.owners.lock().clone()).collect()
     }
 
     async fn remove(&self, repository: &RepositoryRef) -> Result<()> {
@@ -417,7 +418,7 @@ impl Storages for OpenStorages {
         let mut open = shared.open.lock().await;
         let held = shared.site.alone().await;
         open.clear();
-        shared.owners.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        shared.owners.lock().clear();
         self.pool
             .run(Lane::Ask, move |_| {
                 let _held = held;

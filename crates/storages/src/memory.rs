@@ -18,12 +18,13 @@ use mainstay_model::{
     ClusterId, Error, ErrorCode, ProjectId, Result, Secret, StorageId, Time,
     backup::{Check, Facts},
 };
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, HashMap},
     io::Read,
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 /// Nothing is cut here; what builds on it may think so.
@@ -56,10 +57,6 @@ struct Kept {
     entries: Vec<(SnapshotEntry, Arc<Vec<u8>>, [u8; 32])>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn address(r: &RepositoryRef) -> Address {
     (r.storage.id.clone(), r.project.clone(), r.cluster.clone(), r.storage.edition)
 }
@@ -75,15 +72,15 @@ impl Storages for MemoryStorages {
     }
 
     async fn discover(&self, spec: &StorageSpec) -> Result<Vec<Spot>> {
-        let all = lock(&self.repositories);
+        let all = self.repositories.lock();
         let here = all.keys().filter(|(storage, ..)| *storage == spec.id).map(|(_, p, c, e)| (p.clone(), c.clone(), *e)).collect();
         Ok(here)
     }
 
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
-        let mut all = lock(&self.repositories);
+        let mut all = self.repositories.lock();
         if let Some(found) = all.get(&address(repository)) {
-            return match lock(&found.state).keys.contains(&repository.keys.own) {
+            return match found.state.lock().keys.contains(&repository.keys.own) {
                 true => Ok(found.clone()),
                 false => Err(Error::forbidden("the repository cannot be opened with this key").with_code(ErrorCode::WrongKey)),
             };
@@ -92,13 +89,13 @@ impl Storages for MemoryStorages {
             return Err(Error::not_found("repository", repository.cluster.as_str()));
         }
         let made = Arc::new(Memory::default());
-        lock(&made.state).keys = all_keys(&repository.keys);
+        made.state.lock().keys = all_keys(&repository.keys);
         all.insert(address(repository), made.clone());
         Ok(made)
     }
 
     async fn remove(&self, repository: &RepositoryRef) -> Result<()> {
-        lock(&self.repositories).remove(&address(repository));
+        self.repositories.lock().remove(&address(repository));
         Ok(())
     }
 }
@@ -109,11 +106,11 @@ fn all_keys(keys: &RepositoryKeys) -> Vec<Secret> {
 
 impl Memory {
     fn find(&self, snapshot: &str) -> Result<Kept> {
-        lock(&self.state).snapshots.get(snapshot).cloned().ok_or_else(|| Error::not_found("snapshot", snapshot))
+        self.state.lock().snapshots.get(snapshot).cloned().ok_or_else(|| Error::not_found("snapshot", snapshot))
     }
 
     fn known(&self, label: &SnapshotLabel) -> Option<Stored> {
-        lock(&self.state).snapshots.values().find(|k| k.record.label.backup == label.backup).map(|k| k.stored.clone())
+        self.state.lock().snapshots.values().find(|k| k.record.label.backup == label.backup).map(|k| k.stored.clone())
     }
 }
 
@@ -205,7 +202,7 @@ impl Storage for Memory {
         let base = source.base().map(|id| self.find(id)).transpose().map_err(lost)?;
         let kept = tokio::task::spawn_blocking(move || read(&label, source, base, &progress)).await.map_err(Error::internal)??;
         let stored = kept.stored.clone();
-        Ok(lock(&self.state).snapshots.entry(stored.snapshot.clone()).or_insert(kept).stored.clone())
+        Ok(self.state.lock().snapshots.entry(stored.snapshot.clone()).or_insert(kept).stored.clone())
     }
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
@@ -242,7 +239,7 @@ impl Storage for Memory {
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
         let one = |(id, k): (&String, &Kept)| Snapshot { id: id.clone(), label: k.record.label.clone(), time: k.stored.verified_at };
-        let mut list: Vec<_> = lock(&self.state).snapshots.iter().map(one).collect();
+        let mut list: Vec<_> = self.state.lock().snapshots.iter().map(one).collect();
         list.sort_by(|a, b| (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup)));
         Ok(list)
     }
@@ -256,7 +253,7 @@ impl Storage for Memory {
     }
 
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
-        lock(&self.state).snapshots.retain(|id, _| !snapshots.contains(id));
+        self.state.lock().snapshots.retain(|id, _| !snapshots.contains(id));
         Ok(())
     }
 
@@ -265,7 +262,7 @@ impl Storage for Memory {
     }
 
     async fn usage(&self) -> Result<StorageUsage> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let repository_bytes = state.snapshots.values().map(|k| k.stored.added_bytes).sum();
         Ok(StorageUsage { repository_bytes, snapshots: state.snapshots.len() as u64 })
     }
@@ -286,19 +283,19 @@ impl Storage for Memory {
 #[async_trait]
 impl Keys for Memory {
     async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()> {
-        lock(&self.state).keys = all_keys(keys);
+        self.state.lock().keys = all_keys(keys);
         Ok(())
     }
 
     async fn add_keys(&self, keys: &RepositoryKeys) -> Result<()> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let missing: Vec<Secret> = all_keys(keys).into_iter().filter(|k| !state.keys.contains(k)).collect();
         state.keys.extend(missing);
         Ok(())
     }
 
     async fn try_key(&self, key: &Secret) -> Result<()> {
-        match lock(&self.state).keys.contains(key) {
+        match self.state.lock().keys.contains(key) {
             true => Ok(()),
             false => Err(Error::forbidden("the repository cannot be opened with this key").with_code(ErrorCode::WrongKey)),
         }

@@ -2,7 +2,7 @@
 
 use mainstay_drivers::traffic::{MeterReading, Traffic};
 use mainstay_model::StorageId;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 pub struct Meter {
     id: u64,
@@ -17,7 +17,7 @@ impl Default for Meter {
 
 impl Meter {
     pub fn add(&self, more: Traffic) {
-        let mut total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut total = self.total.lock();
         *total = total.plus(more);
     }
 
@@ -30,6 +30,6 @@ impl Meter {
     }
 
     pub fn read(&self, storage: &StorageId) -> MeterReading {
-        MeterReading { storage: storage.clone(), meter: self.id, total: *self.total.lock().unwrap_or_else(PoisonError::into_inner) }
+        MeterReading { storage: storage.clone(), meter: self.id, total: *self.total.lock() }
     }
 }

@@ -8,10 +8,11 @@
 use crate::meter::Meter;
 use mainstay_drivers::{storage::StorageSpec, traffic::MeterReading};
 use mainstay_model::StorageId;
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -69,20 +70,16 @@ impl Line {
 }
 
 impl RateLimiter {
-    fn line(&self) -> MutexGuard<'_, Line> {
-        self.line.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Bytes a second from now on.
     pub fn set(&self, rate: Option<u64>) {
-        let mut line = self.line();
+        let mut line = self.line.lock();
         if line.rate != rate {
             *line = Line { rate, free: None, express: None, turn: line.turn + 1 };
         }
     }
 
     pub fn rate(&self) -> Option<u64> {
-        self.line().rate
+        self.line.lock().rate
     }
 
     /// Bytes that were let through so far.
@@ -93,7 +90,7 @@ impl RateLimiter {
     /// How long is still to be waited; `booked` remembers what was booked, and at which rate.
     fn wait(&self, lane: Lane, bytes: usize, booked: &mut Option<(Instant, u64)>) -> Duration {
         let now = Instant::now();
-        let mut line = self.line();
+        let mut line = self.line.lock();
         let turn = line.turn;
         let (at, _) = match booked.filter(|(_, then)| *then == turn) {
             Some(known) => known,
@@ -150,13 +147,13 @@ pub struct Paces(Mutex<HashMap<StorageId, Arc<RateLimiter>>>);
 impl Paces {
     /// The storage's, at the rate that `spec` says.
     pub fn of(&self, spec: &StorageSpec) -> Arc<RateLimiter> {
-        let pace = self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(spec.id.clone()).or_default().clone();
+        let pace = self.0.lock().entry(spec.id.clone()).or_default().clone();
         pace.set(spec.limits.bandwidth);
         pace
     }
 
     pub fn readings(&self) -> Vec<MeterReading> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().map(|(storage, pace)| pace.meter.read(storage)).collect()
+        self.0.lock().iter().map(|(storage, pace)| pace.meter.read(storage)).collect()
     }
 }
 

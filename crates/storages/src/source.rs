@@ -7,11 +7,12 @@ use mainstay_drivers::{
     storage::{Entry, EntryKind, Keep, SnapshotLabel},
 };
 use mainstay_model::{Error, ErrorCode, Result, backup::Check, text::count};
+use parking_lot::{Condvar, Mutex};
 use std::{
     io::{self, Read},
     path::{Component, Path, PathBuf},
     sync::{
-        Arc, Condvar, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -30,10 +31,6 @@ pub struct Tally {
     kept: AtomicU64,
     unread: Mutex<u64>,
     read: Condvar,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// How a cancelled piece of work ends.
@@ -60,7 +57,7 @@ impl Tally {
 
     /// Keeps the first error; the later ones are mostly its echo.
     pub fn fail(&self, error: Error) {
-        lock(&self.first).get_or_insert(error);
+        self.first.lock().get_or_insert(error);
         self.failed.store(true, Ordering::Release);
         self.read.notify_all();
     }
@@ -76,7 +73,7 @@ impl Tally {
     pub fn verdict(&self) -> Result<()> {
         match self.is_over() {
             false => Ok(()),
-            true => Err(lock(&self.first).clone().unwrap_or_else(cancelled)),
+            true => Err(self.first.lock().clone().unwrap_or_else(cancelled)),
         }
     }
 
@@ -118,13 +115,13 @@ impl Tally {
     /// Waits until every file that was handed out is read and dropped; `false` when that will not
     /// happen any more.
     pub fn wait_until_read(&self) -> bool {
-        let mut unread = lock(&self.unread);
+        let mut unread = self.unread.lock();
         while *unread > 0 {
             if self.is_over() {
                 return false;
             }
             let tick = Duration::from_millis(100);
-            unread = self.read.wait_timeout(unread, tick).unwrap_or_else(PoisonError::into_inner).0;
+            self.read.wait_for(&mut unread, tick);
         }
         !self.is_over()
     }
@@ -135,14 +132,14 @@ pub struct Ticket(Arc<Tally>);
 
 impl Ticket {
     pub fn new(tally: &Arc<Tally>) -> Self {
-        *lock(&tally.unread) += 1;
+        *tally.unread.lock() += 1;
         Ticket(tally.clone())
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        *lock(&self.0.unread) -= 1;
+        *self.0.unread.lock() -= 1;
         self.0.read.notify_all();
     }
 }

@@ -2,12 +2,13 @@
 
 use mainstay_builds::{ARCH, Cache, Catalogue, write_bundle};
 use mainstay_model::build::Build;
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::{
     collections::BTreeMap,
     io::{BufRead, BufReader, Cursor, Write},
     net::{TcpListener, TcpStream},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
 /// What packages have in the place of their directory.
@@ -113,19 +114,19 @@ impl Mirror {
     }
 
     pub fn set(&self, fault: Fault) {
-        self.state.lock().unwrap().0 = fault;
+        self.state.lock().0 = fault;
     }
 
     /// The first line of each.
     pub fn requests(&self) -> Vec<String> {
-        self.state.lock().unwrap().1.clone()
+        self.state.lock().1.clone()
     }
 }
 
 fn answer(mut client: TcpStream, files: &BTreeMap<String, Vec<u8>>, state: &Mutex<(Fault, Vec<String>)>) -> Option<()> {
     let head: Vec<String> = BufReader::new(&client).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-    state.lock().unwrap().1.push(head.first()?.clone());
-    let fault = state.lock().unwrap().0;
+    state.lock().1.push(head.first()?.clone());
+    let fault = state.lock().0;
     let file = head[0].split(' ').nth(1)?.split_once("/conda-forge/").and_then(|(_, path)| files.get(path));
     let range = head.iter().find_map(|line| line.strip_prefix("range: bytes=")?.strip_suffix('-')?.parse::<usize>().ok());
     let (status, mut body) = match (fault, file, range.filter(|_| fault != Fault::CutWithoutRanges)) {

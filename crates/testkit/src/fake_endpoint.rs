@@ -1,6 +1,6 @@
 //! An endpoint that remembers its routes and keeps the gateway's promises about generations.
 
-use crate::{Faults, lock};
+use crate::Faults;
 use async_trait::async_trait;
 use mainstay_drivers::{Result, endpoint::Endpoint};
 use mainstay_model::{
@@ -8,7 +8,8 @@ use mainstay_model::{
     fleet::{TunnelProblems, Tunnels},
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
-use std::{collections::BTreeMap, net::SocketAddr, sync::Mutex};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, net::SocketAddr};
 
 pub struct FakeEndpoint {
     faults: Faults,
@@ -22,11 +23,11 @@ impl FakeEndpoint {
 
     /// What is in force.
     pub fn routes(&self) -> BTreeMap<ClusterId, ClusterRoute> {
-        lock(&self.routes).clone()
+        self.routes.lock().clone()
     }
 
     pub(crate) fn put_back(&self, routes: BTreeMap<ClusterId, ClusterRoute>) {
-        *lock(&self.routes) = routes;
+        *self.routes.lock() = routes;
     }
 }
 
@@ -61,7 +62,7 @@ impl Endpoint for FakeEndpoint {
     async fn set(&self, route: &ClusterRoute) -> Result<RouteStatus> {
         self.faults.before("endpoint.set").await?;
         {
-            let mut routes = lock(&self.routes);
+            let mut routes = self.routes.lock();
             match routes.get(&route.cluster) {
                 Some(now) if now.generation > route.generation => {
                     return Err(Error::conflict(ErrorCode::StaleGeneration, "a newer route is in force"));
@@ -75,13 +76,13 @@ impl Endpoint for FakeEndpoint {
 
     async fn remove(&self, cluster: &ClusterId) -> Result<()> {
         self.faults.before("endpoint.remove").await?;
-        lock(&self.routes).remove(cluster);
+        self.routes.lock().remove(cluster);
         self.faults.after("endpoint.remove")
     }
 
     async fn statuses(&self) -> Result<BTreeMap<String, RouteStatus>> {
         self.faults.before("endpoint.statuses").await?;
-        Ok(lock(&self.routes).values().map(|r| (r.cluster.to_string(), status(r))).collect())
+        Ok(self.routes.lock().values().map(|r| (r.cluster.to_string(), status(r))).collect())
     }
 
     /// Nobody else lives in this world.

@@ -27,7 +27,7 @@ mod users;
 pub mod voters;
 mod wal_archive;
 
-use crate::{FakeRuntime, Faults, fake_runtime, lock};
+use crate::{FakeRuntime, Faults, fake_runtime};
 use async_trait::async_trait;
 pub use database::Database;
 use database::{append_to_log, log_length, position_of, write_db, write_log};
@@ -50,11 +50,12 @@ use mainstay_model::{
 pub(crate) use members::GROUP;
 #[cfg(feature = "world")]
 pub(crate) use members::MEMBER;
+use parking_lot::Mutex;
 use shelves::settings_file;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
@@ -149,7 +150,7 @@ impl FakeEngine {
 
     /// Writes one row as a client of that node would.
     pub fn write(&self, node: &NodeId, row: &str) -> Result<()> {
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         let server = self.redirect(self.serving(node)?, row)?;
         let db = read_db(&server.data)?;
         self.replicate()?;
@@ -162,7 +163,7 @@ impl FakeEngine {
 
     /// The rows a client of that node sees.
     pub fn read(&self, node: &NodeId) -> Result<Vec<String>> {
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         self.replicate()?;
         Ok(read_log(&self.serving(node)?.data))
     }
@@ -243,7 +244,7 @@ impl FakeEngine {
     }
 
     fn observe(&self, node: &Node, now: Time) -> Result<Observed> {
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         self.replicate()?;
         let Some(server) = self.server_on(&node.paths.data) else { return Ok(Observed::unknown(now, "connection refused")) };
         let db = read_db(&server.data)?;
@@ -269,7 +270,7 @@ impl FakeEngine {
 
     /// Changes `db.json` of a node, running or not.
     fn change(&self, data: &Path, change: impl FnOnce(&mut Database)) -> Result<()> {
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         let mut db = read_db(data)?;
         change(&mut db);
         write_db(data, &db)?;

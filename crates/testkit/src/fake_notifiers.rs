@@ -1,14 +1,11 @@
 //! Notifiers that keep what they are sent. Where they send to says what they do: `ok`,
 //! `refuses`, `hangs`.
 
-use crate::lock;
 use async_trait::async_trait;
 use mainstay_drivers::notifier::{Channel, Notifier, NotifierSpec, Notifiers, Sent};
 use mainstay_model::{Error, ErrorCode, Result, Time, notice::Notice};
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{net::SocketAddr, sync::Arc};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Mood {
@@ -38,12 +35,12 @@ struct Fake {
 impl FakeNotifiers {
     /// What arrived at the notifier of this name, in order.
     pub fn sent(&self, name: &str) -> Vec<Notice> {
-        lock(&self.sent).iter().filter(|(n, _)| n == name).map(|(_, notice)| notice.clone()).collect()
+        self.sent.lock().iter().filter(|(n, _)| n == name).map(|(_, notice)| notice.clone()).collect()
     }
 
     /// How those that are `ok` are from now on.
     pub fn are(&self, mood: Mood) {
-        *lock(&self.mood) = mood;
+        *self.mood.lock() = mood;
     }
 }
 
@@ -83,11 +80,11 @@ impl Notifier for Fake {
 
 impl Fake {
     async fn hear(&self, notice: &Notice) -> Result<Sent> {
-        let mood = *lock(&self.mood);
+        let mood = *self.mood.lock();
         if mood == Mood::Away {
             return Err(Error::unavailable("away".into(), "nobody answers"));
         }
-        lock(&self.sent).push((self.name.clone(), notice.clone()));
+        self.sent.lock().push((self.name.clone(), notice.clone()));
         if mood == Mood::Mute {
             std::future::pending::<()>().await;
         }

@@ -4,7 +4,7 @@
 //! A program is a function that is asked whether it comes up ([`FakeRuntime::install`]). Files are
 //! real: configuration, directories and logs are written where the contract says.
 
-use crate::{Faults, lock, now};
+use crate::{Faults, now};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -14,12 +14,13 @@ use mainstay_drivers::{
     },
 };
 use mainstay_model::{Error, ErrorCode, Time, node::Crash};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     io::Write,
     os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Instant,
 };
 use tokio::sync::broadcast;
@@ -82,20 +83,20 @@ impl FakeRuntime {
 
     /// Puts a program on the machine.
     pub fn install(&self, path: impl Into<PathBuf>, program: Program) {
-        lock(&self.machine).programs.insert(path.into(), program);
+        self.machine.lock().programs.insert(path.into(), program);
     }
 
     pub fn processes(&self) -> BTreeMap<InstanceId, Process> {
-        lock(&self.machine).processes.clone()
+        self.machine.lock().processes.clone()
     }
 
     pub(crate) fn put_back(&self, processes: BTreeMap<InstanceId, Process>) {
-        lock(&self.machine).processes = processes;
+        self.machine.lock().processes = processes;
     }
 
     /// Changes what a running process has in memory.
     pub fn remember(&self, id: &InstanceId, key: &str, value: Option<&str>) {
-        if let Some(process) = lock(&self.machine).processes.get_mut(id).filter(|p| p.runs()) {
+        if let Some(process) = self.machine.lock().processes.get_mut(id).filter(|p| p.runs()) {
             match value {
                 Some(value) => drop(process.memory.insert(key.into(), value.into())),
                 None => drop(process.memory.remove(key)),
@@ -104,13 +105,13 @@ impl FakeRuntime {
     }
 
     pub fn set_disk_free(&self, bytes: u64) {
-        lock(&self.machine).disk_free_bytes = bytes;
+        self.machine.lock().disk_free_bytes = bytes;
     }
 
     /// kill -9 from outside. It is started again as often as its spec allows.
     pub fn crash(&self, id: &InstanceId) {
-        let Some(process) = lock(&self.machine).processes.get(id).filter(|p| p.runs()).cloned() else { return };
-        if let Some(process) = lock(&self.machine).processes.get_mut(id) {
+        let Some(process) = self.machine.lock().processes.get(id).filter(|p| p.runs()).cloned() else { return };
+        if let Some(process) = self.machine.lock().processes.get_mut(id) {
             process.crashes += 1;
             process.crash = Some(Crash { at: now(), detail: "signal 9".into() });
         }
@@ -126,7 +127,7 @@ impl FakeRuntime {
 
     /// The machine went down and came up again: nothing runs.
     pub fn reboot(&self) {
-        let mut machine = lock(&self.machine);
+        let mut machine = self.machine.lock();
         machine.boots += 1;
         for process in machine.processes.values_mut().filter(|p| p.runs()) {
             process.state = InstanceState::Stopped;
@@ -135,14 +136,14 @@ impl FakeRuntime {
     }
 
     fn set_state(&self, id: &InstanceId, state: InstanceState) {
-        if let Some(process) = lock(&self.machine).processes.get_mut(id) {
+        if let Some(process) = self.machine.lock().processes.get_mut(id) {
             process.state = state;
             process.memory.clear();
         }
     }
 
     fn start(&self, id: &InstanceId, spec: InstanceSpec, restarted: u32) {
-        let program = lock(&self.machine).programs.get(&spec.program).cloned();
+        let program = self.machine.lock().programs.get(&spec.program).cloned();
         // Its own former life does not stand in its way.
         self.set_state(id, InstanceState::Stopped);
         let up = program.map_or_else(|| Err(format!("{}: no such program", spec.program.display())), |program| program(&spec));
@@ -155,7 +156,7 @@ impl FakeRuntime {
             }
         };
         append(&spec.log_file, &line);
-        let mut machine = lock(&self.machine);
+        let mut machine = self.machine.lock();
         machine.next_pid += 1;
         let crashes = machine.processes.get(id).map_or(0, |p| p.crashes) + ended;
         let pid = machine.next_pid;
@@ -166,7 +167,7 @@ impl FakeRuntime {
     }
 
     fn instance(&self, id: &InstanceId) -> Instance {
-        match lock(&self.machine).processes.get(id) {
+        match self.machine.lock().processes.get(id) {
             Some(p) => Instance {
                 id: id.clone(),
                 state: p.state.clone(),
@@ -206,7 +207,7 @@ impl Runtime for FakeRuntime {
 
     async fn ensure(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<Instance> {
         self.faults.before("runtime.ensure").await?;
-        let same = lock(&self.machine).processes.get(id).is_some_and(|p| p.runs() && p.spec == *spec);
+        let same = self.machine.lock().processes.get(id).is_some_and(|p| p.runs() && p.spec == *spec);
         if !same {
             self.start(id, spec.clone(), 0);
         }
@@ -216,7 +217,7 @@ impl Runtime for FakeRuntime {
 
     async fn stop(&self, id: &InstanceId, mode: StopMode) -> Result<()> {
         self.faults.before("runtime.stop").await?;
-        let running = lock(&self.machine).processes.get(id).cloned();
+        let running = self.machine.lock().processes.get(id).cloned();
         if let Some(process) = running {
             if process.runs() && mode == StopMode::Graceful {
                 append(&process.spec.log_file, "stopped");
@@ -236,7 +237,7 @@ impl Runtime for FakeRuntime {
 
     async fn remove(&self, id: &InstanceId) -> Result<()> {
         self.faults.before("runtime.remove").await?;
-        lock(&self.machine).processes.remove(id);
+        self.machine.lock().processes.remove(id);
         self.faults.after("runtime.remove")
     }
 
@@ -247,7 +248,7 @@ impl Runtime for FakeRuntime {
 
     async fn list(&self) -> Result<Vec<Instance>> {
         self.faults.before("runtime.list").await?;
-        let ids: Vec<_> = lock(&self.machine).processes.keys().cloned().collect();
+        let ids: Vec<_> = self.machine.lock().processes.keys().cloned().collect();
         Ok(ids.iter().map(|id| self.instance(id)).collect())
     }
 
@@ -283,7 +284,7 @@ impl Runtime for FakeRuntime {
     }
 
     async fn logs(&self, id: &InstanceId, lines: usize) -> Result<Vec<String>> {
-        let file = lock(&self.machine).processes.get(id).map(|p| p.spec.log_file.clone());
+        let file = self.machine.lock().processes.get(id).map(|p| p.spec.log_file.clone());
         let text = file.and_then(|f| std::fs::read_to_string(f).ok()).unwrap_or_default();
         let all: Vec<_> = text.lines().map(String::from).collect();
         Ok(all[all.len().saturating_sub(lines)..].to_vec())
@@ -299,7 +300,7 @@ impl Runtime for FakeRuntime {
     }
 
     async fn host(&self, _data_dir: &Path) -> Result<HostFacts> {
-        let machine = lock(&self.machine);
+        let machine = self.machine.lock();
         Ok(HostFacts {
             cpus: 2,
             memory_bytes: 4 << 30,

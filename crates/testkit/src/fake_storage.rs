@@ -5,7 +5,7 @@ mod damage;
 
 mod able;
 
-use crate::{Faults, lock, now};
+use crate::{Faults, now};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -20,13 +20,14 @@ use mainstay_model::{
     Error, ErrorCode, ProjectId, Secret, Time,
     backup::{Check, Facts},
 };
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     io::Read,
     path::Path,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -98,30 +99,30 @@ impl FakeStorages {
 
     /// Backup ids by repository.
     pub fn published(&self) -> BTreeMap<String, Vec<String>> {
-        let backups = |r: &Repository| lock(&r.snapshots).values().map(|k| k.label.backup.to_string()).collect();
-        lock(&self.repositories).iter().map(|(address, r)| (address.clone(), backups(r))).collect()
+        let backups = |r: &Repository| r.snapshots.lock().values().map(|k| k.label.backup.to_string()).collect();
+        self.repositories.lock().iter().map(|(address, r)| (address.clone(), backups(r))).collect()
     }
 
     pub(crate) fn save(&self) -> Saved {
-        let of = |r: &Repository| (lock(&r.keys).clone(), lock(&r.snapshots).clone());
-        Saved(lock(&self.repositories).iter().map(|(address, r)| (address.clone(), of(r))).collect())
+        let of = |r: &Repository| (r.keys.lock().clone(), r.snapshots.lock().clone());
+        Saved(self.repositories.lock().iter().map(|(address, r)| (address.clone(), of(r))).collect())
     }
 
     pub(crate) fn put_back(&self, saved: Saved) {
         let of =
             |(keys, snapshots)| Arc::new(Repository { keys: Mutex::new(keys), snapshots: Mutex::new(snapshots), ..Repository::default() });
-        *lock(&self.repositories) = saved.0.into_iter().map(|(address, kept)| (address, of(kept))).collect();
+        *self.repositories.lock() = saved.0.into_iter().map(|(address, kept)| (address, of(kept))).collect();
     }
 
     /// A file as a backup holds it.
     pub fn file(&self, backup: &str, path: &str) -> Option<Vec<u8>> {
         let held = |r: &Repository| {
-            let snapshots = lock(&r.snapshots);
+            let snapshots = r.snapshots.lock();
             let kept = snapshots.values().find(|k| k.label.backup.as_str() == backup)?;
             let piece = kept.entries.iter().find(|p| p.entry.path == std::path::Path::new(path))?;
             Some(piece.bytes.to_vec())
         };
-        lock(&self.repositories).values().find_map(|r| held(r))
+        self.repositories.lock().values().find_map(|r| held(r))
     }
 }
 
@@ -165,7 +166,7 @@ impl Storages for FakeStorages {
             let project = ProjectId::parse(parts.next()?)?;
             parse_directory(parts.next()?).map(|(cluster, edition)| (project, cluster, edition))
         };
-        Ok(lock(&self.repositories).keys().filter_map(ids).collect())
+        Ok(self.repositories.lock().keys().filter_map(ids).collect())
     }
 
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
@@ -174,7 +175,7 @@ impl Storages for FakeStorages {
         if self.faults.is_on(&format!("storage.gone.{name}")) {
             return Err(Error::unavailable("storage_gone".into(), format!("storage {name} does not answer")));
         }
-        let mut all = lock(&self.repositories);
+        let mut all = self.repositories.lock();
         let address = address(repository);
         if !all.contains_key(&address) {
             if !create {
@@ -184,7 +185,7 @@ impl Storages for FakeStorages {
             all.insert(address.clone(), Arc::new(made));
         }
         let found = Arc::clone(&all[&address]);
-        if !lock(&found.keys).contains(&repository.keys.own) {
+        if !found.keys.lock().contains(&repository.keys.own) {
             return Err(Error::forbidden("the key does not open the repository").with_code(ErrorCode::WrongKey));
         }
         Ok(Arc::new(FakeStorage { faults: self.faults.clone(), name, looked: AtomicU64::new(0), repository: found }))
@@ -193,7 +194,7 @@ impl Storages for FakeStorages {
     async fn remove(&self, repository: &RepositoryRef) -> Result<()> {
         self.faults.before("storage.remove").await?;
         append_only(&self.faults, &repository.storage.name)?;
-        lock(&self.repositories).remove(&address(repository));
+        self.repositories.lock().remove(&address(repository));
         self.faults.after("storage.remove")
     }
 }
@@ -256,8 +257,8 @@ fn read(
 impl FakeStorage {
     /// What is known to be damaged and comes again is whole for all that have it.
     fn mend(&self, new: &[Piece]) {
-        let mut known = lock(&self.repository.damaged);
-        let mut snapshots = lock(&self.repository.snapshots);
+        let mut known = self.repository.damaged.lock();
+        let mut snapshots = self.repository.snapshots.lock();
         for piece in new.iter().filter(|p| known.remove(&p.hash)) {
             snapshots
                 .values_mut()
@@ -268,7 +269,7 @@ impl FakeStorage {
     }
 
     fn find(&self, snapshot: &str) -> Result<Kept> {
-        lock(&self.repository.snapshots).get(snapshot).cloned().ok_or_else(|| Error::not_found("snapshot", snapshot))
+        self.repository.snapshots.lock().get(snapshot).cloned().ok_or_else(|| Error::not_found("snapshot", snapshot))
     }
 
     /// What the storage does before it takes the next entry.
@@ -286,7 +287,7 @@ impl FakeStorage {
     }
 
     fn stored(&self, label: &SnapshotLabel) -> Option<Stored> {
-        lock(&self.repository.snapshots).values().find(|k| k.label.backup == label.backup).map(|k| k.stored.clone())
+        self.repository.snapshots.lock().values().find(|k| k.label.backup == label.backup).map(|k| k.stored.clone())
     }
 }
 
@@ -339,7 +340,7 @@ impl Storage for FakeStorage {
         };
         self.faults.before("storage.publish").await?;
         self.mend(&entries);
-        lock(&self.repository.snapshots).insert(snapshot, Kept { locked: None, label, stored: stored.clone(), entries });
+        self.repository.snapshots.lock().insert(snapshot, Kept { locked: None, label, stored: stored.clone(), entries });
         self.faults.after("storage.publish")?;
         Ok(stored)
     }
@@ -382,7 +383,7 @@ impl Storage for FakeStorage {
     async fn list(&self) -> Result<Vec<Snapshot>> {
         self.faults.before("storage.list").await?;
         let of = |(id, k): (&String, &Kept)| Snapshot { id: id.clone(), label: k.label.clone(), time: k.label.created_at };
-        let mut all: Vec<_> = lock(&self.repository.snapshots).iter().map(of).collect();
+        let mut all: Vec<_> = self.repository.snapshots.lock().iter().map(of).collect();
         all.sort_by_key(|s| s.time);
         Ok(all)
     }
@@ -390,7 +391,7 @@ impl Storage for FakeStorage {
     async fn verify(&self, snapshot: &str, depth: Depth, _: &Progress) -> Result<u64> {
         self.faults.before("storage.verify").await?;
         let kept = self.find(snapshot)?;
-        let mut known = lock(&self.repository.damaged);
+        let mut known = self.repository.damaged.lock();
         for piece in &kept.entries {
             if depth != Depth::Structure || known.contains(&piece.hash) {
                 good(piece).inspect_err(|_| {
@@ -404,10 +405,10 @@ impl Storage for FakeStorage {
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
         self.faults.before("storage.delete").await?;
         append_only(&self.faults, &self.name)?;
-        if lock(&self.repository.snapshots).iter().any(|(id, k)| snapshots.contains(id) && k.locked.is_some_and(|t| t > now())) {
+        if self.repository.snapshots.lock().iter().any(|(id, k)| snapshots.contains(id) && k.locked.is_some_and(|t| t > now())) {
             return Err(Error::forbidden("it is locked").with_code(ErrorCode::ObjectLocked));
         }
-        lock(&self.repository.snapshots).retain(|id, _| !snapshots.contains(id));
+        self.repository.snapshots.lock().retain(|id, _| !snapshots.contains(id));
         self.faults.after("storage.delete")
     }
 
@@ -418,7 +419,7 @@ impl Storage for FakeStorage {
     }
 
     async fn usage(&self) -> Result<StorageUsage> {
-        let snapshots = lock(&self.repository.snapshots);
+        let snapshots = self.repository.snapshots.lock();
         Ok(StorageUsage { repository_bytes: snapshots.values().map(|k| k.stored.data_bytes).sum(), snapshots: snapshots.len() as u64 })
     }
 

@@ -2,14 +2,12 @@
 //! `storage.publish`): before its effect, and after it. A test sets a fault at a point, and the
 //! next visitor meets it.
 
-use crate::{
-    fake_engine::{attached::ATTACHED, voters::VOTES},
-    lock,
-};
+use crate::fake_engine::{attached::ATTACHED, voters::VOTES};
 use mainstay_model::{Error, ErrorCode, Result};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
@@ -33,43 +31,43 @@ const LOOK_AGAIN: Duration = Duration::from_millis(2);
 impl Faults {
     /// The next `times` visitors of `point` fail before they have done anything.
     pub fn fail(&self, point: &str, times: usize, error: Error) {
-        lock(&self.0).before.entry(point.into()).or_default().extend(std::iter::repeat_n(error, times));
+        self.0.lock().before.entry(point.into()).or_default().extend(std::iter::repeat_n(error, times));
     }
 
     /// The next visitor does its work, and its caller does not hear of it.
     pub fn lose_reply(&self, point: &str) {
         let lost = Error::unavailable(ErrorCode::ReplyLost, format!("the reply of {point} was lost"));
-        lock(&self.0).after.entry(point.into()).or_default().push_back(lost);
+        self.0.lock().after.entry(point.into()).or_default().push_back(lost);
     }
 
     /// Every visitor takes this long from now on.
     pub fn delay(&self, point: &str, delay: Duration) {
-        lock(&self.0).delays.insert(point.into(), delay);
+        self.0.lock().delays.insert(point.into(), delay);
     }
 
     pub fn delay_of(&self, point: &str) -> Duration {
-        lock(&self.0).delays.get(point).copied().unwrap_or_default()
+        self.0.lock().delays.get(point).copied().unwrap_or_default()
     }
 
     /// Visitors stop at `point`, before their effect, until [`Faults::release`].
     pub fn hold(&self, point: &str) {
-        lock(&self.0).holds.insert(point.into());
+        self.0.lock().holds.insert(point.into());
     }
 
     pub fn release(&self, point: &str) {
-        lock(&self.0).holds.remove(point);
+        self.0.lock().holds.remove(point);
     }
 
     /// Returns once a visitor is held at `point`.
     pub async fn reached(&self, point: &str) {
-        while lock(&self.0).held.get(point).is_none_or(|n| *n == 0) {
+        while self.0.lock().held.get(point).is_none_or(|n| *n == 0) {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     }
 
     /// Sets a lasting condition, such as `engine.replication_stopped`.
     pub fn switch(&self, name: &str, on: bool) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if on {
             state.switches.insert(name.into());
         } else {
@@ -78,12 +76,12 @@ impl Faults {
     }
 
     pub fn is_on(&self, name: &str) -> bool {
-        lock(&self.0).switches.contains(name)
+        self.0.lock().switches.contains(name)
     }
 
     /// Forgets every fault that was ordered; what is held goes on.
     pub fn clear(&self) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         let visits = std::mem::take(&mut state.visits);
         let held = std::mem::take(&mut state.held);
         // They say what the engine is like, and are no faults.
@@ -93,17 +91,17 @@ impl Faults {
 
     /// How often `point` was visited.
     pub fn visits(&self, point: &str) -> usize {
-        lock(&self.0).visits.iter().filter(|v| *v == point).count()
+        self.0.lock().visits.iter().filter(|v| *v == point).count()
     }
 
     /// All visits, in order: what a loop over fault points goes through.
     pub fn all_visits(&self) -> Vec<String> {
-        lock(&self.0).visits.clone()
+        self.0.lock().visits.clone()
     }
 
     /// For tests that measure their memory.
     pub fn forget_visits(&self) {
-        lock(&self.0).visits.clear();
+        self.0.lock().visits.clear();
     }
 
     /// What a fake does first at `point`.
@@ -113,7 +111,7 @@ impl Faults {
             tokio::time::sleep(delay).await;
         }
         let _held = Held::at(self, point);
-        while lock(&self.0).holds.contains(point) {
+        while self.0.lock().holds.contains(point) {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
         self.planned(point)
@@ -123,7 +121,7 @@ impl Faults {
     pub fn before_blocking(&self, point: &str) -> Result<()> {
         std::thread::sleep(self.visit(point));
         let _held = Held::at(self, point);
-        while lock(&self.0).holds.contains(point) {
+        while self.0.lock().holds.contains(point) {
             std::thread::sleep(LOOK_AGAIN);
         }
         self.planned(point)
@@ -131,17 +129,17 @@ impl Faults {
 
     /// What a fake does last at `point`.
     pub fn after(&self, point: &str) -> Result<()> {
-        let planned = lock(&self.0).after.get_mut(point).and_then(VecDeque::pop_front);
+        let planned = self.0.lock().after.get_mut(point).and_then(VecDeque::pop_front);
         planned.map_or(Ok(()), Err)
     }
 
     fn visit(&self, point: &str) -> Duration {
-        lock(&self.0).visits.push(point.into());
+        self.0.lock().visits.push(point.into());
         self.delay_of(point)
     }
 
     fn planned(&self, point: &str) -> Result<()> {
-        let planned = lock(&self.0).before.get_mut(point).and_then(VecDeque::pop_front);
+        let planned = self.0.lock().before.get_mut(point).and_then(VecDeque::pop_front);
         planned.map_or(Ok(()), Err)
     }
 }
@@ -151,7 +149,7 @@ struct Held<'a>(&'a Faults, String);
 
 impl<'a> Held<'a> {
     fn at(faults: &'a Faults, point: &str) -> Option<Held<'a>> {
-        let mut state = lock(&faults.0);
+        let mut state = faults.0.lock();
         state.holds.contains(point).then(|| {
             *state.held.entry(point.into()).or_default() += 1;
             Held(faults, point.into())
@@ -161,7 +159,7 @@ impl<'a> Held<'a> {
 
 impl Drop for Held<'_> {
     fn drop(&mut self) {
-        if let Some(n) = lock(&self.0.0).held.get_mut(&self.1) {
+        if let Some(n) = self.0.0.lock().held.get_mut(&self.1) {
             *n = n.saturating_sub(1);
         }
     }

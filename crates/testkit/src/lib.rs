@@ -41,14 +41,7 @@ pub use wait::{eventually, saw, until, until_within};
 #[cfg(feature = "world")]
 pub use world::World;
 
-use std::sync::{
-    Mutex, MutexGuard, PoisonError,
-    atomic::{AtomicI64, Ordering},
-};
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
+use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The pause after the `n`th write of a load. Except in `make soak` it grows, because a backup gives way to the writers: at full speed
 /// they would take most of the processors for as long as it waits.

@@ -14,7 +14,7 @@ mod snapshot;
 pub use clients::{Ack, Clients};
 pub use cloud::FakeCloud;
 
-use crate::{FakeNotifiers, FakeWorld, fake_engine::read_log, lock};
+use crate::{FakeNotifiers, FakeWorld, fake_engine::read_log};
 use mainstay_agent::{Agent, Parts as AgentParts};
 use mainstay_control::{
     Actor, App, Options, Parts,
@@ -37,10 +37,11 @@ use mainstay_model::{
 };
 use mainstay_operations::{Clock, Retry, Runner, RunnerOptions, Status, SystemClock, View};
 use mainstay_store::{Sealer, Store};
+use parking_lot::Mutex;
 use std::{
     path::PathBuf,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
@@ -120,7 +121,7 @@ impl World {
     pub async fn save(&self) -> Result<Saved> {
         self.kill_agent().await;
         self.store().close().await;
-        Ok(Saved(self.outside.save()?, lock(&self.cloud.account).clone()))
+        Ok(Saved(self.outside.save()?, self.cloud.account.lock().clone()))
     }
 
     /// All is as it was when it was saved, and nobody remembers anything else.
@@ -128,24 +129,24 @@ impl World {
         self.kill_agent().await;
         self.store().close().await;
         self.outside.put_back(&saved.0)?;
-        *lock(&self.cloud.account) = saved.1.clone();
-        *lock(&self.store) = open_store(&self.outside).await?;
+        *self.cloud.account.lock() = saved.1.clone();
+        *self.store.lock() = open_store(&self.outside).await?;
         self.clients.forget();
         self.start_agent().await
     }
 
     /// Control planes opened from now on live by this clock.
     pub fn set_clock(&self, clock: Arc<dyn Clock>) {
-        *lock(&self.clock) = clock;
+        *self.clock.lock() = clock;
     }
 
     /// Agents started from now on use these storages.
     pub fn set_storages(&self, storages: Arc<dyn Storages>) {
-        *lock(&self.storages) = Some(storages);
+        *self.storages.lock() = Some(storages);
     }
 
     pub fn store(&self) -> Store {
-        lock(&self.store).clone()
+        self.store.lock().clone()
     }
 
     fn socket(&self) -> PathBuf {
@@ -164,7 +165,7 @@ impl World {
                 return Err(e);
             }
         }
-        *lock(&self.agent) = Some(process);
+        *self.agent.lock() = Some(process);
         while tokio::net::UnixStream::connect(&socket).await.is_err() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -176,7 +177,7 @@ impl World {
             data_dir: self.outside.data_dir(),
             engines: self.outside.engines(),
             runtime: self.outside.runtime.clone(),
-            storages: lock(&self.storages).clone().unwrap_or_else(|| self.outside.storages.clone()),
+            storages: self.storages.lock().clone().unwrap_or_else(|| self.outside.storages.clone()),
             endpoint: self.outside.endpoint.clone(),
             sealer: Arc::new(crate::FakeSealer),
             sockets_root: self.outside.sockets_root(),
@@ -190,7 +191,7 @@ impl World {
 
     /// kill -9. What it was doing ends at its next await.
     pub async fn kill_agent(&self) {
-        let process = lock(&self.agent).take();
+        let process = self.agent.lock().take();
         if let Some(process) = process {
             let end = move || process.shutdown_timeout(Duration::from_millis(500));
             let _ = tokio::task::spawn_blocking(end).await;
@@ -204,7 +205,7 @@ impl World {
         let parts = Parts {
             store: self.store(),
             agent: mainstay_rpc::Agent::on_socket(self.socket())?,
-            clock: lock(&self.clock).clone(),
+            clock: self.clock.lock().clone(),
             options: Options {
                 catch_up_ms: 2_000,
                 group_gather_ms: 1_000,
@@ -219,8 +220,8 @@ impl World {
             ssh: Arc::new(self.cloud.clone()),
         };
         let app = App::open(parts).await?;
-        *lock(&self.cloud.app) = Arc::downgrade(&app);
-        if lock(&self.cloud.account).is_open {
+        *self.cloud.app.lock() = Arc::downgrade(&app);
+        if self.cloud.account.lock().is_open {
             self.allow_hosts(&app).await?;
         }
         Ok(app)
@@ -228,7 +229,7 @@ impl World {
 
     /// For this control plane and all later ones.
     pub async fn allow_hosts(&self, app: &App) -> Result<()> {
-        lock(&self.cloud.account).is_open = true;
+        self.cloud.account.lock().is_open = true;
         requests::hosts::open(app, Arc::new(cloud::OneAgent(self.socket())), Some(cloud::FIRST_HOST), None).await
     }
 
@@ -287,7 +288,7 @@ async fn open_store(outside: &FakeWorld) -> Result<Store> {
 
 impl Drop for World {
     fn drop(&mut self) {
-        if let Some(process) = lock(&self.agent).take() {
+        if let Some(process) = self.agent.lock().take() {
             process.shutdown_background();
         }
     }

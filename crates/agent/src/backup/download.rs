@@ -13,12 +13,13 @@ use mainstay_rpc::{
     Out,
     verbs::{Done, DownloadSnapshot},
 };
+use parking_lot::{Condvar, Mutex};
 use std::{
     io::{self, Write},
     os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
     sync::{
-        Arc, Condvar, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -109,7 +110,7 @@ impl Sink for OneFile {
         Ok(())
     }
     fn file(&self, _: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        let chunks = lock(&self.out).take().ok_or_else(|| io::Error::other("the file to download exists twice"))?;
+        let chunks = self.out.lock().take().ok_or_else(|| io::Error::other("the file to download exists twice"))?;
         Ok(Box::new(OneFileWriter { chunks, whole: Arc::clone(&self.whole) }))
     }
 }
@@ -143,11 +144,11 @@ struct Shared {
 impl Shared {
     /// Waits until the archive is free, and takes it.
     fn take(&self) -> io::Result<Box<Tar>> {
-        let mut turn = lock(&self.turn);
+        let mut turn = self.turn.lock();
         loop {
             match std::mem::replace(&mut *turn, Turn::Taken) {
                 Turn::Free(tar) => return Ok(tar),
-                Turn::Taken => turn = self.freed.wait(turn).unwrap_or_else(PoisonError::into_inner),
+                Turn::Taken => self.freed.wait(&mut turn),
                 Turn::Broken => {
                     *turn = Turn::Broken;
                     return Err(io::Error::other("the archive is incomplete"));
@@ -157,7 +158,7 @@ impl Shared {
     }
 
     fn put(&self, turn: Turn) {
-        *lock(&self.turn) = turn;
+        *self.turn.lock() = turn;
         self.freed.notify_all();
     }
 
@@ -269,8 +270,4 @@ impl Drop for ArchivedFile {
             self.shared.put(Turn::Broken);
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

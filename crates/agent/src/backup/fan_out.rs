@@ -9,19 +9,20 @@
 //! A storage that has an earlier backup only gets what has changed. If this is true of all of them, unchanged data is
 //! not even read.
 
-use crate::backup::pipe::{Budget, CHUNK, Meter, Pipe, TICK, lock};
+use crate::backup::pipe::{Budget, CHUNK, Meter, Pipe, TICK};
 use mainstay_drivers::{
     background::leave_a_processor,
     progress::Progress,
     storage::{Entry, EntryKind, Keep, Keeper, Opener, Source},
 };
 use mainstay_model::{Error, ErrorCode, Result, backup::Facts};
+use parking_lot::{Condvar, Mutex};
 use std::{
     collections::VecDeque,
     io::{self, Read},
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
-    sync::{Arc, Condvar, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
@@ -72,7 +73,7 @@ impl FanOut {
 
     /// The error of the source itself.
     pub fn failure(&self) -> Option<Error> {
-        lock(&self.failure).clone()
+        self.failure.lock().clone()
     }
 
     /// Waits a moment for the source to clean up. If it hangs, it is left alone and ends later.
@@ -110,7 +111,7 @@ impl Line {
     }
 
     fn is_closed(&self) -> bool {
-        lock(&self.state).closed
+        self.state.lock().closed
     }
 
     /// How long the storage has not taken data that was available.
@@ -120,7 +121,7 @@ impl Line {
 
     /// Call this when the storage is done or has failed. The remaining data is dropped.
     pub fn close(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.closed = true;
         let (entries, pipes) = (std::mem::take(&mut state.entries), std::mem::take(&mut state.pipes));
         drop(state);
@@ -130,7 +131,7 @@ impl Line {
     }
 
     fn offer(&self, entry: Entry, pipe: Option<Weak<Pipe>>) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.closed {
             drop(state);
             return;
@@ -144,13 +145,13 @@ impl Line {
     }
 
     fn conclude(&self, outcome: Result<Facts>) {
-        lock(&self.state).outcome.get_or_insert(outcome);
+        self.state.lock().outcome.get_or_insert(outcome);
         self.changed.notify_all();
     }
 
     /// Waits for the next entry or the end.
     fn next(&self) -> Option<Result<Entry>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         loop {
             if let Some(entry) = state.entries.pop_front() {
                 self.meter.taken(1);
@@ -161,16 +162,16 @@ impl Line {
                 _ if state.closed || self.progress.is_cancelled() => return Some(Err(given_up())),
                 Some(Ok(_)) => return None,
                 Some(Err(e)) => return Some(Err(e.clone())),
-                None => state = self.changed.wait_timeout(state, TICK).unwrap_or_else(PoisonError::into_inner).0,
+                None => _ = self.changed.wait_for(&mut state, TICK),
             }
         }
     }
 
     /// Waits until the storage can keep files. `None` if it is already done.
     fn keeper(&self, over: impl Fn() -> bool) -> Option<Arc<dyn Keeper>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         while state.keeper.is_none() && !state.closed && !over() {
-            state = self.changed.wait_timeout(state, TICK).unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut state, TICK);
         }
         state.keeper.take()
     }
@@ -178,8 +179,9 @@ impl Line {
     /// Waits a moment while too many entries are queued. `false` if it is time to check the other storages.
     fn wait_for_space(&self) -> bool {
         let full = |s: &mut Way| !s.closed && s.entries.len() >= AHEAD_ENTRIES;
-        let waited = self.changed.wait_timeout_while(lock(&self.state), TICK, full);
-        !full(&mut waited.unwrap_or_else(PoisonError::into_inner).0)
+        let mut state = self.state.lock();
+        self.changed.wait_while_for(&mut state, full, TICK);
+        !full(&mut state)
     }
 }
 
@@ -199,13 +201,13 @@ impl Source for View {
         self.line.next()
     }
     fn finish(&mut self) -> Result<Facts> {
-        lock(&self.line.state).outcome.clone().unwrap_or_else(|| Err(given_up()))
+        self.line.state.lock().outcome.clone().unwrap_or_else(|| Err(given_up()))
     }
     fn expected_bytes(&self) -> Option<u64> {
         self.expected
     }
     fn offer(&mut self, keeper: Arc<dyn Keeper>) {
-        lock(&self.line.state).keeper = Some(keeper);
+        self.line.state.lock().keeper = Some(keeper);
         self.line.changed.notify_all();
     }
     fn base(&self) -> Option<&str> {
@@ -267,7 +269,7 @@ impl Pump {
     /// Records an error of the source, unless reading was stopped on purpose.
     fn note(&self, e: &Error) {
         if !self.is_over() {
-            lock(&self.failure).get_or_insert_with(|| e.clone());
+            self.failure.lock().get_or_insert_with(|| e.clone());
         }
     }
 

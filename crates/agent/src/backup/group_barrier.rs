@@ -16,9 +16,10 @@ use mainstay_drivers::{
 };
 use mainstay_model::{Error, ErrorCode, Result, backup::Facts};
 use mainstay_rpc::verbs::GroupBarrier;
+use parking_lot::{Condvar, Mutex};
 use std::{
     collections::HashMap,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 use tokio::{runtime::Handle, sync::Notify};
@@ -88,12 +89,12 @@ enum Phase {
 impl Barriers {
     /// Adds a member. It leaves when the returned value is dropped.
     pub fn join(&self, barrier: &GroupBarrier, writers: Arc<dyn Writers>, progress: &Progress) -> Arc<Member> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, m| m.strong_count() > 0);
         let open = all.get(&barrier.id).and_then(Weak::upgrade).filter(|m| m.is_open());
         let shared = open.unwrap_or_else(|| Arc::new(Barrier::new(barrier)));
         all.insert(barrier.id.clone(), Arc::downgrade(&shared));
-        shared.state().members.push(writers);
+        shared.state.lock().members.push(writers);
         Arc::new(Member { shared, progress: progress.clone() })
     }
 }
@@ -110,24 +111,20 @@ impl Barrier {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether more members can join.
     fn is_open(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         matches!(state.phase, Phase::Gathering) && state.members.len() < self.plan.members
     }
 
     fn set_phase(&self, phase: Phase) {
-        self.state().phase = phase;
+        self.state.lock().phase = phase;
         self.changed.notify_all();
     }
 
     /// Makes the barrier fail, unless it has already ended.
     fn fail(&self, why: Error) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !matches!(state.phase, Phase::Good | Phase::Bad(_)) {
             state.phase = Phase::Bad(why);
             drop(state);
@@ -138,7 +135,7 @@ impl Barrier {
 
     /// Stops writes, lets every member set its point in time, and allows writes again.
     async fn lead(self: Arc<Self>) {
-        let members = self.state().members.clone();
+        let members = self.state.lock().members.clone();
         let mut holds = vec![];
         let led = self.hold_and_open(members, &mut holds).await;
         for e in join_all(holds.into_iter().map(Held::release)).await.into_iter().filter_map(Result::err) {
@@ -166,14 +163,14 @@ impl Barrier {
             let sentence = format!("the group backup was not ready within {at_most:?}, the maximum time for which writes are paused");
             return Err(Error::unavailable(ErrorCode::HoldTooShort, sentence));
         }
-        if let Phase::Bad(e) = self.state().phase.clone() {
+        if let Phase::Bad(e) = self.state.lock().phase.clone() {
             return Err(e);
         }
         join_all(holds.iter_mut().map(|hold| hold.confirm())).await.into_iter().collect()
     }
 
     fn open(&self) -> Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Phase::Bad(e) = &state.phase {
             return Err(e.clone());
         }
@@ -199,7 +196,7 @@ pub(crate) struct Member {
 impl Member {
     /// Waits until `is` is true. An error if the barrier fails.
     fn wait(&self, is: impl Fn(&Phase) -> bool) -> Result<()> {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         let (began, mut reported) = (Instant::now(), Duration::ZERO);
         loop {
             if began.elapsed() >= reported + TELL_EVERY {
@@ -219,7 +216,7 @@ impl Member {
                 }
                 _ => {}
             }
-            state = self.shared.changed.wait_timeout(state, LOOK_EVERY).unwrap_or_else(PoisonError::into_inner).0;
+            self.shared.changed.wait_for(&mut state, LOOK_EVERY);
         }
     }
 
@@ -248,7 +245,7 @@ impl Member {
 
 impl Gate for Member {
     fn pass(&self) -> Result<()> {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         state.came += 1;
         let lead = state.came == self.shared.plan.members && matches!(state.phase, Phase::Gathering);
         if lead {
@@ -263,7 +260,7 @@ impl Gate for Member {
     }
 
     fn passed(&self) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         state.passed += 1;
         if state.passed == self.shared.plan.members {
             self.shared.finished.notify_one();

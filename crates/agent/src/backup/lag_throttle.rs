@@ -7,16 +7,17 @@
 #[cfg(test)]
 mod tests;
 
-use crate::backup::pipe::{TICK, lock};
+use crate::backup::pipe::TICK;
 use mainstay_drivers::{
     progress::Progress,
     storage::{Entry, EntryKind, Keeper, Opener, Source},
 };
 use mainstay_model::{Error, ErrorCode, Result, backup::Facts, node::Observed};
 use mainstay_rpc::verbs::LagLimits;
+use parking_lot::{Condvar, Mutex};
 use std::{
     io::{self, Read},
-    sync::{Arc, Condvar, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -112,12 +113,12 @@ impl LagThrottle {
     }
 
     pub fn check(&self, (replica, primary): (Observed, Observed)) {
-        let decision = lock(&self.rule).check(Lag::of(&replica, &primary), Instant::now());
+        let decision = self.rule.lock().check(Lag::of(&replica, &primary), Instant::now());
         self.apply(decision);
     }
 
     fn apply(&self, decision: Decision) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let note = match decision {
             Decision::Go => {
                 state.paused = false;
@@ -139,12 +140,12 @@ impl LagThrottle {
 
     /// Why reading from this replica was given up.
     pub fn failure(&self) -> Option<Error> {
-        lock(&self.state).given_up.clone()
+        self.state.lock().given_up.clone()
     }
 
     /// Returns when reading may continue.
     fn wait(&self) -> io::Result<()> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         loop {
             if let Some(e) = &state.given_up {
                 return Err(io::Error::other(e.message.clone()));
@@ -153,7 +154,7 @@ impl LagThrottle {
             if !state.paused || self.progress.is_cancelled() {
                 return Ok(());
             }
-            state = self.changed.wait_timeout(state, TICK).unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut state, TICK);
         }
     }
 }

@@ -2,10 +2,11 @@
 //! a [`Budget`], which several pipes can share.
 
 use mainstay_drivers::{progress::Progress, storage::Opener};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::{
     collections::VecDeque,
     io::{self, Read},
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -13,10 +14,6 @@ use std::{
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// The size of a chunk.
 pub(crate) const CHUNK: usize = 256 << 10;
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The most bytes that may be buffered.
 pub(crate) struct Budget {
@@ -33,8 +30,8 @@ impl Budget {
     /// Reserves buffer space. `None` if there is none within a tick. An empty buffer always has space.
     fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Lease> {
         let full = |used: &mut usize| *used > 0 && *used + bytes > self.limit;
-        let waited = self.freed.wait_timeout_while(lock(&self.used), TICK, full);
-        let mut used = waited.unwrap_or_else(PoisonError::into_inner).0;
+        let mut used = self.used.lock();
+        self.freed.wait_while_for(&mut used, full, TICK);
         if full(&mut used) {
             return None;
         }
@@ -62,7 +59,7 @@ struct Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        *lock(&self.budget.used) -= self.bytes;
+        *self.budget.used.lock() -= self.bytes;
         self.budget.freed.notify_all();
     }
 }
@@ -84,19 +81,19 @@ impl Default for Meter {
 
 impl Meter {
     pub fn offered(&self) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if state.0 == 0 {
             state.1 = Instant::now();
         }
         state.0 += 1;
     }
     pub fn taken(&self, count: usize) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         *state = (state.0.saturating_sub(count), Instant::now());
     }
     /// How long data has been waiting without being taken.
     pub fn idle(&self) -> Option<Duration> {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         (state.0 > 0).then(|| state.1.elapsed())
     }
 }
@@ -129,12 +126,12 @@ impl Pipe {
 
     /// The file was opened.
     pub fn open(&self) {
-        lock(&self.state).open = true;
+        self.state.lock().open = true;
         self.changed.notify_all();
     }
 
     pub fn push(&self, chunk: Arc<Chunk>) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if !state.closed && state.end.is_none() {
             self.meter.offered();
             state.chunks.push_back(chunk);
@@ -146,13 +143,13 @@ impl Pipe {
     /// The file has ended. Only the first call counts.
     pub fn end(&self, end: Result<(), &io::Error>) {
         let end = end.map_err(|e| (e.kind(), e.to_string()));
-        lock(&self.state).end.get_or_insert(end);
+        self.state.lock().end.get_or_insert(end);
         self.changed.notify_all();
     }
 
     /// Ends the pipe and drops its content.
     pub fn close(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.closed = true;
         state.end.get_or_insert_with(|| Err((io::ErrorKind::BrokenPipe, "it is no longer being sent".into())));
         let left = std::mem::take(&mut state.chunks);
@@ -162,7 +159,7 @@ impl Pipe {
     }
 
     pub fn is_closed(&self) -> bool {
-        lock(&self.state).closed
+        self.state.lock().closed
     }
 
     /// Waits until the file was opened; an error if that failed.
@@ -177,12 +174,12 @@ impl Pipe {
     }
 
     fn wait(&self, until: impl Fn(&State) -> bool) -> io::Result<MutexGuard<'_, State>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         while !until(&state) {
             if self.progress.is_cancelled() {
                 return Err(io::Error::other("cancelled"));
             }
-            state = self.changed.wait_timeout(state, TICK).unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut state, TICK);
         }
         Ok(state)
     }
@@ -246,14 +243,14 @@ mod tests {
             into.open();
             for part in sent.chunks(300) {
                 into.push(shared.chunk(part, || false).unwrap());
-                assert!(*lock(&shared.used) <= 1000);
+                assert!(*shared.used.lock() <= 1000);
             }
             into.end(Ok(()));
         });
         let mut out = vec![];
         pipe.opener()().unwrap().read_to_end(&mut out).unwrap();
         writer.join().unwrap();
-        assert_eq!((out, meter.idle(), *lock(&budget.used)), (wanted, None, 0));
+        assert_eq!((out, meter.idle(), *budget.used.lock()), (wanted, None, 0));
     }
 
     #[test]
@@ -267,7 +264,7 @@ mod tests {
         drop(pipe.clone().opener());
         assert!(pipe.is_closed() && meter.idle().is_none());
         pipe.push(budget.chunk(&[0; 10], || false).unwrap());
-        assert_eq!(*lock(&budget.used), 0);
+        assert_eq!(*budget.used.lock(), 0);
     }
 
     #[test]

@@ -2,7 +2,6 @@
 
 use crate::{
     agent::{Act, Agent},
-    backup::pipe::lock,
     peers::{
         relay::{Received, Sender, send_source},
         seed::{Refusal, receive},
@@ -106,7 +105,7 @@ impl Shards {
     fn begin(&mut self, mtime: Time) -> Result<()> {
         let failure = |part: &mut Part| {
             let e = part.begin(mtime).err()?;
-            Some(lock(&part.refusal).take().unwrap_or(e).context(format!("shard {}", part.number)))
+            Some(part.refusal.lock().take().unwrap_or(e).context(format!("shard {}", part.number)))
         };
         let all = self.parts.iter_mut().filter_map(failure);
         all.reduce(|all, next| Error { message: format!("{}; {}", all.message, next.message), ..all }).map_or(Ok(()), Err)
@@ -129,7 +128,7 @@ impl Shards {
 impl Source for Shards {
     fn next(&mut self) -> Option<Result<Entry>> {
         let entry = self.next_entry();
-        entry.map_err(|e| self.parts.iter().find_map(|part| lock(&part.refusal).take()).unwrap_or(e)).transpose()
+        entry.map_err(|e| self.parts.iter().find_map(|part| part.refusal.lock().take()).unwrap_or(e)).transpose()
     }
 
     fn finish(&mut self) -> Result<Facts> {

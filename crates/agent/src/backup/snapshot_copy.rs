@@ -4,18 +4,19 @@
 //! file ([`Relay`]). All data is verified when it is read and again after it was written. The copy is published only
 //! after both sides have succeeded.
 
-use crate::backup::pipe::{Budget, Meter, Pipe, TICK, lock};
+use crate::backup::pipe::{Budget, Meter, Pipe, TICK};
 use mainstay_drivers::{
     progress::Progress,
     storage::{Entry, EntryKind, FileSink, Keep, Sink, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Source, Storage, Stored},
 };
 use mainstay_model::{BackupId, Error, ErrorCode, Result, backup::Facts};
+use parking_lot::{Condvar, Mutex};
 use std::{
     collections::HashMap,
     io,
     path::{Path, PathBuf},
     sync::{
-        Arc, Condvar, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -129,7 +130,7 @@ impl Relay {
 
     /// The receiving side needs a file.
     fn ask(&self, path: &Path) -> Arc<Pipe> {
-        let mut files = lock(&self.files);
+        let mut files = self.files.lock();
         let pipe = files.given.remove(path).unwrap_or_else(|| {
             let pipe = Pipe::new(&self.meter, &self.progress);
             files.asked.insert(path.to_owned(), pipe.clone());
@@ -145,7 +146,7 @@ impl Relay {
 
     /// The sending side has a file. Does not wait if the file is already needed.
     fn give(&self, path: &Path) -> io::Result<Arc<Pipe>> {
-        let mut files = lock(&self.files);
+        let mut files = self.files.lock();
         loop {
             if let Some(pipe) = files.asked.remove(path) {
                 return Ok(pipe);
@@ -158,7 +159,7 @@ impl Relay {
                 files.given.insert(path.to_owned(), pipe.clone());
                 return Ok(pipe);
             }
-            files = self.came.wait_timeout(files, TICK).unwrap_or_else(PoisonError::into_inner).0;
+            self.came.wait_for(&mut files, TICK);
         }
     }
 
@@ -167,7 +168,7 @@ impl Relay {
         if outcome.is_err() && !self.stopped.load(Ordering::Acquire) {
             self.broke_first.store(true, Ordering::Release);
         }
-        lock(&self.outcome).get_or_insert(outcome);
+        self.outcome.lock().get_or_insert(outcome);
         self.ended.notify_all();
         self.break_off();
     }
@@ -179,7 +180,7 @@ impl Relay {
     }
 
     fn is_over(&self) -> bool {
-        self.stopped.load(Ordering::Acquire) || lock(&self.outcome).is_some()
+        self.stopped.load(Ordering::Acquire) || self.outcome.lock().is_some()
     }
 
     fn broke_first(&self) -> bool {
@@ -188,7 +189,7 @@ impl Relay {
 
     fn break_off(&self) {
         let why = io::Error::other("the source storage did not send it");
-        lock(&self.files).asked.values().for_each(|pipe| pipe.end(Err(&why)));
+        self.files.lock().asked.values().for_each(|pipe| pipe.end(Err(&why)));
     }
 }
 
@@ -265,12 +266,12 @@ impl Source for Given {
 
     /// The result of the sending side.
     fn finish(&mut self) -> Result<Facts> {
-        let mut outcome = lock(&self.relay.outcome);
+        let mut outcome = self.relay.outcome.lock();
         loop {
             match &*outcome {
                 Some(given) => return given.clone().map(|()| self.facts.clone()),
                 None if self.relay.progress.is_cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "the copy was cancelled")),
-                None => outcome = self.relay.ended.wait_timeout(outcome, TICK).unwrap_or_else(PoisonError::into_inner).0,
+                None => _ = self.relay.ended.wait_for(&mut outcome, TICK),
             }
         }
     }

@@ -5,12 +5,12 @@
 //! could ask for the next one, it is not taking data. Before its first call and after the end of the source it has
 //! other work, for which the limit is longer.
 
-use crate::backup::pipe::lock;
 use mainstay_drivers::storage::{Entry, EntryKind, Keeper, Opener, Source};
 use mainstay_model::{Error, ErrorCode, Result, backup::Facts};
+use parking_lot::Mutex;
 use std::{
     io::{self, Read},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -34,25 +34,25 @@ struct State {
 
 impl StallWatchdog {
     fn note(&self, change: impl FnOnce(&mut State)) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         change(&mut state);
         state.since = Some(Instant::now());
     }
 
     /// How long the storage has not taken data that was available.
     pub fn idle(&self) -> Option<Duration> {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         let waits = state.ended || state.reading > 0 || state.held == 0 && state.asking > 0;
         state.since.filter(|_| !waits).map(|since| since.elapsed())
     }
 
     /// Ends the source, so that a storage that continues later publishes nothing.
     pub fn close(&self) {
-        lock(&self.0).closed = true;
+        self.0.lock().closed = true;
     }
 
     fn is_closed(&self) -> bool {
-        lock(&self.0).closed
+        self.0.lock().closed
     }
 
     /// Counts a read, unless the source was ended.

@@ -1,7 +1,6 @@
 //! For how long the control plane has not called this agent.
 
-use crate::backup::pipe::lock;
-use std::sync::Mutex;
+use parking_lot::Mutex;
 
 #[derive(Default)]
 pub(crate) struct Calls(Mutex<Heard>);
@@ -18,20 +17,20 @@ pub(crate) struct Heard {
 
 impl Calls {
     pub fn note(&self) {
-        *lock(&self.0) = Heard { silent_seconds: 0, was_called: true, is_reported: false };
+        *self.0.lock() = Heard { silent_seconds: 0, was_called: true, is_reported: false };
     }
 
     pub fn note_reported(&self) {
-        lock(&self.0).is_reported = true;
+        self.0.lock().is_reported = true;
     }
 
     pub fn heard(&self) -> Heard {
-        *lock(&self.0)
+        *self.0.lock()
     }
 
     /// Call it once a second.
     pub fn tick(&self) -> Heard {
-        let mut heard = lock(&self.0);
+        let mut heard = self.0.lock();
         heard.silent_seconds = heard.silent_seconds.saturating_add(1);
         *heard
     }

@@ -2,7 +2,6 @@
 
 use crate::{
     agent::{Act, Agent},
-    backup::pipe::lock,
     host::files::blocking,
     text,
 };
@@ -130,7 +129,7 @@ impl Agent {
             return Ok(Some(record.plan.port));
         }
         let asked = SocketAddr::new(verb.address, verb.port);
-        if lock(&self.far_nodes).iter().any(|far| Some(&far.node) == verb.node.as_ref() && far.address == asked) {
+        if self.far_nodes.lock().iter().any(|far| Some(&far.node) == verb.node.as_ref() && far.address == asked) {
             return Ok(Some(verb.port));
         }
         let Some(cluster) = &verb.cluster else { return Ok(None) };

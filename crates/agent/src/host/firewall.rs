@@ -5,7 +5,6 @@
 
 use crate::{
     agent::Agent,
-    backup::pipe::lock,
     host::{
         files::read_json,
         installation::Installation,
@@ -81,7 +80,7 @@ impl Agent {
             users.extend(Owner::of(self.node(&plan).await?.installed.user.as_deref())?.map(|owner| owner.uid()));
             ports.push((plan.address, plan.port));
         }
-        let far: Vec<_> = lock(&self.far_nodes).iter().filter(|far| far.cluster == route.cluster).map(|far| far.address).collect();
+        let far: Vec<_> = self.far_nodes.lock().iter().filter(|far| far.cluster == route.cluster).map(|far| far.address).collect();
         users.extend(users::ALL.iter().filter_map(|runs| self.own_user(&route.cluster, *runs)).map(|owner| owner.uid()));
         users.extend(Owner::of(self.parts.engine_user.as_deref())?.map(|owner| owner.uid()));
         users.extend(self.pooler_dir(&route.cluster).metadata().ok().map(|dir| dir.uid()).filter(|uid| *uid != 0));
@@ -97,7 +96,7 @@ impl Agent {
         let has_peers = |plan: &&NodePlan| plan.peers.is_some() || plan.shard.is_some();
         let Some(one) = plans.iter().find(has_peers).filter(|_| !self.peer_ports(engine).have_login) else { return BTreeSet::new() };
         let mut nodes: Vec<_> = plans.iter().map(|plan| (plan.id.clone(), (plan.address, plan.port).into())).collect();
-        nodes.extend(lock(&self.far_nodes).iter().filter(|far| far.cluster == one.cluster).map(|far| (far.node.clone(), far.address)));
+        nodes.extend(self.far_nodes.lock().iter().filter(|far| far.cluster == one.cluster).map(|far| (far.node.clone(), far.address)));
         nodes.into_iter().flat_map(|(node, address)| self.peer_addresses(engine, &node, address)).collect()
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Anybody may ask, so a request causes no work and the answer names nothing.
 
-use crate::{agent::Agent, backup::pipe::lock};
+use crate::agent::Agent;
 use futures::{StreamExt, stream::FuturesUnordered};
 use mainstay_gateway::boot_time;
 use mainstay_model::{ErrorCode, fleet::HEALTH_PORT};
@@ -49,7 +49,7 @@ impl Agent {
     }
 
     fn address_among_hosts(&self) -> Option<IpAddr> {
-        let setup = lock(&self.leads.setup);
+        let setup = self.leads.setup.lock();
         setup
             .coordination
             .listen
@@ -59,8 +59,8 @@ impl Agent {
 
     /// `None` without an etcd.
     pub(crate) fn etcd_answers(&self) -> Option<bool> {
-        let coordination = lock(&self.leads.setup).coordination.clone();
-        coordination.has_etcd().then(|| lock(&self.leads.etcd_heard_at).is_some_and(|at| boot_time() < at + coordination.lease_ms()))
+        let coordination = self.leads.setup.lock().coordination.clone();
+        coordination.has_etcd().then(|| self.leads.etcd_heard_at.lock().is_some_and(|at| boot_time() < at + coordination.lease_ms()))
     }
 
     async fn health(&self) -> Health {
@@ -69,7 +69,7 @@ impl Agent {
             return Ok(());
         }
         // Without a majority of etcd, hosts that reach each other still serve. A refusal is an answer too.
-        let peers: Vec<_> = lock(&self.leads.peers).values().cloned().collect();
+        let peers: Vec<_> = self.leads.peers.lock().values().cloned().collect();
         let ask = |peer: mainstay_rpc::Agent| async move {
             !peer.look(&CoversFirstHost {}).await.is_err_and(|e| e.code == ErrorCode::AgentUnreachable)
         };

@@ -2,7 +2,6 @@
 
 use crate::{
     agent::{Act, Agent},
-    backup::pipe::lock,
     host::{
         files::{blocking, read_json, remove_file, write_json},
         peer_ports::Expanded,
@@ -82,7 +81,7 @@ impl Agent {
         let problems = set?;
         let far: Vec<_> = verb.tunnels.far.into_iter().filter(|far| !problems.contains_key(&far.address)).collect();
         let placed = |nodes: &[FarNode]| nodes.iter().map(|far| (far.cluster.clone(), far.address)).collect::<BTreeSet<_>>();
-        let (now, before) = (placed(&far), placed(&std::mem::replace(&mut *lock(&self.far_nodes), far)));
+        let (now, before) = (placed(&far), placed(&std::mem::replace(&mut *self.far_nodes.lock(), far)));
         for cluster in now.symmetric_difference(&before).map(|(cluster, _)| cluster).collect::<BTreeSet<_>>() {
             self.guard_again(cluster).await;
         }

@@ -2,7 +2,6 @@
 
 use crate::{
     agent::{Act, Agent},
-    backup::pipe::lock,
     lead::state::Shared,
     node::registry::Record,
 };
@@ -16,7 +15,7 @@ impl Agent {
         };
         let mut nodes = futures::future::join_all(self.registry.all().into_iter().map(node)).await;
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
-        let hosts = lock(&self.leads.setup).coordination.hosts.clone();
+        let hosts = self.leads.setup.lock().coordination.hosts.clone();
         let primary = |Shared { members, seen, .. }: &Shared| {
             let key = &seen.as_ref().filter(|seen| !seen.key.paused)?.key;
             let (node, name) = (members.nodes.get(&key.by)?, |id: &NodeId| Some(members.nodes.get(id)?.name.clone()));
@@ -28,7 +27,7 @@ impl Agent {
                 replaced,
             })
         };
-        let mut primaries: Vec<_> = lock(&self.leads.clusters).values().filter_map(primary).collect();
+        let mut primaries: Vec<_> = self.leads.clusters.lock().values().filter_map(primary).collect();
         primaries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(HostReport { first_host_silent_seconds: self.calls.heard().silent_seconds, etcd_answers: self.etcd_answers(), nodes, primaries })
     }

@@ -2,7 +2,6 @@
 
 use crate::{
     agent::{Act, Agent},
-    backup::pipe::lock,
     host::{
         calls::Heard,
         files::{blocking, read_json, remove_file, write_json},
@@ -100,7 +99,7 @@ impl Agent {
         if *sends_first && heard.silent_seconds < SILENT_SECONDS + SECOND_WAITS_SECONDS {
             return false;
         }
-        let Some(partner) = lock(&self.leads.peers).get(partner).cloned() else { return true };
+        let Some(partner) = self.leads.peers.lock().get(partner).cloned() else { return true };
         !matches!(timeout(PARTNER_TIMEOUT, partner.look(&CoversFirstHost {})).await, Ok(Ok(true)))
     }
 }

@@ -1,19 +1,16 @@
 //! The top queries of one node over time: a file for each day, with one line of JSON for each interval.
 
 use super::limits::shown_query;
-use crate::{
-    backup::pipe::lock,
-    host::files::{at, own_dir},
-};
+use crate::host::files::{at, own_dir};
 use mainstay_model::{Error, Result, Time, workload::QueryStats};
 use mainstay_rpc::verbs::FoundQueries;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{HashMap, HashSet},
     fs,
     io::{BufRead, BufReader, ErrorKind, Write},
     path::PathBuf,
-    sync::Mutex,
 };
 
 const DAYS: i64 = 7;
@@ -90,7 +87,7 @@ impl History {
     }
 
     pub fn append(&self, mut interval: Interval) -> Result<()> {
-        let (today, mut written) = (day(interval.to), lock(&self.written));
+        let (today, mut written) = (day(interval.to), self.written.lock());
         if written.0 != today {
             own_dir(&self.dir, 0o700)?;
             self.days().filter(|(day, _)| *day < today - DAYS).try_for_each(|(_, file)| fs::remove_file(file))?;

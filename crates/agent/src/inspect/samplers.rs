@@ -4,18 +4,15 @@ use super::{
     limits::in_time,
     query_history::{History, Totals},
 };
-use crate::{backup::pipe::lock, host::files::blocking};
+use crate::host::files::blocking;
 use mainstay_drivers::{
     engine::{Engine, Node},
     workload::{Counters, Statements, Workload},
 };
 use mainstay_model::{NodeId, Result, Time, workload::Rates};
 use mainstay_rpc::verbs::FoundQueries;
-use std::{
-    collections::HashMap,
-    path::PathBuf,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, path::PathBuf, sync::Arc};
 
 const COUNTERS_SECONDS: f64 = 14.0;
 const SIZE_SECONDS: f64 = 59.0;
@@ -58,13 +55,13 @@ impl Samplers {
     fn get(&self, node: &NodeId) -> Arc<Sampler> {
         let history = || Arc::new(History::new(self.dir.join(node.as_str())));
         let new = || Arc::new(Sampler { latest: Mutex::default(), queries: Default::default(), history: history() });
-        lock(&self.nodes).entry(node.clone()).or_insert_with(new).clone()
+        self.nodes.lock().entry(node.clone()).or_insert_with(new).clone()
     }
 
     /// The latest rates, and whether the caller should [`sample`](Self::sample) now.
     pub fn rates(&self, node: &NodeId, now: Time) -> (Rates, bool) {
         let sampler = self.get(node);
-        let mut latest = lock(&sampler.latest);
+        let mut latest = sampler.latest.lock();
         let should_sample = is_due(latest.began_at, now, COUNTERS_SECONDS);
         if should_sample {
             latest.began_at = Some(now);
@@ -97,7 +94,7 @@ impl Samplers {
 
     pub async fn forget(&self, node: &NodeId) -> Result<()> {
         let history = self.get(node).history.clone();
-        lock(&self.nodes).remove(node);
+        self.nodes.lock().remove(node);
         blocking(move || history.remove()).await
     }
 }
@@ -114,7 +111,7 @@ impl Sampler {
     async fn sample(&self, workload: &dyn Workload, node: &Node, clock: fn() -> Time) -> Result<()> {
         let (counters, now) = (workload.counters(node).await?, clock());
         let is_size_due = {
-            let mut latest = lock(&self.latest);
+            let mut latest = self.latest.lock();
             let previous = latest.counters.map_or(counters, |(_, previous)| previous);
             let grown = latest.rates.counters.unwrap_or_default().plus_growth(previous, counters);
             let before = latest.counters.replace((now, counters)).filter(|(at, _)| !is_due(Some(*at), now, STALE_SECONDS));
@@ -124,7 +121,7 @@ impl Sampler {
         };
         if is_size_due {
             let bytes = workload.data_bytes(node).await.ok();
-            let mut latest = lock(&self.latest);
+            let mut latest = self.latest.lock();
             (latest.rates.data_bytes, latest.sized_at) = (bytes, Some(now));
         }
         self.sample_queries(workload, node, now).await

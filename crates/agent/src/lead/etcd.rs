@@ -3,7 +3,6 @@
 
 use crate::{
     agent::Agent,
-    backup::pipe::lock,
     host::files::blocking,
     lead::{state::Setup, urgent::PRIORITY},
     node::volumes::remove_tree,
@@ -34,14 +33,14 @@ impl Agent {
 
     /// Whether this host is a member, with the program in this directory.
     pub(crate) fn runs_etcd_from(&self, dir: &Path) -> bool {
-        let setup = lock(&self.leads.setup).clone();
+        let setup = self.leads.setup.lock().clone();
         let is_member = setup.own.as_ref().is_some_and(|own| setup.coordination.etcd.contains(own));
         is_member && self.etcd_program().is_some_and(|program| program.starts_with(dir))
     }
 
     /// Runs if this host is a member, and does not otherwise.
     pub(crate) async fn keep_etcd(&self) -> Result<()> {
-        let (setup, id) = (lock(&self.leads.setup).clone(), InstanceId(INSTANCE.into()));
+        let (setup, id) = (self.leads.setup.lock().clone(), InstanceId(INSTANCE.into()));
         if !setup.own.as_ref().is_some_and(|own| setup.coordination.etcd.contains(own)) {
             return self.end_etcd().await;
         }

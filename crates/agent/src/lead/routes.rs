@@ -1,6 +1,6 @@
 //! Where this host's endpoints lead: as the control plane said, but to the primary that the key names.
 
-use crate::{agent::Agent, backup::pipe::lock, lead::state::Shared};
+use crate::{agent::Agent, lead::state::Shared};
 use mainstay_gateway::boot_time;
 use mainstay_model::{
     ClusterId, NodeId, Result,
@@ -39,7 +39,7 @@ impl Agent {
     /// Takes in a value of the key, from wherever it comes.
     pub(crate) async fn note_key(&self, cluster: &ClusterId, value: &Versioned) -> Result<()> {
         for local in self.leads.locals_of(cluster) {
-            lock(&local.lead).saw(value, boot_time());
+            local.lead.lock().saw(value, boot_time());
             local.wake.notify_one();
         }
         let _changing = self.leads.changing.lock().await;
@@ -52,7 +52,7 @@ impl Agent {
         if is_news {
             self.keep_shared(shared).await?;
         } else {
-            lock(&self.leads.clusters).insert(cluster.clone(), shared);
+            self.leads.clusters.lock().insert(cluster.clone(), shared);
         }
         Ok(())
     }
@@ -64,7 +64,7 @@ impl Agent {
             None => RouteStatus::default(),
         };
         self.leads.save(shared.members.cluster.as_str(), Some(shared.clone())).await?;
-        lock(&self.leads.clusters).insert(shared.members.cluster.clone(), shared);
+        self.leads.clusters.lock().insert(shared.members.cluster.clone(), shared);
         Ok(status)
     }
 
@@ -86,7 +86,7 @@ impl Agent {
         }
         let _changing = self.leads.changing.lock().await;
         self.leads.save::<Shared>(cluster.as_str(), None).await?;
-        lock(&self.leads.clusters).remove(cluster);
+        self.leads.clusters.lock().remove(cluster);
         Ok(())
     }
 }

@@ -2,7 +2,6 @@
 
 use crate::{
     agent::Agent,
-    backup::pipe::lock,
     lead::{state::Local, urgent::pass_on_panic},
 };
 use mainstay_coordination::{Action, Engine, Lead, Own, Sign, Silence};
@@ -30,7 +29,7 @@ const PEER_LIMIT: Duration = Duration::from_secs(4);
 
 impl Local {
     fn tell(&self, tell: impl FnOnce(&mut Lead, u64)) {
-        tell(&mut lock(&self.lead), boot_time());
+        tell(&mut self.lead.lock(), boot_time());
         self.wake.notify_one();
     }
 }
@@ -63,7 +62,7 @@ impl Agent {
     }
 
     fn members_with(&self, local: &Local) -> Option<Members> {
-        let stays = |members: &Members| members.nodes.contains_key(&local.id) || lock(&local.lead).kept.led.is_some();
+        let stays = |members: &Members| members.nodes.contains_key(&local.id) || local.lead.lock().kept.led.is_some();
         self.leads
             .shared(&local.cluster)
             .map(|shared| shared.members)
@@ -73,7 +72,7 @@ impl Agent {
     /// What touches the engine runs on `usual`, so that it delays no renewal and no process inherits this thread's priority.
     async fn step(self: Arc<Self>, local: Arc<Local>, usual: Handle) {
         while let Some(members) = self.members_with(&local) {
-            let actions = lock(&local.lead).step(&members, boot_time());
+            let actions = local.lead.lock().step(&members, boot_time());
             let applied = self.apply(&local).await.inspect_err(|e| tracing::warn!(node = %local.id, "failover is held up: {e}"));
             for action in actions {
                 let runtime =
@@ -88,7 +87,7 @@ impl Agent {
     pub(crate) async fn apply(&self, local: &Local) -> Result<()> {
         let mut applied = local.applied.lock().await;
         let (kept, own) = {
-            let lead = lock(&local.lead);
+            let lead = local.lead.lock();
             (lead.kept.clone(), lead.own_gate())
         };
         // A gate is closed even if the disk is full; it is opened only after that was saved.
@@ -144,7 +143,7 @@ impl Agent {
                 };
                 tracing::warn!("{name} {detail}");
                 if self.runs(&local.id).await.unwrap_or(true) {
-                    lock(&self.leads.kills).insert(local.id.clone(), Crash { at: (self.parts.clock)(), detail: detail.into() });
+                    self.leads.kills.lock().insert(local.id.clone(), Crash { at: (self.parts.clock)(), detail: detail.into() });
                 }
                 let _ = self.kill(&local.id).await.inspect_err(|e| tracing::error!("{name} could not be killed: {e}"));
             }
@@ -157,7 +156,7 @@ impl Agent {
     }
 
     async fn write_key(&self, local: &Local, revision: i64, key: &Key) -> Option<i64> {
-        let etcd = lock(&self.leads.etcd).clone();
+        let etcd = self.leads.etcd.lock().clone();
         let written = match etcd {
             // An answer of an etcd that was replaced meanwhile says nothing about the new one.
             Some(etcd) => etcd.replace(&local.cluster, revision, key).await.ok().flatten().filter(|_| self.leads.is_current(&etcd)),
@@ -177,7 +176,7 @@ impl Agent {
         node: &NodeId,
         here: impl AsyncFnOnce(V) -> Result<V::Reply>,
     ) -> Option<V::Reply> {
-        let peer = lock(&self.leads.peers).get(&members.nodes.get(node)?.host).cloned();
+        let peer = self.leads.peers.lock().get(&members.nodes.get(node)?.host).cloned();
         match peer {
             Some(peer) => timeout(PEER_LIMIT, peer.look(&verb)).await.ok()?.ok(),
             None => here(verb).await.ok(),
@@ -185,16 +184,16 @@ impl Agent {
     }
 
     pub(crate) fn promise_here(&self, verb: Promise) -> Result<bool> {
-        Ok(self.leads.local(&verb.node).is_some_and(|local| lock(&local.lead).promise(verb.epoch, boot_time())))
+        Ok(self.leads.local(&verb.node).is_some_and(|local| local.lead.lock().promise(verb.epoch, boot_time())))
     }
 
     pub(crate) async fn seal_here(&self, verb: Seal) -> Result<Option<Sealed>> {
         let Some(local) = self.leads.local(&verb.node) else { return Ok(None) };
-        if !lock(&local.lead).seal(verb.epoch, &verb.primary, boot_time()) {
+        if !local.lead.lock().seal(verb.epoch, &verb.primary, boot_time()) {
             return Ok(None);
         }
         self.apply(&local).await?;
-        let as_primary = lock(&local.lead).as_sealed_primary();
+        let as_primary = local.lead.lock().as_sealed_primary();
         if as_primary.is_some() {
             return Ok(as_primary);
         }

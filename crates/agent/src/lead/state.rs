@@ -1,9 +1,6 @@
 //! What the agent knows of other hosts and of each cluster's key, in memory and in `agent/lead/`.
 
-use crate::{
-    backup::pipe::lock,
-    host::files::{blocking, own_dir, read_json, remove_file, write_json},
-};
+use crate::host::files::{blocking, own_dir, read_json, remove_file, write_json};
 use mainstay_coordination::{Etcd, Kept, Lead};
 use mainstay_drivers::endpoint::Endpoint;
 use mainstay_model::{
@@ -12,12 +9,9 @@ use mainstay_model::{
     node::Crash,
     route::ClusterRoute,
 };
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::{
-    collections::BTreeMap,
-    path::PathBuf,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 use tokio::runtime::Handle;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -88,7 +82,7 @@ impl Leads {
     }
 
     pub fn urgent(&self) -> Handle {
-        lock(&self.urgent).clone().unwrap_or_else(Handle::current)
+        self.urgent.lock().clone().unwrap_or_else(Handle::current)
     }
 
     pub fn kept(&self, node: &NodeId) -> Result<Kept> {
@@ -103,30 +97,30 @@ impl Leads {
     }
 
     pub fn is_current(&self, etcd: &Arc<Etcd>) -> bool {
-        lock(&self.etcd).as_ref().is_some_and(|current| Arc::ptr_eq(current, etcd))
+        self.etcd.lock().as_ref().is_some_and(|current| Arc::ptr_eq(current, etcd))
     }
 
     /// The node gets other data, which may say that the engine is to wait for replicas.
     pub fn note_old_data(&self, node: &NodeId) {
-        self.local(node).into_iter().for_each(|local| lock(&local.lead).kept.waits = true);
+        self.local(node).into_iter().for_each(|local| local.lead.lock().kept.waits = true);
     }
 
     pub fn shared(&self, cluster: &ClusterId) -> Option<Shared> {
-        lock(&self.clusters).get(cluster).cloned()
+        self.clusters.lock().get(cluster).cloned()
     }
 
     pub fn local(&self, node: &NodeId) -> Option<Arc<Local>> {
-        lock(&self.locals).get(node).cloned()
+        self.locals.lock().get(node).cloned()
     }
 
     pub fn locals_of(&self, cluster: &ClusterId) -> Vec<Arc<Local>> {
-        lock(&self.locals).values().filter(|local| local.cluster == *cluster).cloned().collect()
+        self.locals.lock().values().filter(|local| local.cluster == *cluster).cloned().collect()
     }
 
     /// The node was fenced. It is started again only with other data, whatever the key says.
     pub async fn end_lead(&self, node: &NodeId, endpoint: &dyn Endpoint) -> Result<()> {
         if let Some(local) = self.local(node) {
-            lock(&local.lead).fenced();
+            local.lead.lock().fenced();
         } else if self.kept(node)? != Kept::default() {
             endpoint.set_gates(node, &[]).await?;
             self.save::<Kept>(node.as_str(), None).await?;
@@ -137,7 +131,7 @@ impl Leads {
     /// Whether the node may be started: not as a primary that another node may have replaced.
     pub fn may_run(&self, node: &NodeId) -> bool {
         match self.local(node) {
-            Some(local) => lock(&local.lead).may_run(mainstay_gateway::boot_time()),
+            Some(local) => local.lead.lock().may_run(mainstay_gateway::boot_time()),
             None => self.kept(node).is_ok_and(|kept| kept.led.is_none()),
         }
     }

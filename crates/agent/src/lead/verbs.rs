@@ -2,7 +2,6 @@
 
 use crate::{
     agent::{Act, Agent},
-    backup::pipe::lock,
     lead::state::{Setup, Shared},
 };
 use mainstay_coordination::{Etcd, Kept, Lead, Work};
@@ -24,13 +23,13 @@ const MODE_TIMEOUT: Duration = Duration::from_secs(5);
 impl Agent {
     /// The other hosts of the installation, as far as this one was told.
     pub fn peers(&self) -> Vec<HostId> {
-        lock(&self.leads.peers).keys().cloned().collect()
+        self.leads.peers.lock().keys().cloned().collect()
     }
 
     pub(crate) async fn set_coordination(&self, verb: SetCoordination, _: &Act) -> Result<Done> {
         let _changing = self.leads.changing_etcd.lock().await;
         let (before, mut setup) =
-            (lock(&self.leads.setup).clone(), Setup { own: Some(verb.own), coordination: verb.coordination, login: verb.login });
+            (self.leads.setup.lock().clone(), Setup { own: Some(verb.own), coordination: verb.coordination, login: verb.login });
         if setup.coordination.life < before.coordination.life && setup.coordination.has_etcd() {
             let sentence = "etcd was rebuilt after the time that Mainstay's own database is from; run `mainstay coordination rebuild`";
             return Err(Error::conflict(ErrorCode::StaleGeneration, sentence));
@@ -42,14 +41,14 @@ impl Agent {
         if setup != before {
             if setup.coordination.life > before.coordination.life {
                 // Every state machine of the new life has its lease, also one that is created before the setup is saved.
-                lock(&self.leads.setup).coordination.lease_ms = setup.coordination.lease_ms;
+                self.leads.setup.lock().coordination.lease_ms = setup.coordination.lease_ms;
                 self.end_etcd().await?;
                 self.begin_life(&verb.primaries).await?;
             } else if setup.coordination.removed != before.coordination.removed {
                 self.stop_etcd().await?;
             }
             self.leads.save("setup", Some(setup.clone())).await?;
-            *lock(&self.leads.setup) = setup;
+            *self.leads.setup.lock() = setup;
             self.connect_peers();
         }
         // It is tried again and again. Until this verb succeeds, the host gets no endpoints.
@@ -59,17 +58,17 @@ impl Agent {
 
     /// No key counts any more. A node that led goes on if the control plane names it, and is fenced otherwise.
     async fn begin_life(&self, primaries: &[NodeId]) -> Result<()> {
-        let locals: Vec<_> = lock(&self.leads.locals).values().cloned().collect();
+        let locals: Vec<_> = self.leads.locals.lock().values().cloned().collect();
         for local in locals {
-            let before = lock(&local.lead).kept.clone();
+            let before = local.lead.lock().kept.clone();
             if let Some(shared) = self.leads.shared(&local.cluster).filter(|_| before.led.is_some() && !primaries.contains(&local.id)) {
                 self.work(&local.id, &Work::Fence, &shared.members).await?;
             }
-            *lock(&local.lead) = Lead::new(local.id.clone(), Kept { waits: before.waits, ..Kept::default() }, self.timing(), boot_time());
+            *local.lead.lock() = Lead::new(local.id.clone(), Kept { waits: before.waits, ..Kept::default() }, self.timing(), boot_time());
             self.apply(&local).await?;
         }
         let _changing = self.leads.changing.lock().await;
-        let all: Vec<Shared> = lock(&self.leads.clusters).values().cloned().collect();
+        let all: Vec<Shared> = self.leads.clusters.lock().values().cloned().collect();
         for shared in all {
             // Endpoints stay as they lead until the control plane sends a route.
             self.keep_shared(Shared { seen: None, route: None, ..shared }).await?;
@@ -103,7 +102,7 @@ impl Agent {
         let deadline = Instant::now() + MODE_TIMEOUT;
         self.leads.local(primary).inspect(|local| local.look_now.notify_one());
         while self.runs(primary).await?
-            && !self.leads.local(primary).is_some_and(|local| lock(&local.lead).keeps_mode(members, boot_time()))
+            && !self.leads.local(primary).is_some_and(|local| local.lead.lock().keeps_mode(members, boot_time()))
         {
             match Instant::now() >= deadline {
                 true if members.replication == Replication::Strict => {
@@ -120,7 +119,7 @@ impl Agent {
     }
 
     pub(crate) async fn leaders(&self, _: Leaders, _: &Act) -> Result<BTreeMap<ClusterId, Versioned>> {
-        Ok(lock(&self.leads.clusters).iter().filter_map(|(id, shared)| Some((id.clone(), shared.seen.clone()?))).collect())
+        Ok(self.leads.clusters.lock().iter().filter_map(|(id, shared)| Some((id.clone(), shared.seen.clone()?))).collect())
     }
 
     pub(crate) async fn take_key(&self, verb: NoteKey, _: &Act) -> Result<Done> {
@@ -128,7 +127,7 @@ impl Agent {
     }
 
     pub(crate) async fn check_etcd(&self, _: CheckEtcd, _: &Act) -> Result<EtcdHealth> {
-        let (names, etcd) = (lock(&self.leads.setup).coordination.members(), lock(&self.leads.etcd).clone());
+        let (names, etcd) = (self.leads.setup.lock().coordination.members(), self.leads.etcd.lock().clone());
         let mut health = EtcdHealth { is_installed: self.etcd_program().is_some(), ..EtcdHealth::default() };
         if let Some(etcd) = &etcd {
             let ask = |member| async move { Ok::<_, Error>((etcd.health(member).await?, etcd.doubt(member).await).1) };
@@ -147,7 +146,9 @@ impl Agent {
     }
 
     fn etcd(&self) -> Result<Arc<Etcd>> {
-        lock(&self.leads.etcd)
+        self.leads
+            .etcd
+            .lock()
             .clone()
             .ok_or_else(|| Error::unavailable(ErrorCode::EtcdUnreachable, "etcd is being rebuilt; try again in a moment"))
     }

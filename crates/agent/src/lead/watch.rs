@@ -2,7 +2,6 @@
 
 use crate::{
     agent::Agent,
-    backup::pipe::lock,
     host::network::{dial, dial_foreign},
     lead::{
         state::{Local, Setup},
@@ -22,11 +21,11 @@ impl Agent {
     /// Never returns. On one machine there is nothing to do.
     pub async fn lead(self: Arc<Self>) {
         let urgent = Urgent::start();
-        *lock(&self.leads.urgent) = Some(urgent.handle());
+        *self.leads.urgent.lock() = Some(urgent.handle());
         self.connect_peers();
         let member = async {
             loop {
-                if lock(&self.leads.setup).own.is_some() {
+                if self.leads.setup.lock().own.is_some() {
                     let _changing = self.leads.changing_etcd.lock().await;
                     let _ = self.keep_etcd().await.inspect_err(|e| tracing::warn!("this host's member of etcd does not run: {e}"));
                 }
@@ -39,7 +38,7 @@ impl Agent {
 
     /// A new connection, which is made when it is first used.
     pub(crate) fn dial_peer(&self, host: &HostId) -> Option<mainstay_rpc::Agent> {
-        let address = *lock(&self.leads.setup).coordination.hosts.get(host)?;
+        let address = *self.leads.setup.lock().coordination.hosts.get(host)?;
         Some(mainstay_rpc::Agent::dialing(
             dial(&self.parts.data_dir, (address, AGENT_PORT).into(), Some(host)),
             "its agent does not answer",
@@ -50,16 +49,16 @@ impl Agent {
     pub(crate) fn connect_peers(&self) {
         let urgent = self.leads.urgent();
         let _entered = urgent.enter();
-        let Setup { own, coordination, login } = lock(&self.leads.setup).clone();
+        let Setup { own, coordination, login } = self.leads.setup.lock().clone();
         let address = |host| coordination.listen.filter(|_| Some(host) == own.as_ref()).or(coordination.hosts.get(host).copied());
         let to = |host, port| Some(dial(&self.parts.data_dir, (address(host)?, port).into(), Some(host)));
         let others = coordination.hosts.keys().filter(|host| Some(*host) != own.as_ref());
         let peers = others.filter_map(|host| Some((host.clone(), self.dial_peer(host)?))).collect();
-        *lock(&self.leads.peers) = peers;
+        *self.leads.peers.lock() = peers;
         let external = login.iter().flat_map(|login| coordination.external.iter().map(|to| dial_foreign(login, to)));
         let members: Vec<_> =
             coordination.etcd.iter().filter_map(|host| to(host, ETCD_PORT)).chain(external).map(mainstay_rpc::channel).collect();
-        *lock(&self.leads.etcd) = (!members.is_empty()).then(|| Arc::new(Etcd::new(members, coordination.life, coordination.lease_ms())));
+        *self.leads.etcd.lock() = (!members.is_empty()).then(|| Arc::new(Etcd::new(members, coordination.life, coordination.lease_ms())));
     }
 
     async fn read_keys(self: Arc<Self>) {
@@ -67,17 +66,17 @@ impl Agent {
         let (mut revision, mut read_for) = (0, (0, vec![], vec![]));
         loop {
             sleep(READ_EVERY).await;
-            let Some(etcd) = lock(&self.leads.etcd).clone() else { continue };
-            let life = lock(&self.leads.setup).coordination.life;
-            let locals: Vec<Arc<Local>> = lock(&self.leads.locals).values().cloned().collect();
-            let now_for = (life, lock(&self.leads.clusters).keys().cloned().collect(), locals.iter().map(|l| l.id.clone()).collect());
+            let Some(etcd) = self.leads.etcd.lock().clone() else { continue };
+            let life = self.leads.setup.lock().coordination.life;
+            let locals: Vec<Arc<Local>> = self.leads.locals.lock().values().cloned().collect();
+            let now_for = (life, self.leads.clusters.lock().keys().cloned().collect(), locals.iter().map(|l| l.id.clone()).collect());
             let Ok((now, changed)) = etcd.since(if now_for == read_for { revision } else { 0 }).await else { continue };
             let _life = self.leads.changing_etcd.lock().await;
             if !self.leads.is_current(&etcd) {
                 continue;
             }
-            *lock(&self.leads.etcd_heard_at) = Some(boot_time());
-            locals.iter().for_each(|local| lock(&local.lead).heard_etcd(boot_time()));
+            *self.leads.etcd_heard_at.lock() = Some(boot_time());
+            locals.iter().for_each(|local| local.lead.lock().heard_etcd(boot_time()));
             let mut is_noted = true;
             for (cluster, value) in changed {
                 is_noted &=
@@ -92,7 +91,7 @@ impl Agent {
     async fn run_leads(self: &Arc<Self>) {
         let mut running = JoinSet::new();
         loop {
-            let all: Vec<_> = lock(&self.leads.clusters).values().map(|shared| shared.members.clone()).collect();
+            let all: Vec<_> = self.leads.clusters.lock().values().map(|shared| shared.members.clone()).collect();
             for (cluster, node) in all.iter().flat_map(|members| members.nodes.keys().map(|node| (&members.cluster, node))) {
                 if self.leads.local(node).is_none() && self.registry.get(node).is_ok() {
                     match self.new_local(cluster, node) {
@@ -109,7 +108,7 @@ impl Agent {
     }
 
     pub(crate) fn timing(&self) -> Timing {
-        Timing::with_lease(lock(&self.leads.setup).coordination.lease_ms())
+        Timing::with_lease(self.leads.setup.lock().coordination.lease_ms())
     }
 
     fn new_local(&self, cluster: &ClusterId, node: &NodeId) -> Result<Arc<Local>> {
@@ -118,7 +117,7 @@ impl Agent {
         let (wake, look_now, sealing) = Default::default();
         let local =
             Arc::new(Local { id: node.clone(), cluster: cluster.clone(), lead, applied: (kept, None).into(), wake, look_now, sealing });
-        lock(&self.leads.locals).insert(node.clone(), local.clone());
+        self.leads.locals.lock().insert(node.clone(), local.clone());
         Ok(local)
     }
 
@@ -128,6 +127,6 @@ impl Agent {
         while self.parts.endpoint.set_gates(&local.id, &[]).await.and(self.leads.save::<Kept>(local.id.as_str(), None).await).is_err() {
             sleep(KEEP_EVERY).await;
         }
-        lock(&self.leads.locals).remove(&local.id);
+        self.leads.locals.lock().remove(&local.id);
     }
 }

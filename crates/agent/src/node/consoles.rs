@@ -8,9 +8,10 @@ mod tests;
 
 use mainstay_drivers::console::Interrupter;
 use mainstay_model::{Error, ErrorCode, Kind, NodeId, Result};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicU64},
+    sync::{Arc, atomic::AtomicU64},
     time::Duration,
 };
 use tokio::sync::{Notify, mpsc};
@@ -43,7 +44,7 @@ pub(crate) struct Interrupts {
 
 impl Consoles {
     fn all(&self) -> MutexGuard<'_, HashMap<String, Open>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn get(&self, id: &str) -> Result<Open> {

@@ -1,6 +1,6 @@
 //! Adds the results of the engine's background checks to a probe.
 
-use crate::{backup::pipe::lock, node::paced::PacedCheck, text::clean};
+use crate::{node::paced::PacedCheck, text::clean};
 use mainstay_drivers::engine::{Engine, Node};
 use mainstay_model::{
     NodeId, Result, Time,
@@ -10,10 +10,11 @@ use mainstay_model::{
     sequence_cache::SequenceCache,
     workload::PreparedTransaction,
 };
+use parking_lot::Mutex;
 use std::{
     cmp::Reverse,
     collections::HashMap,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -35,7 +36,7 @@ struct OfProcess {
 impl OfProcess {
     /// `found` are all prepared transactions of the server. They are returned oldest first, with texts that are safe to print.
     fn with_ages(&self, mut found: Vec<PreparedTransaction>) -> Vec<PreparedTransaction> {
-        let mut first_seen = lock(&self.first_seen);
+        let mut first_seen = self.first_seen.lock();
         first_seen.retain(|name, _| found.iter().any(|prepared| prepared.name == *name));
         for prepared in &mut found {
             let since = first_seen.entry(prepared.name.clone()).or_insert_with(Instant::now);
@@ -58,7 +59,7 @@ fn cleaned(prepared: PreparedTransaction) -> PreparedTransaction {
 
 impl HealthResults {
     fn of_process(&self, node: &NodeId, pid: Option<i32>) -> Arc<OfProcess> {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         if let Some(known) = all.get(node).filter(|known| known.pid == pid) {
             return known.clone();
         }
@@ -74,12 +75,12 @@ impl HealthResults {
     }
 
     pub(crate) fn forget(&self, node: &NodeId) {
-        lock(&self.0).remove(node);
+        self.0.lock().remove(node);
     }
 
     /// Adds the ages that the server does not know.
     pub(crate) fn with_ages(&self, node: &NodeId, found: Vec<PreparedTransaction>) -> Vec<PreparedTransaction> {
-        let known = lock(&self.0).get(node).cloned();
+        let known = self.0.lock().get(node).cloned();
         match known {
             Some(known) => known.with_ages(found),
             None => found.into_iter().map(cleaned).collect(),

@@ -3,7 +3,6 @@
 
 use crate::{
     agent::{Act, Agent},
-    backup::pipe::lock,
     node::{
         heartbeat::going_on,
         registry::{HeldBack, Record, Wanted, served},
@@ -110,7 +109,7 @@ impl Agent {
 
     fn other_hosts(&self, plan: &NodePlan) -> BTreeSet<HostId> {
         let members = self.leads.shared(&plan.cluster).into_iter().flat_map(|shared| shared.members.nodes.into_values());
-        let own = lock(&self.leads.setup).own.clone();
+        let own = self.leads.setup.lock().own.clone();
         let hosts = members.map(|member| member.host).chain(plan.far.values().cloned());
         hosts.filter(|host| own.as_ref().is_some_and(|own| own != host)).collect()
     }

@@ -1,11 +1,8 @@
 //! A check that repeats in the background, with pauses that grow with its cost.
 
-use crate::backup::pipe::lock;
 use mainstay_model::{Error, Result};
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
 /// A pause is at least this many times as long as the check, which keeps the check below 0.4 % of a core.
@@ -49,7 +46,7 @@ impl<T: Clone + Send + 'static> PacedCheck<T> {
 
     /// The last result, at once. Starts `check` if it is due.
     pub fn latest<F: Future<Output = Result<T>> + Send + 'static>(&self, node_name: &str, check: impl FnOnce() -> F) -> Option<T> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.next_check.is_some_and(|at| at <= Instant::now()) {
             state.next_check = None;
             tokio::spawn(run(self.state.clone(), self.shortest_pause, node_name.to_string(), check()));
@@ -61,7 +58,7 @@ impl<T: Clone + Send + 'static> PacedCheck<T> {
 async fn run<T>(state: Arc<Mutex<State<T>>>, shortest_pause: Duration, node_name: String, check: impl Future<Output = Result<T>>) {
     let began = Instant::now();
     let result = timeout(TIMEOUT, check).await.unwrap_or_else(|_| Err(Error::timed_out("the server did not answer in time")));
-    let mut state = lock(&state);
+    let mut state = state.lock();
     match &result {
         Err(e) if state.has_failed && state.result.is_some() => tracing::warn!("a health check of {node_name} fails: {e}"),
         Err(e) => tracing::debug!("a health check of {node_name} failed: {e}"),

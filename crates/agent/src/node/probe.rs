@@ -2,7 +2,6 @@
 
 use crate::{
     agent::{Act, Agent},
-    backup::pipe::lock,
     host::files::blocking,
     node::{membership, ready::LOOK, registry::served, volumes::DATA},
     text::clean,
@@ -72,7 +71,7 @@ impl Agent {
                 Observed { refused: record.refused, ..seen }
             }
         };
-        let kill = lock(&self.leads.kills).get(&plan.id).cloned();
+        let kill = self.leads.kills.lock().get(&plan.id).cloned();
         Ok(Observed { crashes: Some(instance.crashes), crash: instance.crash, kill, ..seen })
     }
 

@@ -11,12 +11,13 @@ use mainstay_model::{
     engine::{RefusedTuning, Tuning},
     node::NodeRole,
 };
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 /// The instance that serves a node.
@@ -130,7 +131,7 @@ impl Registry {
 
     /// `None` if this agent does not have the node.
     pub fn find(&self, id: &NodeId) -> Result<Option<Record>> {
-        let known = self.known();
+        let known = self.known.lock();
         match known.damaged.contains(id) {
             false => Ok(known.records.get(id).cloned()),
             true => Err(Error::integrity(format!(
@@ -145,22 +146,22 @@ impl Registry {
     }
 
     pub fn all(&self) -> Vec<Record> {
-        self.known().records.values().cloned().collect()
+        self.known.lock().records.values().cloned().collect()
     }
 
     pub fn ids_of(&self, cluster: &ClusterId) -> Vec<NodeId> {
-        self.known().records.values().filter(|record| record.plan.cluster == *cluster).map(|record| record.plan.id.clone()).collect()
+        self.known.lock().records.values().filter(|record| record.plan.cluster == *cluster).map(|record| record.plan.id.clone()).collect()
     }
 
     /// Saves the record durably.
     pub async fn put(&self, record: Record) -> Result<()> {
         let id = record.plan.id.clone();
-        if self.known().records.get(&id) == Some(&record) {
+        if self.known.lock().records.get(&id) == Some(&record) {
             return Ok(());
         }
         let (path, sealed) = (file(&self.dir, &id), sealed(&record, &*self.sealer)?);
         blocking(move || write_json(&path, &sealed)).await?;
-        self.known().records.insert(id, record);
+        self.known.lock().records.insert(id, record);
         Ok(())
     }
 
@@ -174,12 +175,8 @@ impl Registry {
     pub async fn remove(&self, id: &NodeId) -> Result<()> {
         let path = file(&self.dir, id);
         blocking(move || remove_file(&path)).await?;
-        self.known().records.remove(id);
+        self.known.lock().records.remove(id);
         Ok(())
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

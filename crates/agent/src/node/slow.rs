@@ -1,17 +1,13 @@
 //! Tells a node that responds slowly from one that hangs. A probe that runs out of time goes on in the background, and its late
 //! answer counts for the next ones.
 
-use crate::backup::pipe::lock;
 use mainstay_drivers::engine::PROBE_TIMEOUT;
 use mainstay_model::{
     NodeId,
     node::{EngineState, Observed},
 };
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
 /// A late answer counts for so long, and for twice the time that it took.
@@ -37,7 +33,7 @@ impl Answered {
 
 impl Answers {
     fn change<T>(&self, node: &NodeId, change: impl FnOnce(&mut Answered) -> T) -> T {
-        change(lock(&self.0).entry(node.clone()).or_default())
+        change(self.0.lock().entry(node.clone()).or_default())
     }
 
     /// Whether the node has answered since then, or is known to respond slowly.

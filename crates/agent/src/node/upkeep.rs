@@ -3,11 +3,8 @@
 
 use mainstay_drivers::engine::{Engine, Node};
 use mainstay_model::NodeId;
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
 /// A replica's data can change under it, when its primary is reindexed on a host with other rules.
@@ -31,20 +28,16 @@ struct Finding {
 }
 
 impl Findings {
-    fn lock(&self) -> MutexGuard<'_, HashMap<NodeId, Finding>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The next probe checks again.
     pub(crate) fn forget(&self, node: &NodeId) {
-        self.lock().remove(node);
+        self.0.lock().remove(node);
     }
 
     /// The last result for the server process `pid`. Starts a check if one is due.
     pub(crate) async fn changed_collations(&self, engine: &Arc<dyn Engine>, node: &Node, pid: Option<i32>) -> Option<Vec<String>> {
         engine.abilities().upkeep?;
         let (due, should_wait) = {
-            let mut all = self.lock();
+            let mut all = self.0.lock();
             let known = all.get(&node.plan.id).filter(|known| known.pid == pid).cloned();
             let is_first = known.is_none();
             let known = known.unwrap_or(Finding { pid, next_check: Some(Instant::now()), ..Finding::default() });
@@ -60,7 +53,7 @@ impl Findings {
         if should_wait {
             let _ = timeout(PROBE_WAIT, checking).await;
         }
-        self.lock().get(&node.plan.id)?.changed_collations.clone()
+        self.0.lock().get(&node.plan.id)?.changed_collations.clone()
     }
 
     async fn check(self, engine: Arc<dyn Engine>, node: Node, mut finding: Finding) {
@@ -83,7 +76,7 @@ impl Findings {
         }
         let is_good = finding.is_repaired && finding.changed_collations.as_ref().is_some_and(Vec::is_empty);
         finding.next_check = Some(Instant::now() + if is_good { INTERVAL } else { RETRY_INTERVAL });
-        if let Some(known) = self.lock().get_mut(&node.plan.id).filter(|known| known.pid == finding.pid) {
+        if let Some(known) = self.0.lock().get_mut(&node.plan.id).filter(|known| known.pid == finding.pid) {
             *known = finding;
         }
     }

@@ -6,7 +6,7 @@ use crate::{
     agent::{Act, Agent},
     backup::{
         group_barrier::{Party, Writers},
-        pipe::{TICK, lock},
+        pipe::TICK,
     },
     host::files::blocking,
     node::locks::cancelled,
@@ -19,9 +19,10 @@ use mainstay_rpc::{
     Chunks, Out,
     verbs::{Done, GroupBarrier, peers::Meet},
 };
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
-    sync::{Arc, Mutex, mpsc::RecvTimeoutError},
+    sync::{Arc, mpsc::RecvTimeoutError},
     time::Duration,
 };
 use tokio::sync::mpsc;
@@ -144,7 +145,7 @@ impl FarMember {
 
     fn wait(&self) -> Result<()> {
         while !self.progress.is_cancelled() {
-            match lock(&self.goes).recv_timeout(TICK) {
+            match self.goes.lock().recv_timeout(TICK) {
                 Err(RecvTimeoutError::Timeout) => {}
                 go => return go.map_err(|_| lost())?,
             }

@@ -3,7 +3,7 @@
 
 use crate::{
     agent::{Act, Agent},
-    backup::pipe::{CHUNK, lock},
+    backup::pipe::CHUNK,
     host::{files::blocking, owner::Owner},
     node::volumes::DATA,
     peers::{
@@ -23,12 +23,9 @@ use mainstay_drivers::{
 };
 use mainstay_model::{Error, ErrorCode, HostId, NodeId, Result, Secret, backup::Facts};
 use mainstay_rpc::verbs::{CopyNode, Done};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
-use std::{
-    collections::BTreeMap,
-    path::Path,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 impl Agent {
     /// For a host that knows the password of the cluster's replicas.
@@ -125,13 +122,13 @@ pub(crate) type Refusal = Arc<Mutex<Option<Error>>>;
 pub(crate) async fn receive(peer: &mainstay_rpc::Agent, verb: &CopyNode, progress: &Progress) -> Result<(Received, Refusal)> {
     let (mut chunks, refusal) = (peer.exchange(verb, None, progress).await?, Refusal::default());
     let (runtime, waiting, told) = (tokio::runtime::Handle::current(), progress.clone(), refusal.clone());
-    let messages = move || runtime.block_on(next(&mut chunks, &waiting)).map_err(|e| *lock(&told) = Some(e)).ok().flatten();
+    let messages = move || runtime.block_on(next(&mut chunks, &waiting)).map_err(|e| *told.lock() = Some(e)).ok().flatten();
     Ok((Received::new(messages, None, None, progress), refusal))
 }
 
 async fn copy(peer: &mainstay_rpc::Agent, verb: &CopyNode, sink: DirectorySink, progress: &Progress) -> Result<Facts> {
     let ((source, refusal), counted) = (receive(peer, verb, progress).await?, progress.clone());
-    blocking(move || write(source, &sink, &counted)).await.map_err(|e| lock(&refusal).take().unwrap_or(e))
+    blocking(move || write(source, &sink, &counted)).await.map_err(|e| refusal.lock().take().unwrap_or(e))
 }
 
 fn write(mut source: impl Source, sink: &dyn Sink, progress: &Progress) -> Result<Facts> {

@@ -9,6 +9,7 @@ use mainstay_drivers::{
     engine::Restore,
     storage::{FileSink, Sink, SnapshotEntry},
 };
+use parking_lot::Mutex;
 use rustix::{
     fs::{Advice, Mode, OFlags},
     io::Errno,
@@ -21,7 +22,7 @@ use std::{
     ops::Range,
     os::fd::OwnedFd,
     path::{Component, Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
@@ -52,7 +53,7 @@ impl DirectorySink {
 
     /// The entry that was refused, and why. The storage's own error does not say that.
     pub fn refused(&self) -> Option<String> {
-        self.refused.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.refused.lock().clone()
     }
 
     /// Calls `act` with the entry's path on disk.
@@ -62,7 +63,7 @@ impl DirectorySink {
         if let Err(e) = done.as_ref().map(drop)
             && e.kind() == io::ErrorKind::InvalidData
         {
-            *self.refused.lock().unwrap_or_else(PoisonError::into_inner) = Some(e.to_string());
+            *self.refused.lock() = Some(e.to_string());
         }
         done
     }

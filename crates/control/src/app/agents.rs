@@ -20,9 +20,10 @@ use mainstay_rpc::{
 };
 use mainstay_store as store;
 use mainstay_store::Store;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
 /// Longer than any backup or restore takes.
@@ -108,14 +109,10 @@ impl Agents {
             .ok_or_else(|| Error::conflict(ErrorCode::NoHosts, "this server does not support other hosts"))
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<HostId, Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Call this with every row that was stored.
     pub(crate) fn remember(&self, host: &Host) -> Result<()> {
         let Some(id) = host.key() else { return Ok(()) };
-        let (network, mut known) = (self.network()?, self.lock());
+        let (network, mut known) = (self.network()?, self.known.lock());
         match known.get_mut(&id) {
             Some(same) if (same.host.address, &same.host.name) == (host.address, &host.name) => same.host = host.clone(),
             _ => drop(known.insert(id, Known { host: host.clone(), agent: network.agent(host), seen: Seen::default() })),
@@ -124,26 +121,26 @@ impl Agents {
     }
 
     pub(crate) fn forget(&self, id: &HostId) {
-        self.lock().remove(id);
+        self.known.lock().remove(id);
     }
 
     pub(crate) fn note(&self, id: &HostId, change: impl FnOnce(&mut Seen)) {
-        if let Some(known) = self.lock().get_mut(id) {
+        if let Some(known) = self.known.lock().get_mut(id) {
             change(&mut known.seen);
         }
     }
 
     /// All but the first host.
     pub fn others(&self) -> Vec<Known> {
-        self.lock().values().cloned().collect()
+        self.known.lock().values().cloned().collect()
     }
 
     pub fn known(&self, id: &HostId) -> Option<Known> {
-        self.lock().get(id).cloned()
+        self.known.lock().get(id).cloned()
     }
 
     pub fn is_alone(&self) -> bool {
-        self.lock().is_empty()
+        self.known.lock().is_empty()
     }
 
     /// Whether the last call of this host got no answer.
@@ -153,13 +150,13 @@ impl Agents {
 
     /// The first host, and the others that answer.
     pub fn answering(&self) -> Vec<Option<HostId>> {
-        std::iter::once(None).chain(self.lock().values().filter(|k| k.seen.silent.is_none()).map(|k| k.host.key())).collect()
+        std::iter::once(None).chain(self.known.lock().values().filter(|k| k.seen.silent.is_none()).map(|k| k.host.key())).collect()
     }
 
     /// A host that does not answer is not waited for. It is called again every few seconds, and then used again.
     pub(crate) fn agent(&self, host: Option<&HostId>) -> Result<Agent> {
         let Some(id) = host else { return Ok(self.first.clone()) };
-        let all = self.lock();
+        let all = self.known.lock();
         let known = all.get(id).ok_or_else(|| Error::conflict(ErrorCode::HostRemoved, format!("host {id} was removed")))?;
         match known.seen.silent {
             Some(_) => Err(Error::unavailable(ErrorCode::AgentUnreachable, silence(&known.host))),
@@ -169,7 +166,7 @@ impl Agents {
 
     /// An error if the host is known to speak an older protocol.
     pub(crate) fn require(&self, host: Option<&HostId>, protocol: u32) -> Result<()> {
-        let all = self.lock();
+        let all = self.known.lock();
         match host.and_then(|id| all.get(id)).filter(|known| known.seen.protocol().is_some_and(|theirs| theirs < protocol)) {
             Some(Known { host, .. }) => {
                 let sentence = format!("host {} runs an older version of Mainstay, which cannot do this; upgrade it first", host.name);

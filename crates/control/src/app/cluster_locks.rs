@@ -1,21 +1,19 @@
 //! One lock for each cluster, for work that runs outside of operations.
 
 use mainstay_model::ClusterId;
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::Arc};
 
 #[derive(Default)]
 pub(crate) struct ClusterLocks(Mutex<HashMap<ClusterId, Arc<tokio::sync::Mutex<()>>>>);
 
 impl ClusterLocks {
     pub(crate) async fn acquire(&self, cluster: &ClusterId) -> tokio::sync::OwnedMutexGuard<()> {
-        let one = self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(cluster.clone()).or_default().clone();
+        let one = self.0.lock().entry(cluster.clone()).or_default().clone();
         one.lock_owned().await
     }
 
     pub(crate) fn forget(&self, cluster: &ClusterId) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(cluster);
+        self.0.lock().remove(cluster);
     }
 }

@@ -1,7 +1,8 @@
 //! Clusters whose backups changed, so that retention checks them.
 
 use mainstay_model::ClusterId;
-use std::{collections::BTreeSet, sync::Mutex};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 
 #[derive(Default)]
 pub struct DirtySet {
@@ -11,11 +12,11 @@ pub struct DirtySet {
 
 impl DirtySet {
     pub fn nudge(&self, cluster: &ClusterId) {
-        self.clusters.lock().unwrap_or_else(|e| e.into_inner()).insert(cluster.clone());
+        self.clusters.lock().insert(cluster.clone());
         self.bell.notify_one();
     }
 
     pub(crate) fn take(&self) -> BTreeSet<ClusterId> {
-        std::mem::take(&mut *self.clusters.lock().unwrap_or_else(|e| e.into_inner()))
+        std::mem::take(&mut *self.clusters.lock())
     }
 }

@@ -6,7 +6,7 @@ use mainstay_model::{
     node_limit::{LimitEffect, LimitName, NodeLimit},
 };
 use mainstay_rpc::verbs::Disk;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Time between two points of a disk's history.
 const STEP_SECONDS: f64 = 60.0;
@@ -43,7 +43,7 @@ pub(crate) fn steady_days_to_full(past: &[(f64, f64)]) -> Option<f64> {
 
 impl Disks {
     pub(crate) fn lock(&self) -> MutexGuard<'_, Vec<Known>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn note(&self, found: Vec<Disk>, now: Time) {

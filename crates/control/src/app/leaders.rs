@@ -9,11 +9,12 @@ use mainstay_model::{
     route::ClusterRoute,
 };
 use mainstay_rpc::verbs::EtcdHealth;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -106,17 +107,13 @@ pub(crate) struct Told {
     pub routes: HashMap<ClusterId, (Arc<ClusterRoute>, Option<IpAddr>)>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Leaders {
     pub fn key(&self, cluster: &ClusterId) -> Option<Versioned> {
-        lock(&self.keys).get(cluster).cloned()
+        self.keys.lock().get(cluster).cloned()
     }
 
     pub(crate) fn note(&self, cluster: &ClusterId, value: Versioned) {
-        let mut keys = lock(&self.keys);
+        let mut keys = self.keys.lock();
         if keys.get(cluster).is_none_or(|known| known.revision < value.revision) {
             keys.insert(cluster.clone(), value);
         }
@@ -124,19 +121,19 @@ impl Leaders {
 
     /// For a new life of etcd.
     pub(crate) fn forget_keys(&self) {
-        lock(&self.keys).clear();
-        lock(&self.told).clear();
-        lock(&self.settled).clusters.clear();
+        self.keys.lock().clear();
+        self.told.lock().clear();
+        self.settled.lock().clusters.clear();
     }
 
     /// The hosts may not have the cluster's route as it should be at rest.
     pub(crate) fn unsettle(&self, cluster: &ClusterId) {
-        lock(&self.told).values_mut().for_each(|told| _ = told.routes.remove(cluster));
-        lock(&self.settled).clusters.remove(cluster);
+        self.told.lock().values_mut().for_each(|told| _ = told.routes.remove(cluster));
+        self.settled.lock().clusters.remove(cluster);
     }
 
     /// Whether any host gets an answer from this member of etcd; `None` before it was checked.
     pub fn answers(&self, member: &str) -> Option<bool> {
-        lock(&self.etcd).values().filter_map(|health| health.members.get(member).copied()).max()
+        self.etcd.lock().values().filter_map(|health| health.members.get(member).copied()).max()
     }
 }

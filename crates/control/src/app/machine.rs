@@ -3,10 +3,8 @@
 use crate::plan::usage::Use;
 use mainstay_drivers::runtime::{HostFacts, ProcessorTime};
 use mainstay_model::{HostId, Time};
-use std::{
-    collections::{HashMap, VecDeque},
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::collections::{HashMap, VecDeque};
 
 /// Processor use is averaged over this time.
 const SPAN_SECONDS: f64 = 60.0;
@@ -20,7 +18,7 @@ type Measurements = VecDeque<(Time, HostFacts)>;
 
 impl Machines {
     pub(crate) fn note(&self, key: Option<HostId>, now: Time, host: Option<HostFacts>) {
-        let mut hosts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hosts = self.0.lock();
         let all = hosts.entry(key).or_default();
         all.extend(host.map(|host| (now, host)));
         while all.front().is_some_and(|(at, _)| !(0.0..=SPAN_SECONDS + OLD_SECONDS).contains(&now.seconds_since(*at))) {
@@ -29,7 +27,7 @@ impl Machines {
     }
 
     pub(crate) fn now(&self, key: &Option<HostId>, now: Time) -> Use {
-        let hosts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let hosts = self.0.lock();
         let Some(all) = hosts.get(key) else { return Use::default() };
         let Some((_, last)) = all.back().filter(|(at, _)| now.seconds_since(*at) <= OLD_SECONDS) else { return Use::default() };
         let before = all.iter().rev().find(|(at, _)| now.seconds_since(*at) >= SPAN_SECONDS).and_then(|(_, host)| host.processors);

@@ -4,12 +4,10 @@ use crate::plan::metrics::{BUCKET_SECONDS, RECENT_SECONDS, Range, STEP_SECONDS, 
 use mainstay_drivers::runtime::ProcessorTime;
 use mainstay_model::{NodeId, Time, metrics::Bucket, node::Observed, workload::Counters};
 use mainstay_rpc::verbs::NodeMeasured;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
-    sync::{
-        Mutex, MutexGuard,
-        atomic::{AtomicI64, Ordering},
-    },
+    sync::atomic::{AtomicI64, Ordering},
 };
 
 /// Between measurements that lie further apart nothing is known of the rate.
@@ -149,7 +147,7 @@ pub(crate) type Series = BTreeMap<&'static str, Vec<Option<f64>>>;
 
 impl Measures {
     fn lock(&self) -> MutexGuard<'_, HashMap<NodeId, Node>> {
-        self.nodes.lock().unwrap_or_else(|e| e.into_inner())
+        self.nodes.lock()
     }
 
     /// Whether so many nodes are measured at this step.

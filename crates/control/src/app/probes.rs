@@ -2,11 +2,8 @@
 
 use crate::plan::candidate::LastKnown;
 use mainstay_model::{NodeId, node::Observed};
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Instant,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, time::Instant};
 
 #[derive(Default)]
 pub struct Probes(Mutex<HashMap<NodeId, LastProbe>>);
@@ -18,18 +15,14 @@ struct LastProbe {
     position: Option<LastKnown>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Probes {
     pub(super) fn latest(&self, node: &NodeId) -> Option<Observed> {
-        lock(&self.0).get(node).map(|probe| probe.observed.clone())
+        self.0.lock().get(node).map(|probe| probe.observed.clone())
     }
 
     /// Stores the result of a probe, unless there is one that began later. Returns whether anything but its time changed.
     pub fn note(&self, node: NodeId, observed: Observed, began: Instant) -> bool {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let before = all.get(&node);
         if before.is_some_and(|probe| probe.began > began) {
             return false;
@@ -42,10 +35,10 @@ impl Probes {
 
     /// The last known position of a node, and its time.
     pub(crate) fn last_position(&self, node: &NodeId) -> Option<LastKnown> {
-        lock(&self.0).get(node)?.position.clone()
+        self.0.lock().get(node)?.position.clone()
     }
 
     pub(crate) fn keep_only(&self, keep: impl Fn(&NodeId) -> bool) {
-        lock(&self.0).retain(|node, _| keep(node));
+        self.0.lock().retain(|node, _| keep(node));
     }
 }

@@ -1,10 +1,8 @@
 //! How the background tasks have done since Mainstay started.
 
 use mainstay_model::Time;
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub struct TaskResults(Mutex<BTreeMap<&'static str, TaskResult>>);
@@ -18,20 +16,16 @@ pub struct TaskResult {
 }
 
 impl TaskResults {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, TaskResult>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn all(&self) -> BTreeMap<&'static str, TaskResult> {
-        self.lock().clone()
+        self.0.lock().clone()
     }
 
     pub(crate) fn note_run(&self, task: &'static str, now: Time, succeeded: bool) {
-        self.lock().entry(task).or_default().last_run = Some((now, succeeded));
+        self.0.lock().entry(task).or_default().last_run = Some((now, succeeded));
     }
 
     pub(crate) fn note_panic(&self, task: &'static str, now: Time) {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let result = all.entry(task).or_default();
         (result.panics, result.last_panic) = (result.panics + 1, Some(now));
     }

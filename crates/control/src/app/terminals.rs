@@ -1,10 +1,8 @@
 //! The open terminals, with limits for each user and each node.
 
 use mainstay_model::{Error, ErrorCode, Kind, NodeId, Result, node::Node};
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::Arc};
 use tokio_util::task::TaskTracker;
 
 /// User and node of each terminal, by its ID.
@@ -22,10 +20,6 @@ pub struct Terminals {
     pub held: TaskTracker,
 }
 
-fn lock(all: &Mutex<All>) -> MutexGuard<'_, All> {
-    all.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// An entry in the list of open terminals. Dropping it removes the entry.
 pub(crate) struct Seat {
     all: Arc<Mutex<All>>,
@@ -34,13 +28,13 @@ pub(crate) struct Seat {
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        lock(&self.all).remove(&self.id);
+        self.all.lock().remove(&self.id);
     }
 }
 
 impl Terminals {
     pub(crate) fn take(&self, who: &str, node: &Node) -> Result<Seat> {
-        let mut all = lock(&self.all);
+        let mut all = self.all.lock();
         let of_one = all.values().filter(|(w, _)| w == who).count();
         let of_node = all.values().filter(|(_, n)| n == &node.id).count();
         let why = match () {
@@ -59,6 +53,6 @@ impl Terminals {
     }
 
     pub fn open(&self) -> usize {
-        lock(&self.all).len()
+        self.all.lock().len()
     }
 }

@@ -7,10 +7,8 @@ use crate::plan::{
 use mainstay_drivers::storage::Place;
 use mainstay_model::StorageId;
 use mainstay_store::storages::StorageRow;
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::{Mutex, MutexGuard},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::{BTreeMap, HashMap};
 use tokio::sync::Notify;
 
 #[derive(Default)]
@@ -67,7 +65,7 @@ fn most(row: &StorageRow) -> Option<u32> {
 
 impl WriteQueue {
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(|e| e.into_inner())
+        self.state.lock()
     }
 
     /// Updates the storage's limits.

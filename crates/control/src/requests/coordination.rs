@@ -2,7 +2,6 @@
 
 use crate::{
     App,
-    app::lock,
     state::{hosts, leaders},
 };
 use mainstay_drivers::install::{Distribution, Packages};
@@ -34,7 +33,7 @@ pub async fn show(app: &App) -> Result<View> {
     let names = etcd.iter().map(name).chain(external.iter().cloned());
     let members: Vec<_> = names.zip(stored.coordination.members()).map(|(name, id)| (name, app.leaders.answers(&id))).collect();
     let (is_set_back, doubt, silence) = {
-        let all = lock(&app.leaders.etcd);
+        let all = app.leaders.etcd.lock();
         (
             all.values().any(|etcd| etcd.is_set_back),
             all.values().filter_map(|etcd| etcd.doubt.clone()).min(),
@@ -43,7 +42,7 @@ pub async fn show(app: &App) -> Result<View> {
     };
     let silent: Vec<&str> = members.iter().filter(|(_, answers)| *answers == Some(false)).map(|(name, _)| name.as_str()).collect();
     let is_available = !stored.is_rebuilding && members.iter().any(|(_, answers)| *answers == Some(true));
-    let lacks = |host: &&mainstay_model::fleet::Host| lock(&app.leaders.etcd).get(&host.id).is_some_and(|etcd| !etcd.is_installed);
+    let lacks = |host: &&mainstay_model::fleet::Host| app.leaders.etcd.lock().get(&host.id).is_some_and(|etcd| !etcd.is_installed);
     let lacking: Vec<&str> = all.iter().filter(lacks).map(|host| host.name.as_str()).collect();
     let mend = match external.is_empty() {
         true => "if its host is gone for good, remove that host; if only etcd does not start (see agent/etcd.log in the data directory), \

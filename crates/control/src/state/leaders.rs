@@ -6,7 +6,6 @@
 pub use crate::app::leaders::{Aside, Stored};
 use crate::{
     App,
-    app::lock,
     plan::leader::{self, Facts, Outlook, Takeover},
     state::topology::Topology,
 };
@@ -35,11 +34,11 @@ fn parsed(text: Option<String>) -> Result<Stored> {
 pub async fn stored(app: &App) -> Result<Arc<Stored>> {
     let mut conn = app.store.read().await?;
     let version = store::kv::get(&mut conn, VERSION).await?;
-    if let Some((_, known)) = lock(&app.leaders.stored).as_ref().filter(|(read_at, _)| *read_at == version) {
+    if let Some((_, known)) = app.leaders.stored.lock().as_ref().filter(|(read_at, _)| *read_at == version) {
         return Ok(known.clone());
     }
     let stored = Arc::new(parsed(store::kv::get(&mut conn, STATE).await?)?);
-    *lock(&app.leaders.stored) = Some((version, stored.clone()));
+    *app.leaders.stored.lock() = Some((version, stored.clone()));
     Ok(stored)
 }
 

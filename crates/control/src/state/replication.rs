@@ -2,7 +2,6 @@
 
 use crate::{
     App,
-    app::lock,
     plan::leader,
     state::{engines, hosts, leaders, topology::Topology},
 };
@@ -42,7 +41,7 @@ pub(crate) async fn apply(app: &App, topology: &Topology, is_open: bool) -> Resu
     }
     // So that the task, which has found the cluster idle, does not tell its own view afterwards.
     let _turn = app.leaders.locks.acquire(id).await;
-    lock(&app.leaders.told).values_mut().for_each(|told| _ = told.members.remove(id));
+    app.leaders.told.lock().values_mut().for_each(|told| _ = told.members.remove(id));
     let members = members(app, topology, &hosts::all(app).await?, is_open).await?;
     app.agent.on(primary.host.as_ref()).look(&SetMembers { members, primary: Some(primary.id.clone()) }).await.map(drop)
 }

@@ -3,7 +3,7 @@
 pub use crate::plan::topology::{address_on, listen_on};
 use crate::{
     App,
-    app::{act, act_on, lock},
+    app::{act, act_on},
     state::{leaders, replication, topology::Topology},
 };
 use mainstay_model::{
@@ -163,7 +163,7 @@ pub(crate) async fn close(cx: &Cx<App>, cluster: &mainstay_model::ClusterId) -> 
     for known in cx.world.agent.others() {
         act_on(cx, Some(&known.host.id), RemoveRoute { cluster: cluster.clone() }).await.map(drop).or_else(unless_silent)?;
     }
-    lock(&cx.world.leaders.told).values_mut().for_each(|told| _ = told.members.remove(cluster));
+    cx.world.leaders.told.lock().values_mut().for_each(|told| _ = told.members.remove(cluster));
     cx.world.leaders.unsettle(cluster);
     act(cx, RemoveRoute { cluster: cluster.clone() }).await.map(drop)
 }

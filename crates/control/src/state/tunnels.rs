@@ -2,7 +2,6 @@
 
 use crate::{
     App,
-    app::lock,
     plan::tunnels::{peers, table},
     state::{engines, hosts, topology::census},
 };
@@ -30,9 +29,9 @@ pub(crate) async fn update_if_changed(app: &App) -> Result<()> {
         confirmed.retain(|host, _| !app.agent.is_silent(host.as_ref()));
         app.agent.answering().iter().all(|host| confirmed.contains_key(host))
     };
-    if !are_told || *lock(&app.agent.tunnels_of) != made_of {
+    if !are_told || *app.agent.tunnels_of.lock() != made_of {
         update(app).await?;
-        *lock(&app.agent.tunnels_of) = made_of;
+        *app.agent.tunnels_of.lock() = made_of;
     }
     Ok(())
 }

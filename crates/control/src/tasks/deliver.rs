@@ -7,7 +7,6 @@
 use super::supervisor::{activate, catch_panic};
 use crate::{
     App,
-    app::lock,
     plan::delivery::{self, Next},
     requests::notifiers,
     state::alerts,
@@ -21,11 +20,8 @@ use mainstay_store::{
     notifiers::{Failing, NotifierRow},
     outbox::{Delivery, DeliveryStatus},
 };
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -114,7 +110,7 @@ async fn next(app: &App, unsaved: &Unsaved, id: &NotifierId) -> Result<bool> {
     match note(app, delivery.clone(), sent).await {
         Err(e) if e.kind != Kind::NotFound && is_delivered => {
             tracing::warn!(inside = e.inside, "the delivery of message {} is saved later: {e}", delivery.notice.id);
-            lock(&unsaved.0).push(delivery);
+            unsaved.0.lock().push(delivery);
         }
         Err(e) if e.kind == Kind::NoSpace => {
             tokio::time::sleep(UNRECORDED_RETRY).await;
@@ -127,12 +123,12 @@ async fn next(app: &App, unsaved: &Unsaved, id: &NotifierId) -> Result<bool> {
 
 /// Saves the notifier's deliveries that are only in memory. Returns those that still are.
 async fn save_remembered(app: &App, unsaved: &Unsaved, id: &NotifierId) -> Vec<NoticeId> {
-    let remembered: Vec<Delivery> = lock(&unsaved.0).iter().filter(|d| d.notifier == *id).cloned().collect();
+    let remembered: Vec<Delivery> = unsaved.0.lock().iter().filter(|d| d.notifier == *id).cloned().collect();
     let mut left = vec![];
     for delivery in remembered {
         match note(app, delivery.clone(), Ok(String::new())).await {
             Err(e) if e.kind != Kind::NotFound => left.push(delivery.notice.id),
-            _ => lock(&unsaved.0).retain(|other| *other != delivery),
+            _ => unsaved.0.lock().retain(|other| *other != delivery),
         }
     }
     left

@@ -6,7 +6,6 @@
 
 use crate::{
     App,
-    app::lock,
     plan::leader::etcd_members,
     state::{
         hosts,
@@ -28,12 +27,12 @@ pub async fn all(app: &App) -> Result<()> {
     }
     let all = hosts::all(app).await?;
     join_all(all.iter().map(|host| check(app, host))).await;
-    let able: Vec<&Host> = all.iter().filter(|host| lock(&app.leaders.etcd).get(&host.id).is_some_and(|etcd| etcd.is_installed)).collect();
+    let able: Vec<&Host> = all.iter().filter(|host| app.leaders.etcd.lock().get(&host.id).is_some_and(|etcd| etcd.is_installed)).collect();
     let now = &stored.coordination;
     let is_whole = now.etcd.iter().all(|id| all.iter().any(|host| host.id == *id && host.address.as_ref() == now.hosts.get(id)));
     let can_begin = !now.has_etcd() && !etcd_members(&able, &[]).is_empty();
     let is_due = stored.is_rebuilding || !is_whole || can_begin || now.external != external(app);
-    if is_due && all.iter().all(|host| lock(&app.leaders.etcd).contains_key(&host.id)) {
+    if is_due && all.iter().all(|host| app.leaders.etcd.lock().contains_key(&host.id)) {
         rebuild(app, &all, &able, &stored).await?;
         stored = leaders::stored(app).await?;
     }
@@ -50,7 +49,7 @@ fn external(app: &App) -> Vec<String> {
 
 async fn check(app: &App, host: &Host) {
     let health = tokio::time::timeout(ANSWERS, app.agent.on(host.key().as_ref()).look(&CheckEtcd {})).await;
-    let mut all = lock(&app.leaders.etcd);
+    let mut all = app.leaders.etcd.lock();
     all.retain(|id, _| *id != host.id && (host.member.is_some() || app.agent.known(id).is_some()));
     all.extend(health.ok().and_then(Result::ok).map(|health| (host.id.clone(), health)));
 }
@@ -59,7 +58,7 @@ async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<(
     let hosts = all.iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
     let (first, removed) = (all.first().and_then(|first| first.address), stored.removed.keys().cloned().collect());
     let coordination = Coordination { hosts, listen: host.listen_address, first, removed, ..stored.coordination.clone() };
-    if lock(&app.leaders.told).get(&host.id).is_some_and(|told| told.coordination.as_ref() == Some(&coordination)) {
+    if app.leaders.told.lock().get(&host.id).is_some_and(|told| told.coordination.as_ref() == Some(&coordination)) {
         return Ok(());
     }
     let login = app.options.external_etcd.as_ref().map(|(_, login)| login.clone());
@@ -69,7 +68,7 @@ async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<(
     }
     let verb = SetCoordination { own: host.id.clone(), coordination, primaries: stored.primaries.clone(), login };
     app.agent.on(host.key().as_ref()).look(&verb).await?;
-    lock(&app.leaders.told).entry(host.id.clone()).or_default().coordination = Some(verb.coordination);
+    app.leaders.told.lock().entry(host.id.clone()).or_default().coordination = Some(verb.coordination);
     Ok(())
 }
 

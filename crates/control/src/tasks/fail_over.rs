@@ -3,7 +3,6 @@
 
 use crate::{
     Actor, App,
-    app::lock,
     ops::{promote::forced, start_stop::start, submit},
     plan::failover::{Candidate, Decision, Facts, Outage, decide},
     state::{
@@ -21,10 +20,8 @@ use mainstay_model::{
 };
 use mainstay_operations::Lock;
 use mainstay_store as store;
-use std::{
-    collections::{HashMap, HashSet},
-    sync::Mutex,
-};
+use parking_lot::Mutex;
+use std::collections::{HashMap, HashSet};
 
 /// How many clusters whose primary is not known to be ready are looked at together.
 const AT_ONCE: usize = 64;
@@ -42,7 +39,7 @@ pub(super) struct Outages(Mutex<HashMap<NodeId, Outage>>);
 
 impl Outages {
     fn note(&self, primary: &NodeId, seen: &Observed, now: Time) -> Outage {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let outage = all.entry(primary.clone()).or_insert_with(|| Outage::new(seen));
         outage.note(seen, now);
         outage.clone()
@@ -58,7 +55,7 @@ pub(super) async fn all(app: &App, outages: &Outages) -> Result<()> {
     let census = census(app).await?;
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let primaries: HashSet<&NodeId> = census.clusters().filter_map(serving).collect();
-    lock(&outages.0).retain(|node, _| primaries.contains(node));
+    outages.0.lock().retain(|node, _| primaries.contains(node));
     let (mut holding, mut looks) = (vec![], vec![]);
     for topology in census.all() {
         holding.extend(taken_over(app, topology));

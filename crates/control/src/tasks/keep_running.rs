@@ -7,7 +7,6 @@
 use super::supervisor::{activate, catch_panic};
 use crate::{
     Actor, App,
-    app::lock,
     requests::clusters,
     state::{
         members, probe,
@@ -22,9 +21,10 @@ use mainstay_model::{
 };
 use mainstay_operations::Status;
 use mainstay_rpc::verbs::{ResumeNode, RouteStatuses};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::sync::Semaphore;
@@ -51,7 +51,7 @@ struct Attempt {
 
 impl Attempts {
     fn begin(&self, cluster: &ClusterId) -> bool {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let one = all.entry(cluster.clone()).or_default();
         let may = !one.busy && one.due.is_none_or(|due| due <= Instant::now());
         one.busy |= may;
@@ -59,7 +59,7 @@ impl Attempts {
     }
 
     fn end(&self, cluster: &ClusterId, good: bool) {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         if good {
             all.remove(cluster);
         } else if let Some(one) = all.get_mut(cluster) {

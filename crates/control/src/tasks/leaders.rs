@@ -3,7 +3,7 @@
 
 use crate::{
     App,
-    app::{census::Census, leaders::Standing, lock},
+    app::{census::Census, leaders::Standing},
     ops::child_backup,
     plan::{candidate, leader::why_not, stopped_replicas},
     state::{
@@ -46,9 +46,11 @@ pub async fn all(app: &App) -> Result<()> {
         return Ok(());
     }
     let all = hosts::all(app).await?;
-    lock(&app.leaders.told).retain(|id, _| all.iter().any(|host| host.id == *id && !app.agent.is_silent(host.key().as_ref())));
+    app.leaders.told.lock().retain(|id, _| all.iter().any(|host| host.id == *id && !app.agent.is_silent(host.key().as_ref())));
     let is_told = |host: &&Host| {
-        lock(&app.leaders.told)
+        app.leaders
+            .told
+            .lock()
             .get(&host.id)
             .and_then(|told| told.coordination.as_ref())
             .is_some_and(|told| told.life == stored.coordination.life)
@@ -57,7 +59,7 @@ pub async fn all(app: &App) -> Result<()> {
     let (routes, census) = (app.agent.look(&RouteStatuses {}).await?, census(app).await?);
     let told = hear_in_turn(app, told, &census).await;
     note_hosts(app, &all, &told);
-    lock(&app.leaders.settled).clusters.retain(|id, _| census.get(id).is_some());
+    app.leaders.settled.lock().clusters.retain(|id, _| census.get(id).is_some());
     let mut open = vec![];
     for topology in census.all().filter(|topology| !topology.cluster.setup.attached) {
         let (id, route) = (&topology.cluster.id, routes.get(topology.cluster.id.as_str()));
@@ -68,7 +70,7 @@ pub async fn all(app: &App) -> Result<()> {
             route: route.map(|route| (route.generation, route.held)),
             outdated: outdated(app, topology),
         };
-        if stored.to_back_up.contains(id) || lock(&app.leaders.settled).clusters.get(id) != Some(&standing) {
+        if stored.to_back_up.contains(id) || app.leaders.settled.lock().clusters.get(id) != Some(&standing) {
             open.push((id, route, standing));
         }
     }
@@ -80,8 +82,8 @@ pub async fn all(app: &App) -> Result<()> {
     let began = Instant::now();
     for (id, route, standing) in open.into_iter().take_while(|_| began.elapsed() < ROUND) {
         match keep(app, id, (&all, &told), route).await {
-            Ok(true) => drop(lock(&app.leaders.settled).clusters.insert(id.clone(), standing)),
-            Ok(false) => drop(lock(&app.leaders.settled).clusters.remove(id)),
+            Ok(true) => drop(app.leaders.settled.lock().clusters.insert(id.clone(), standing)),
+            Ok(false) => drop(app.leaders.settled.lock().clusters.remove(id)),
             Err(e) => {
                 let name = &standing.topology.cluster.name;
                 tracing::warn!(inside = e.inside, "failover and endpoints of {name} are not up to date, retrying: {e}");
@@ -94,7 +96,7 @@ pub async fn all(app: &App) -> Result<()> {
 /// Returns the hosts without those that did not answer in time.
 async fn hear_in_turn<'a>(app: &App, told: Vec<&'a Host>, census: &Census) -> Vec<&'a Host> {
     let round = {
-        let mut settled = lock(&app.leaders.settled);
+        let mut settled = app.leaders.settled.lock();
         settled.round += 1;
         settled.round
     };
@@ -109,7 +111,7 @@ async fn hear_in_turn<'a>(app: &App, told: Vec<&'a Host>, census: &Census) -> Ve
 
 /// All clusters are gone through again for a host that has changed, or is new or back.
 fn note_hosts(app: &App, all: &[Host], told: &[&Host]) {
-    let mut settled = lock(&app.leaders.settled);
+    let mut settled = app.leaders.settled.lock();
     if settled.hosts != all || told.iter().any(|host| !settled.told.contains(&host.id)) {
         settled.clusters.clear();
         settled.hosts = all.to_vec();
@@ -223,18 +225,18 @@ fn serves(app: &App, topology: &Topology) -> bool {
 async fn tell(app: &App, host: &Host, cluster: &Cluster, members: &Arc<Members>, route: &Arc<ClusterRoute>) -> Result<bool> {
     let (id, key, route) = (&cluster.id, host.key(), (route.clone(), host.address));
     let agent = app.agent.on(key.as_ref());
-    let is_new = lock(&app.leaders.told).get(&host.id).is_none_or(|told| told.members.get(id) != Some(members));
+    let is_new = app.leaders.told.lock().get(&host.id).is_none_or(|told| told.members.get(id) != Some(members));
     if is_new {
         agent.look(&SetMembers { members: Members::clone(members), primary: None }).await?;
     }
-    if is_new || lock(&app.leaders.told).get(&host.id).is_none_or(|told| told.routes.get(id) != Some(&route)) {
+    if is_new || app.leaders.told.lock().get(&host.id).is_none_or(|told| told.routes.get(id) != Some(&route)) {
         match agent.look(&SetRoute { route: routes::on_host(ClusterRoute::clone(&route.0), host), engine: cluster.engine.clone() }).await {
             // An operation has begun meanwhile.
             Err(e) if e.code == ErrorCode::StaleGeneration => return Ok(false),
             set => drop(set?),
         }
     }
-    if let Some(told) = lock(&app.leaders.told).get_mut(&host.id) {
+    if let Some(told) = app.leaders.told.lock().get_mut(&host.id) {
         told.members.insert(id.clone(), members.clone());
         told.routes.insert(id.clone(), route);
     }

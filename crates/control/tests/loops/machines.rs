@@ -54,7 +54,7 @@ async fn destroy(app: &App) -> Result<OperationId> {
 async fn has(world: &World, app: &App, allowed: &[usize]) -> Result<()> {
     let (running, rows, hosts) = (world.cloud.running().len(), state::providers::machines(app).await?.len(), state::hosts::all(app).await?);
     let ready = hosts.iter().filter(|host| host.ssh.is_some() && !host.drained).count();
-    let created = world.cloud.account.lock().unwrap().machines.len();
+    let created = world.cloud.account.lock().machines.len();
     let is_exact = allowed.contains(&running) && [rows, ready, hosts.len() - 1] == [running; 3] && allowed.iter().max() >= Some(&created);
     if is_exact { Ok(()) } else { wrong(format!("{created} created, {running} run, {rows} rows, hosts {hosts:?}")) }
 }
@@ -88,7 +88,7 @@ impl Story for Rented {
             Rented::Node => MEMO.open(world, desk).await.map(drop),
             Rented::Upgrade => {
                 desk.done(&add_host(app).await?).await?;
-                let facts = &mut world.cloud.account.lock().unwrap().machines[0].facts;
+                let facts = &mut world.cloud.account.lock().machines[0].facts;
                 (facts.has_program, facts.runs_program) = (false, false);
                 Ok(())
             }
@@ -183,7 +183,7 @@ async fn a_row_stays_unless_the_right_account_says_that_the_machine_is_gone() {
         desk.done(&add_host(app).await.unwrap()).await.unwrap();
         if code != ErrorCode::MachineInUse {
             remove::remove(app, &hosts::resolve(app, "cloud-here-1").await.unwrap(), false, Some("cloud-here-1")).await.unwrap();
-            let account = &mut *world.cloud.account.lock().unwrap();
+            let account = &mut *world.cloud.account.lock();
             match code {
                 ErrorCode::MachineNotOurs => account.machines[0].found.is_labelled = false,
                 _ => (account.machines, account.firewall) = (vec![], None),

@@ -25,10 +25,11 @@ use mainstay_model::{
     Error, ErrorCode,
     backup::{Check, Facts},
 };
+use parking_lot::Mutex;
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 use tokio::runtime::Handle;
 
@@ -133,14 +134,14 @@ impl Restore for StreamedRestore {
     fn file(&self, _: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
         // `prepare` tries again, and has the words for what is wrong.
         let Ok((unpacking, feed)) = Unpacking::start(&self.node, &self.handle) else { return Ok(out) };
-        *self.unpacking.lock().unwrap_or_else(PoisonError::into_inner) = Some(unpacking);
+        *self.unpacking.lock() = Some(unpacking);
         Ok(Box::new(feed))
     }
 
     async fn prepare(&self, facts: &Facts) -> Result<Vec<Check>> {
         let (node, data) = (&self.node, &self.node.paths.data);
         same_series(node, facts)?;
-        let begun = self.unpacking.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let begun = self.unpacking.lock().take();
         let unpacking = match begun {
             Some(unpacking) => unpacking,
             None => {

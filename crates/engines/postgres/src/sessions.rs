@@ -23,11 +23,12 @@ use mainstay_drivers::{
 };
 use mainstay_model::{Secret, route::Verifiers};
 use messages::{Frames, Talk, UNTAGGED, message};
+use parking_lot::{Mutex, MutexGuard};
 use state::State;
 use statements::STATEMENTS;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 const CANCEL: [u8; 4] = 80_877_102_u32.to_be_bytes();
@@ -43,7 +44,7 @@ const READING: [&str; 5] = ["DateStyle\0", "IntervalStyle\0", "TimeZone\0", "cli
 static CANCEL_KEYS: Mutex<BTreeMap<Vec<u8>, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
 fn cancel_keys() -> MutexGuard<'static, BTreeMap<Vec<u8>, Vec<u8>>> {
-    CANCEL_KEYS.lock().unwrap_or_else(PoisonError::into_inner)
+    CANCEL_KEYS.lock()
 }
 
 #[async_trait]
@@ -118,7 +119,7 @@ impl Session {
             let known = self.custom.names.len();
             self.custom.scan(body);
             if self.custom.names.len() > known && self.status.is_some() {
-                let mut all = self.cluster_names.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut all = self.cluster_names.lock();
                 let room = MOST_NAMES.saturating_sub(all.len());
                 let new: Vec<_> = self.custom.names.difference(&all).take(room).cloned().collect();
                 all.extend(new);
@@ -238,7 +239,7 @@ impl Follower for Session {
 
     async fn leave(&mut self, node: &mut dyn Duplex, verifiers: &Verifiers) -> Result<(), Obstacle> {
         let mut node = Talk::with(node);
-        let others = self.cluster_names.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect();
+        let others = self.cluster_names.lock().iter().cloned().collect();
         self.moving = State::ask(&mut node, self.custom.clone(), others, self.unnamed.as_deref()).await?;
         if self.reads_differently && self.moving.statements.have_constants() {
             return Err(STATEMENTS);

@@ -4,10 +4,11 @@
 //! `repl-timeout`. A storage may well take nothing for longer: it is slow, or held to a bandwidth. So whenever
 //! the reader has been away for a while, a little is read ahead for it.
 
+use parking_lot::{Condvar, Mutex};
 use std::{
     io::{self, ErrorKind, Read, Write},
     os::unix::net::UnixStream,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -33,13 +34,9 @@ struct State {
 }
 
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Ends with the connection.
     fn keep(&self, every: Duration) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         while !state.is_closed {
             let wait = every.saturating_sub(state.last.elapsed());
             if wait.is_zero() {
@@ -48,7 +45,7 @@ impl Shared {
                 state.last = Instant::now();
                 continue;
             }
-            state = self.closed.wait_timeout(state, wait).unwrap_or_else(PoisonError::into_inner).0;
+            self.closed.wait_for(&mut state, wait);
         }
     }
 }
@@ -85,7 +82,7 @@ impl Patient {
 
 impl Read for Patient {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let mut state = self.0.state();
+        let mut state = self.0.state.lock();
         let n = if state.given < state.ahead.len() {
             let n = (&state.ahead[state.given..]).read(buf)?;
             state.given += n;
@@ -101,18 +98,18 @@ impl Read for Patient {
 
 impl Write for Patient {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
-        self.0.state().stream.write(buf)
+        self.0.state.lock().stream.write(buf)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.state().stream.flush()
+        self.0.state.lock().stream.flush()
     }
 }
 
 impl Drop for Patient {
     /// The server hears of it at once, whatever the keeper does.
     fn drop(&mut self) {
-        let mut state = self.0.state();
+        let mut state = self.0.state.lock();
         state.is_closed = true;
         let _ = state.stream.shutdown(std::net::Shutdown::Both);
         drop(state);

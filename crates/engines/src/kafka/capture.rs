@@ -18,12 +18,13 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::staged::facts_now;
 use mainstay_model::{Error, ErrorCode, backup::Facts, error::shown};
+use parking_lot::Mutex;
 use std::{
     collections::VecDeque,
     io::{self, Cursor, Read},
     ops::Range,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::runtime::Handle;
@@ -85,10 +86,6 @@ async fn describe(link: &mut Link, name: &str, topic: &mut Topic) -> Result<()> 
 
 type Shared = Arc<Mutex<Reading>>;
 
-fn locked(reading: &Shared) -> std::sync::MutexGuard<'_, Reading> {
-    reading.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 struct Segment {
     reading: Shared,
     name: String,
@@ -101,7 +98,7 @@ struct Segment {
 impl Read for Segment {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.batch.position() == self.batch.get_ref().len() as u64 {
-            let mut reading = locked(&self.reading);
+            let mut reading = self.reading.lock();
             let size = reading.log.segments[&self.name];
             let has_room = size < SEGMENT && self.index.has_room(self.batches, size);
             let fits = |offsets: &Range<i64>| size == 0 || has_room && ((offsets.end - self.base) as u64) < SEGMENT;
@@ -145,7 +142,7 @@ impl Segments {
         while Arc::strong_count(&shared) > 1 {
             std::thread::sleep(Duration::from_millis(1));
         }
-        let mut reading = locked(&shared);
+        let mut reading = shared.lock();
         let (next, partition) = (reading.peek()?, reading.partition.name());
         if next.is_none() && reading.written == Some(reading.log.offsets.end) {
             self.manifest.partitions.insert(partition, reading.log.clone());

@@ -22,13 +22,13 @@ use mainstay_engine_support::{
     summed::{self, Item, Summed},
 };
 use mainstay_model::{Error, ErrorCode, backup::Facts, node::NodeRole};
+use parking_lot::{Mutex, MutexGuard};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     pin::pin,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -46,7 +46,7 @@ const OF_PLUGINS: [&str; 5] = [".opendistro", ".opensearch-", ".plugins-", ".ql-
 /// The repositories of backups that are under way. Any other is left from one that was interrupted.
 fn in_use() -> MutexGuard<'static, BTreeSet<String>> {
     static NAMES: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    NAMES.lock().unwrap_or_else(PoisonError::into_inner)
+    NAMES.lock()
 }
 
 /// Deleted when it is dropped.

@@ -6,10 +6,10 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node, files, progress::Progress, storage::Source};
 use mainstay_model::{Error, ErrorCode, backup::Facts};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -19,7 +19,7 @@ const PREFIX: &str = "staged-";
 
 fn in_use() -> MutexGuard<'static, BTreeSet<PathBuf>> {
     static DIRS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
-    DIRS.lock().unwrap_or_else(PoisonError::into_inner)
+    DIRS.lock()
 }
 
 /// A directory beside the node's data. It is deleted when this is dropped, or else with the next one.

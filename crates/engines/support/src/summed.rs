@@ -10,12 +10,13 @@ use mainstay_model::{
     error::shown,
     text::count,
 };
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::{
     collections::BTreeMap,
     io::{self, Cursor, Read},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 /// Its name sorts after those of the files.
@@ -69,7 +70,7 @@ impl Summed {
 
     fn file(&self, name: &Path, item: Item) -> EntryKind {
         let (size, name, sums) = (Some(size(&item)), name.to_owned(), self.sums.clone());
-        sums.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone(), None);
+        sums.lock().insert(name.clone(), None);
         let open: Opener = Box::new(move || {
             let inner: Box<dyn Read + Send> = match item {
                 Item::File { path, .. } => Box::new(files::open(&path)?),
@@ -88,7 +89,7 @@ impl Summed {
             std::thread::sleep(std::time::Duration::from_millis(2));
         }
         let line = |(name, sum): (&PathBuf, &Option<String>)| Some(format!("{}  {}\n", sum.as_ref()?, name.display()));
-        let lines: Option<String> = self.sums.lock().unwrap_or_else(PoisonError::into_inner).iter().map(line).collect();
+        let lines: Option<String> = self.sums.lock().iter().map(line).collect();
         let lines = lines.ok_or_else(|| Error::failed(ErrorCode::NotRead, "a file of the backup was not read"))?;
         let size = Some(lines.len() as u64);
         Ok(EntryKind::File { size, may_vanish: false, open: Box::new(|| Ok(Box::new(Cursor::new(lines)))), keep: Keep::Nothing })
@@ -142,7 +143,7 @@ impl Read for Summing {
 impl Drop for Summing {
     fn drop(&mut self) {
         let sum = hex::encode(std::mem::take(&mut self.sum).finalize());
-        self.sums.lock().unwrap_or_else(PoisonError::into_inner).insert(std::mem::take(&mut self.name), Some(sum));
+        self.sums.lock().insert(std::mem::take(&mut self.name), Some(sum));
     }
 }
 

@@ -1,12 +1,13 @@
 //! The checksums of restored files, taken while they are written.
 
 use mainstay_drivers::storage::FileSink;
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     fs::File,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +26,7 @@ impl WrittenFiles {
 
     /// `None` unless all bytes of the file were seen.
     pub fn get(&self, path: &Path) -> Option<FileSum> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(path).copied()
+        self.0.lock().get(path).copied()
     }
 }
 
@@ -49,7 +50,7 @@ impl FileSink for Summing {
     fn finish(self: Box<Self>) -> io::Result<()> {
         let Summing { out, path, sum, files } = *self;
         out.finish()?;
-        files.0.lock().unwrap_or_else(PoisonError::into_inner).extend(sum.map(|sum| (path, sum)));
+        files.0.lock().extend(sum.map(|sum| (path, sum)));
         Ok(())
     }
 }

@@ -5,11 +5,9 @@
 //! the CA's own is read again every few seconds, so nothing needs a restart.
 
 use super::{authority::Authority, identity::provider};
-use crate::system::{
-    files::{private_parent, write_atomically},
-    locked,
-};
+use crate::system::files::{private_parent, write_atomically};
 use mainstay_model::{Error, ErrorCode, Result, Time, route::ClientTls, text};
+use parking_lot::Mutex;
 use rustls::{
     ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
@@ -20,7 +18,7 @@ use std::{
     collections::HashMap,
     net::IpAddr,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::sleep;
@@ -109,18 +107,18 @@ impl Certificates {
 
     /// Whether there is a certificate to show to clients.
     pub(crate) fn are_there(&self) -> bool {
-        let now = locked(&self.now);
+        let now = self.now.lock();
         now.authority.is_some() || now.given.is_some()
     }
 
     /// `None` where clients speak plain text only.
     pub(crate) fn notes(&self) -> Option<Arc<TlsNotes>> {
-        self.options.as_ref().map(|_| locked(&self.now).notes.clone())
+        self.options.as_ref().map(|_| self.now.lock().notes.clone())
     }
 
     /// For a client that came to `address` and, where it said so, wants `name`.
     pub(crate) fn config(&self, address: IpAddr, name: Option<&str>) -> Result<Arc<ServerConfig>> {
-        let now = locked(&self.now).clone();
+        let now = self.now.lock().clone();
         let wanted = name.and_then(|name| ServerName::try_from(name).ok()).unwrap_or_else(|| ServerName::from(address));
         match (&now.given, &now.authority) {
             (Some(given), authority) if authority.is_none() || given.fits(&wanted) => Ok(given.config.clone()),
@@ -131,7 +129,7 @@ impl Certificates {
 
     fn signed(&self, address: IpAddr, authority: &Authority, names: &[String]) -> Result<Arc<ServerConfig>> {
         let now = self.options.as_ref().map_or(Time::from_micros(0), |options| (options.clock)());
-        let mut signed = locked(&self.signed);
+        let mut signed = self.signed.lock();
         if let Some(shown) = signed.get(&address).filter(|shown| now < shown.until.plus_days(-RENEWED_DAYS_BEFORE)) {
             return Ok(shown.config.clone());
         }
@@ -148,7 +146,7 @@ impl Certificates {
     /// What cannot be read any more stays as it was: an open gateway goes on without the CA's files.
     fn read(&self) {
         let Some(options) = &self.options else { return };
-        let before = locked(&self.now).clone();
+        let before = self.now.lock().clone();
         let file = TlsNotes::file(&options.dir);
         let notes = std::fs::read(&file).ok().and_then(|text| serde_json::from_slice(&text).ok());
         let notes: TlsNotes = notes.unwrap_or_else(|| (*before.notes).clone());
@@ -174,8 +172,8 @@ impl Certificates {
             given: given.or_else(|| before.given.clone().filter(|_| notes.given.is_some())),
             notes: Arc::new(notes),
         };
-        *locked(&self.now) = Arc::new(next);
-        locked(&self.signed).clear();
+        *self.now.lock() = Arc::new(next);
+        self.signed.lock().clear();
     }
 }
 
@@ -264,7 +262,7 @@ mod tests {
         fs::write(&key, own.signing_key.serialize_pem()).unwrap();
         TlsNotes { given: Some((cert, key)), ..TlsNotes::default() }.write(dir.path()).unwrap();
         let certificates = Certificates::open(Some(TlsOptions { dir: dir.path().into(), clock }));
-        let given = locked(&certificates.now).given.clone().expect("it is read").config;
+        let given = certificates.now.lock().given.clone().expect("it is read").config;
         for (address, name, fits) in [
             ("127.64.0.2", Some("db.example"), true),
             ("127.64.0.2", Some("other.example"), false),

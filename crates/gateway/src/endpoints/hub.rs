@@ -4,7 +4,6 @@ use super::listeners::Listeners;
 use crate::{
     certificates::server::Certificates,
     routing::{cluster::Cluster, policy::validate, state_file::Saved},
-    system::locked,
     transport::tunnels::Network,
 };
 use mainstay_drivers::engine::Engine;
@@ -13,11 +12,8 @@ use mainstay_model::{
     fleet::{TunnelProblems, Tunnels},
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
 /// Below the limit of a call.
@@ -89,7 +85,7 @@ impl Hub {
         let problems = self.network.set(table).await?;
         if self.network.floating() != before {
             let _no_changes = self.saved.lock().await;
-            let clusters: Vec<_> = locked(&self.clusters).values().cloned().collect();
+            let clusters: Vec<_> = self.clusters.lock().values().cloned().collect();
             for listeners in clusters {
                 listeners.listen().await;
             }
@@ -101,7 +97,7 @@ impl Hub {
     pub(crate) async fn remove(&self, id: &ClusterId) -> Result<()> {
         let mut saved = self.saved.lock().await;
         saved.remove(id).await?;
-        let Some(listeners) = locked(&self.clusters).remove(id) else { return Ok(()) };
+        let Some(listeners) = self.clusters.lock().remove(id) else { return Ok(()) };
         listeners.close().await;
         drop(saved);
         tracing::info!("{id} is no longer served");
@@ -125,13 +121,13 @@ impl Hub {
     }
 
     pub(crate) fn status(&self) -> BTreeMap<ClusterId, RouteStatus> {
-        locked(&self.clusters).iter().map(|(id, listeners)| (id.clone(), listeners.cluster.status())).collect()
+        self.clusters.lock().iter().map(|(id, listeners)| (id.clone(), listeners.cluster.status())).collect()
     }
 
     /// Ends all sessions and listeners; what is saved stays.
     pub(crate) async fn close(&self) {
         let _no_changes = self.saved.lock().await;
-        let clusters = std::mem::take(&mut *locked(&self.clusters));
+        let clusters = std::mem::take(&mut *self.clusters.lock());
         for listeners in clusters.values() {
             listeners.close().await;
         }
@@ -148,11 +144,11 @@ impl Hub {
         let cluster = Cluster::new(route, self.permits.clone(), self.certificates.clone(), self.network.clone(), self.engines.clone());
         let listeners = Listeners::new(cluster.clone());
         listeners.listen().await;
-        locked(&self.clusters).insert(id, Arc::new(listeners));
+        self.clusters.lock().insert(id, Arc::new(listeners));
         cluster
     }
 
     fn find(&self, id: &ClusterId) -> Option<Arc<Listeners>> {
-        locked(&self.clusters).get(id).cloned()
+        self.clusters.lock().get(id).cloned()
     }
 }

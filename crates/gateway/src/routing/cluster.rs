@@ -5,7 +5,7 @@ use super::{
     pause::{self, Pause, Tally},
     policy::{Policy, Side},
 };
-use crate::{certificates::server::Certificates, system::locked, transport::tunnels::Network};
+use crate::{certificates::server::Certificates, transport::tunnels::Network};
 use mainstay_drivers::{
     engine::Engine,
     sessions::{Follower, Followers},
@@ -14,11 +14,12 @@ use mainstay_model::{
     ClusterId, Error, ErrorCode, Result,
     route::{ClusterRoute, RouteStatus, Target, Verifiers},
 };
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     net::IpAddr,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -102,7 +103,7 @@ impl Cluster {
     }
 
     pub(crate) fn status(&self) -> RouteStatus {
-        let problems: Vec<_> = locked(&self.problems).values().cloned().collect();
+        let problems: Vec<_> = self.problems.lock().values().cloned().collect();
         let policy = self.policy.borrow().clone();
         RouteStatus {
             generation: policy.route.generation,
@@ -113,7 +114,7 @@ impl Cluster {
             waiting: self.waiting.value(),
             refused: self.refused.load(Relaxed),
             problem: (!problems.is_empty()).then(|| problems.join("; ")),
-            peers: Some(locked(&self.peers).clone()).filter(|all| all.len() <= MOST_PEERS),
+            peers: Some(self.peers.lock().clone()).filter(|all| all.len() <= MOST_PEERS),
             tls: self.certificates.are_there(),
             traffic: policy.route.targets().map(|node| (node.to_string(), self.network.meters.traffic(node))).collect(),
         }
@@ -134,7 +135,7 @@ impl Cluster {
     }
 
     pub(crate) fn tally(&self) -> Option<Arc<Tally>> {
-        locked(&self.tally).clone()
+        self.tally.lock().clone()
     }
 
     /// A pause that is repeated counts on with the sessions that wait already.
@@ -147,7 +148,7 @@ impl Cluster {
             ));
         }
         let tally = self.tally().filter(|tally| tally.under_way.value() > 0).unwrap_or_default();
-        *locked(&self.tally) = Some(tally.clone());
+        *self.tally.lock() = Some(tally.clone());
         let pause = Arc::new(Pause { verifiers, tally, bound: Gauge::default() });
         self.publish(route, Some(pause.clone()));
         Ok(pause)
@@ -169,18 +170,18 @@ impl Cluster {
     /// Sessions that the route does not admit are on their way out when this returns; [`Cluster::settle`] waits for them.
     pub(crate) fn publish(&self, route: ClusterRoute, pause: Option<Arc<Pause>>) {
         let target = &route.read_write.target;
-        if *target != Target::Hold && std::mem::replace(&mut *locked(&self.primary), target.clone()) != *target {
+        if *target != Target::Hold && std::mem::replace(&mut *self.primary.lock(), target.clone()) != *target {
             self.end_epoch();
         }
         let old = self.policy.send_replace(Arc::new(Policy::new(route, pause)));
-        let mut leaving = locked(&self.leaving);
+        let mut leaving = self.leaving.lock();
         leaving.retain(|gone| !gone.is_cancelled());
         leaving.push(old.gone());
     }
 
     /// Waits until no connection uses a replaced policy any more.
     pub(crate) async fn settle(&self) -> Result<()> {
-        let leaving = locked(&self.leaving).clone();
+        let leaving = self.leaving.lock().clone();
         let all = async {
             for gone in &leaving {
                 gone.cancelled().await;
@@ -196,7 +197,7 @@ impl Cluster {
     }
 
     pub(crate) fn set_problem(&self, side: Side, problem: Option<String>) {
-        let mut problems = locked(&self.problems);
+        let mut problems = self.problems.lock();
         problems.remove(&side);
         problems.extend(problem.map(|problem| (side, problem)));
     }
@@ -204,7 +205,7 @@ impl Cluster {
     /// A client that is let in got no TLS session.
     pub(crate) fn count_failed_handshake(&self, peer: IpAddr, why: &str) {
         self.refused.fetch_add(1, Relaxed);
-        let mut last = locked(&self.complained);
+        let mut last = self.complained.lock();
         if last.is_none_or(|at| at.elapsed() >= COMPLAINS_EVERY) {
             *last = Some(Instant::now());
             tracing::warn!("no TLS session for a client at {peer} with {}: {why}", self.id());
@@ -213,7 +214,7 @@ impl Cluster {
 
     /// Counts a session as open for as long as the result is kept.
     pub(crate) fn from(&self, peer: IpAddr) -> From {
-        *locked(&self.peers).entry(peer).or_default() += 1;
+        *self.peers.lock().entry(peer).or_default() += 1;
         From(self.peers.clone(), peer)
     }
 
@@ -235,7 +236,7 @@ pub(crate) struct From(Arc<Mutex<BTreeMap<IpAddr, u64>>>, IpAddr);
 
 impl Drop for From {
     fn drop(&mut self) {
-        let mut peers = locked(&self.0);
+        let mut peers = self.0.lock();
         if let Some(count) = peers.get_mut(&self.1) {
             *count -= 1;
         }

@@ -1,13 +1,10 @@
 //! A pause of a cluster's sessions before a planned promotion, and what became of them.
 
 use super::gauge::Gauge;
-use crate::system::locked;
 use mainstay_drivers::sessions::Obstacle;
 use mainstay_model::route::{MovedSessions, Verifiers};
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
 const LOOK_EVERY: Duration = Duration::from_millis(1);
@@ -30,7 +27,7 @@ pub(crate) struct Tally {
 
 impl Tally {
     pub(crate) fn count(&self, outcome: Result<(), Obstacle>) {
-        let mut counts = locked(&self.counts);
+        let mut counts = self.counts.lock();
         match outcome {
             Ok(()) => counts.kept += 1,
             Err(obstacle) => *counts.closed.entry(obstacle.into()).or_default() += 1,

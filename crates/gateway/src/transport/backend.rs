@@ -1,10 +1,7 @@
 //! A session's connection to its node, on this host or through a tunnel.
 
 use super::{meters::Meter, tunnels::Network};
-use crate::system::{
-    locked,
-    sockets::{connect_here, reset},
-};
+use crate::system::sockets::{connect_here, reset};
 use mainstay_model::cluster::SocketAddress;
 use std::{
     io,
@@ -63,7 +60,7 @@ pub(crate) async fn connect(network: &Network, at: &SocketAddress, limit: Durati
         None => Either::Left(connect_here((at.host.as_str(), at.port), limit).await?),
         Some(far) => {
             let dialled = timeout(limit, Box::pin(network.dial(&far))).await;
-            *locked(&network.meters.get(at).silent_at) = dialled.is_err().then(Instant::now);
+            *network.meters.get(at).silent_at.lock() = dialled.is_err().then(Instant::now);
             let stream = dialled.ok()?.ok()?;
             // Only for `speaks`: larger reads go past it.
             Either::Right(Box::new(BufReader::with_capacity(1, stream)))

@@ -7,9 +7,9 @@
 use crate::system::{
     files::write_atomically,
     freeze::{Processes, listeners, signal_each, signal_trees},
-    locked,
 };
 use mainstay_model::{Error, NodeId, Result, leader::Gate};
+use parking_lot::Mutex;
 use rustix::{
     process::Signal,
     time::{ClockId, clock_gettime},
@@ -20,7 +20,6 @@ use std::{
     net::SocketAddr,
     path::PathBuf,
     pin::pin,
-    sync::Mutex,
     task::Poll,
     time::Duration,
 };
@@ -77,7 +76,7 @@ impl Gates {
     fn due(&self, set: &BTreeMap<NodeId, Vec<Gate>>) -> BTreeSet<SocketAddr> {
         let is_due = |gate: &&Gate| gate.freezes && boot_time() >= gate.until.saturating_add(FREEZE_AFTER);
         let due = set.values().flatten().filter(is_due).map(|gate| gate.address);
-        due.filter(|address| locked(&self.frozen).get(address).is_none_or(Option::is_none)).collect()
+        due.filter(|address| self.frozen.lock().get(address).is_none_or(Option::is_none)).collect()
     }
 
     /// The search does not hold up a renewal, and a node that is renewed meanwhile is left alone.
@@ -93,13 +92,13 @@ impl Gates {
             found.into_iter().map(|(address, roots)| (address, Some(signal_trees(roots, Signal::STOP)))).collect::<Vec<_>>()
         };
         let frozen = spawn_blocking(stop).await.unwrap_or_default();
-        locked(&self.frozen).extend(frozen);
+        self.frozen.lock().extend(frozen);
     }
 
     /// Lets the nodes go on that these gates do not keep frozen.
     async fn thaw(&self, set: &BTreeMap<NodeId, Vec<Gate>>) {
         let stays = |address: &SocketAddr| set.values().flatten().any(|g| g.freezes && g.address == *address && g.until <= boot_time());
-        let thawed: Vec<_> = locked(&self.frozen).extract_if(.., |address, _| !stays(address)).collect();
+        let thawed: Vec<_> = self.frozen.lock().extract_if(.., |address, _| !stays(address)).collect();
         for (address, known) in thawed {
             match known {
                 Some(processes) => signal_each(&processes, Signal::CONT),
@@ -129,7 +128,8 @@ impl Gates {
         for address in before.iter().chain(&gates).map(|gate| gate.address) {
             let until = set.values().flatten().filter(|gate| gate.address == address).map(|gate| gate.until).min().unwrap_or(OPEN);
             // Sessions look again when the time that they know has come, so only an earlier one wakes them.
-            locked(&self.until)
+            self.until
+                .lock()
                 .entry(address)
                 .or_insert_with(|| watch::Sender::new(OPEN))
                 .send_if_modified(|was| until < std::mem::replace(was, until));
@@ -138,13 +138,13 @@ impl Gates {
     }
 
     pub(crate) fn is_open(&self, address: SocketAddr) -> bool {
-        locked(&self.until).get(&address).is_none_or(|until| boot_time() < *until.borrow())
+        self.until.lock().get(&address).is_none_or(|until| boot_time() < *until.borrow())
     }
 
     /// Returns when the gate is closed. Poll it before every byte that is passed: it reads the clock itself, as a timer is late
     /// after the process was stopped.
     pub(crate) async fn closed(&self, address: SocketAddr) {
-        let mut gate = locked(&self.until).entry(address).or_insert_with(|| watch::Sender::new(OPEN)).subscribe();
+        let mut gate = self.until.lock().entry(address).or_insert_with(|| watch::Sender::new(OPEN)).subscribe();
         loop {
             let until = *gate.borrow_and_update();
             if until == OPEN {

@@ -1,11 +1,11 @@
 //! Counts the traffic of each node, and remembers which nodes did not answer.
 
-use crate::system::locked;
 use mainstay_model::{cluster::SocketAddress, route::Traffic};
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -28,11 +28,11 @@ pub(crate) struct Meters(Mutex<HashMap<SocketAddress, Arc<Meter>>>);
 
 impl Meters {
     pub(super) fn get(&self, node: &SocketAddress) -> Arc<Meter> {
-        locked(&self.0).entry(node.clone()).or_default().clone()
+        self.0.lock().entry(node.clone()).or_default().clone()
     }
 
     pub(crate) fn was_silent(&self, node: &SocketAddress) -> bool {
-        locked(&self.get(node).silent_at).is_some_and(|at| at.elapsed() < AVOIDED_FOR)
+        self.get(node).silent_at.lock().is_some_and(|at| at.elapsed() < AVOIDED_FOR)
     }
 
     pub(crate) fn traffic(&self, node: &SocketAddress) -> Traffic {

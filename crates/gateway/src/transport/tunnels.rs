@@ -9,7 +9,6 @@ use crate::{
     certificates::identity::{Identity, Peer, Role},
     system::{
         files::write_atomically,
-        locked,
         port_holder::holder_of,
         sockets::{self, CONNECT_LIMIT},
         threads::Threads,
@@ -19,14 +18,8 @@ use mainstay_model::{
     Error, Result,
     fleet::{FarNode, TunnelProblems, Tunnels},
 };
-use std::{
-    collections::BTreeMap,
-    io,
-    net::SocketAddr,
-    path::PathBuf,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional_with_sizes},
     net::{TcpListener, TcpStream},
@@ -119,18 +112,18 @@ impl Network {
     async fn listen(self: &Arc<Self>) -> TunnelProblems {
         let table = self.table.borrow().clone();
         let wanted: Vec<SocketAddr> = table.far.iter().map(|far| far.address).chain(table.listen).collect();
-        let gone: Vec<_> = locked(&self.listeners).extract_if(.., |address, _| !wanted.contains(address)).collect();
+        let gone: Vec<_> = self.listeners.lock().extract_if(.., |address, _| !wanted.contains(address)).collect();
         for (_, listener) in gone {
             listener.abort();
             let _ = listener.await;
         }
         let mut problems = TunnelProblems::new();
         for address in wanted {
-            if locked(&self.listeners).contains_key(&address) {
+            if self.listeners.lock().contains_key(&address) {
                 continue;
             }
             match TcpListener::bind(address).await {
-                Ok(listener) => drop(locked(&self.listeners).insert(address, tokio::spawn(self.clone().accept(listener, address)))),
+                Ok(listener) => drop(self.listeners.lock().insert(address, tokio::spawn(self.clone().accept(listener, address)))),
                 Err(e) => {
                     let by = holder_of(address).map(|(pid, name)| format!(", in use by {name} (process {pid})")).unwrap_or_default();
                     problems.insert(address, format!("cannot listen on {address}{by}: {e}"));

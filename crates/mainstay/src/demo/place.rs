@@ -10,9 +10,9 @@ use crate::{
     },
 };
 use mainstay_model::{Error, Result};
+use parking_lot::Mutex;
 use std::{
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 use tokio::{
@@ -66,7 +66,7 @@ impl Place {
             let _ = tell.send(ready.address);
         });
         // Kept at once: whoever cleans up has to find it, even where this is not waited for.
-        *self.server() = Some(tokio::spawn(serving));
+        *self.server.lock() = Some(tokio::spawn(serving));
         let Ok(address) = told.await else {
             return Err(self.stop().await.err().unwrap_or_else(|| Error::internal("the server stopped immediately")));
         };
@@ -74,13 +74,9 @@ impl Place {
         Ok(Server { address: format!("http://{address}"), token })
     }
 
-    fn server(&self) -> MutexGuard<'_, Option<JoinHandle<Result<()>>>> {
-        self.server.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn stop(&self) -> Result<()> {
         self.shutdown.cancel();
-        let task = self.server().take();
+        let task = self.server.lock().take();
         match task {
             Some(task) => tokio::time::timeout(PATIENCE, task)
                 .await

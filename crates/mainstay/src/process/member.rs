@@ -120,8 +120,8 @@ async fn connect(server: SocketAddr, token: &JoinToken) -> Result<(Dial, IpAddr)
         Error::unavailable(ErrorCode::ServerUnreachable, format!("cannot connect to {server}: {e}; {hint}"))
     })?;
     let own = stream.get_ref().0.local_addr()?.ip();
-    let once = std::sync::Mutex::new(Some(Box::new(stream) as Box<dyn Io>));
-    let take = move || once.lock().ok().and_then(|mut once| once.take()).ok_or_else(|| std::io::Error::other("closed"));
+    let once = parking_lot::Mutex::new(Some(Box::new(stream) as Box<dyn Io>));
+    let take = move || once.lock().take().ok_or_else(|| std::io::Error::other("closed"));
     Ok((Arc::new(move || Box::pin(std::future::ready(take()))), own))
 }
 

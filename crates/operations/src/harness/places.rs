@@ -9,7 +9,7 @@ use crate::{
     view::Status,
 };
 use mainstay_model::Result;
-use std::sync::Mutex;
+use parking_lot::Mutex;
 
 /// How many places of one play go wrong.
 const AT_ONCE: usize = 4;
@@ -110,11 +110,11 @@ impl<S: Scenario> Trial<'_, S> {
         let left = std::sync::Arc::new(Mutex::new(places.to_vec()));
         let (to_come, passed) = (left.clone(), Mutex::new(vec![]));
         let script = Script::new(move |p: &Point, _| {
-            let place = pass(&mut passed.lock().unwrap(), p);
+            let place = pass(&mut passed.lock(), p);
             if let Some(deep) = deep.filter(|d| d.is_at(p)) {
                 return deep.fail();
             }
-            let mut left = to_come.lock().unwrap();
+            let mut left = to_come.lock();
             let found = left.iter().position(|l| *l == place);
             found.map_or(Verdict::Go, |at| {
                 left.remove(at);
@@ -132,7 +132,7 @@ impl<S: Scenario> Trial<'_, S> {
         let view = play.finish(&told).await?;
         play.ended(&view, &told, status, world).await?;
         play.leave().await;
-        let left = left.lock().unwrap().clone();
+        let left = left.lock().clone();
         Ok(left)
     }
 }

@@ -3,11 +3,8 @@
 
 use async_trait::async_trait;
 use mainstay_drivers::{Result, runtime::*};
-use std::{
-    collections::HashMap,
-    path::Path,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, path::Path, sync::Arc};
 use tokio::{sync::broadcast, task::AbortHandle};
 
 pub struct Traced {
@@ -26,19 +23,15 @@ impl Traced {
 
     fn runs(&self, instance: &Instance) {
         let Some(pid) = instance.pid else { return };
-        if self.said().insert(instance.id.clone(), pid) != Some(pid) {
+        if self.said.lock().insert(instance.id.clone(), pid) != Some(pid) {
             tracing::info!(instance = %instance.id, pid, "{} runs as process {pid}", instance.id);
         }
     }
 
     fn ended(&self, id: &InstanceId, how: &str) {
-        if self.said().remove(id).is_some() {
+        if self.said.lock().remove(id).is_some() {
             tracing::info!(instance = %id, "{id} is {how}");
         }
-    }
-
-    fn said(&self) -> std::sync::MutexGuard<'_, HashMap<InstanceId, i32>> {
-        self.said.lock().unwrap_or_else(|e| e.into_inner())
     }
 }
 

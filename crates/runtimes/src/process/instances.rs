@@ -20,14 +20,9 @@ use super::{
 };
 use mainstay_drivers::runtime::{Instance, InstanceEvent, InstanceId, InstanceSpec, StopMode};
 use mainstay_model::{Error, Result};
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal as Sig, WaitId, WaitIdOptions, kill_process_group, waitid};
-use std::{
-    collections::HashMap,
-    path::PathBuf,
-    process::Stdio,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::HashMap, path::PathBuf, process::Stdio, sync::Arc, time::Duration};
 use tokio::sync::broadcast;
 
 pub(crate) struct Core {
@@ -134,12 +129,12 @@ impl Core {
 
     fn slot(&self, id: &InstanceId) -> Result<Arc<Slot>> {
         record::check(id)?;
-        let mut slots = self.slots.lock().unwrap_or_else(|e| e.into_inner());
+        let mut slots = self.slots.lock();
         Ok(slots.entry(id.clone()).or_insert_with(|| Arc::new(Slot::new(id.clone()))).clone())
     }
 
     fn slots(&self) -> Vec<Arc<Slot>> {
-        self.slots.lock().unwrap_or_else(|e| e.into_inner()).values().cloned().collect()
+        self.slots.lock().values().cloned().collect()
     }
 
     /// Reads the record once in our life and finds out what became of its process meanwhile.

@@ -7,7 +7,8 @@ use super::{
     record::{Phase, Record},
 };
 use mainstay_drivers::runtime::{Instance, InstanceId, InstanceState};
-use std::sync::{Arc, Mutex, MutexGuard};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::{
     sync::{Mutex as Turn, OwnedMutexGuard},
     task::AbortHandle,
@@ -39,52 +40,52 @@ impl Slot {
     }
 
     pub fn is_loaded(&self) -> bool {
-        self.known().loaded
+        self.known.lock().loaded
     }
 
     pub fn loaded(&self, record: Option<Record>) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         known.record = record;
         known.loaded = true;
     }
 
     pub fn record(&self) -> Option<Record> {
-        self.known().record.clone()
+        self.known.lock().record.clone()
     }
 
     pub fn know(&self, record: Record) {
-        self.known().record = Some(record);
+        self.known.lock().record = Some(record);
     }
 
     pub fn forget(&self) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         known.record = None;
         known.held = None;
     }
 
     pub fn held(&self) -> Option<Arc<Held>> {
-        self.known().held.clone()
+        self.known.lock().held.clone()
     }
 
     /// Whether `held` is the process of now and not one that was dealt with.
     pub fn holds(&self, held: &Arc<Held>) -> bool {
-        self.known().held.as_ref().is_some_and(|now| Arc::ptr_eq(now, held))
+        self.known.lock().held.as_ref().is_some_and(|now| Arc::ptr_eq(now, held))
     }
 
     pub fn hold(&self, held: Arc<Held>) {
-        self.known().held = Some(held);
+        self.known.lock().held = Some(held);
     }
 
     pub fn watched_by(&self, watcher: AbortHandle) {
-        self.known().watcher = Some(watcher);
+        self.known.lock().watcher = Some(watcher);
     }
 
     pub fn let_go(&self) {
-        self.known().held = None;
+        self.known.lock().held = None;
     }
 
     pub fn unwatch(&self) {
-        if let Some(watcher) = self.known().watcher.take() {
+        if let Some(watcher) = self.known.lock().watcher.take() {
             watcher.abort();
         }
     }
@@ -92,7 +93,7 @@ impl Slot {
     /// What a caller is shown. An instance that is between a crash and its next start counts as
     /// running, without a pid.
     pub fn view(&self) -> Instance {
-        let known = self.known();
+        let known = self.known.lock();
         let main = known.held.as_ref().filter(|held| !held.is_over()).map(|held| &held.main);
         let state = match known.record.as_ref().map(|r| &r.phase) {
             None | Some(Phase::Stopped) => InstanceState::Stopped,
@@ -109,9 +110,5 @@ impl Slot {
             is_offline: main.is_some_and(|m| procs::is_offline(m.pid)),
             crash: known.record.as_ref().and_then(|r| r.crash.clone()),
         }
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(|e| e.into_inner())
     }
 }

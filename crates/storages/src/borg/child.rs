@@ -10,11 +10,12 @@ use crate::{
 };
 use mainstay_drivers::runtime::{Exec, ExecOutput, Runtime};
 use mainstay_model::{Error, ErrorCode, Result, Secret};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, HashMap},
     fs,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -93,7 +94,7 @@ impl Borg {
 
     /// What Borg's locks know us by: never equal on two hosts, the same after a restart.
     fn host_id(&self) -> Result<String> {
-        let mut known = lock(&self.host_id);
+        let mut known = self.host_id.lock();
         if let Some(id) = &*known {
             return Ok(id.clone());
         }
@@ -138,11 +139,11 @@ impl Borg {
             return Ok(pin.to_owned());
         }
         let of = (host.to_owned(), port, pin.to_owned());
-        if let Some(known) = lock(&self.host_keys).get(&of) {
+        if let Some(known) = self.host_keys.lock().get(&of) {
             return Ok(known.clone());
         }
         let key = sftp::pinned(None, host, port, pin).await?.to_openssh().map_err(Error::internal)?;
-        lock(&self.host_keys).insert(of, key.clone());
+        self.host_keys.lock().insert(of, key.clone());
         Ok(key)
     }
 
@@ -165,7 +166,7 @@ impl Borg {
         if encrypted {
             env.insert("BORG_PASSPHRASE_FD".into(), "0".into());
         }
-        if self.installed().is_some_and(|at| *lock(&self.tested) == Some(at)) {
+        if self.installed().is_some_and(|at| *self.tested.lock() == Some(at)) {
             env.insert("BORG_SELFTEST".into(), "disabled".into());
         }
         Ok(env)
@@ -212,7 +213,7 @@ impl Borg {
             out.stderr.push_str(&self.why_closed(&call.room).await?);
         }
         if out.status == 0 && is_verb {
-            *lock(&self.tested) = installed;
+            *self.tested.lock() = installed;
         }
         Ok(out)
     }
@@ -255,8 +256,4 @@ pub enum Input {
 
 pub fn words(head: &[&str], tail: &[String]) -> Vec<String> {
     head.iter().map(|&w| w.to_owned()).chain(tail.iter().cloned()).collect()
-}
-
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -43,7 +43,7 @@ use crate::{
 };
 use address::Address;
 use async_trait::async_trait;
-use child::{LONG, lock};
+use child::LONG;
 use index::Index;
 use log::Log;
 use mainstay_drivers::{
@@ -54,12 +54,10 @@ use mainstay_drivers::{
     },
 };
 use mainstay_model::{Error, Kind, Result, Secret, backup::Facts};
+use parking_lot::Mutex;
 use plain::Plain;
 use repo::{Opened, Repo, Site};
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::HashMap, sync::Arc};
 
 /// All Borg repositories of this process.
 pub struct Repositories {
@@ -104,7 +102,7 @@ impl Repositories {
             directory(root, repository)?;
         }
         let url = address.url(&repository.below());
-        let site = lock(&self.sites).entry(url.clone()).or_default().clone();
+        let site = self.sites.lock().entry(url.clone()).or_default().clone();
         Ok(Repo {
             borg: self.borg.clone(),
             pool: self.pool.clone(),
@@ -135,7 +133,7 @@ impl Repositories {
             self.noted(&repo, repository).await;
             repo.set_aside().await;
         }
-        lock(&repo.site.opened).insert(handle, Opened { key: keys.own.clone(), passphrase: repo.passphrase.clone() });
+        repo.site.opened.lock().insert(handle, Opened { key: keys.own.clone(), passphrase: repo.passphrase.clone() });
         drop(alone);
         Ok(Arc::new(BorgStorage::new(repo, keys)))
     }
@@ -152,7 +150,7 @@ impl Repositories {
     pub async fn remove(&self, repository: &RepositoryRef, place: &BorgPlace, pace: Arc<RateLimiter>) -> Result<()> {
         let repo = self.repo(repository, place, pace)?;
         let _alone = repo.site.gate.clone().write_owned().await;
-        lock(&repo.site.opened).clear();
+        repo.site.opened.lock().clear();
         let index = Index::of(&repo.plain());
         destroy(repo, &repository.keys).await?;
         // A name without a repository does no harm.
@@ -179,7 +177,7 @@ impl Repo {
     /// Whatever is found missing makes the next opening look afresh.
     fn noticed<T>(&self, outcome: Result<T>) -> Result<T> {
         if outcome.as_ref().is_err_and(|e| e.kind == Kind::NotFound && e.code == trouble::NO_REPOSITORY) {
-            lock(&self.site.opened).clear();
+            self.site.opened.lock().clear();
         }
         outcome
     }
@@ -201,7 +199,7 @@ impl Repo {
                 (self, there)
             }
         };
-        lock(&repo.site.old_parts).extend(there.iter().filter(|archive| archive.has_wal()).map(|archive| archive.name.clone()));
+        repo.site.old_parts.lock().extend(there.iter().filter(|archive| archive.has_wal()).map(|archive| archive.name.clone()));
         if way != Way::AsItIs {
             repo.add(keys, &there).await?;
         }
@@ -301,7 +299,7 @@ impl Storage for BorgStorage {
             return Ok(());
         }
         // An upload of WAL deletes the part that it replaced, and must not wait for a backup.
-        let is_wal = rest.iter().all(|snapshot| lock(&self.repo.site.old_parts).contains(snapshot));
+        let is_wal = rest.iter().all(|snapshot| self.repo.site.old_parts.lock().contains(snapshot));
         let busy = |_| Error::unavailable(trouble::LOCKED, format!("{} is in use; old WAL is deleted from it later", self.repo.url));
         let _alone = if is_wal { self.repo.site.gate.try_write().map_err(busy)? } else { self.repo.site.gate.write().await };
         self.repo.noticed(upkeep::delete(&self.repo, &rest).await)
@@ -369,7 +367,7 @@ impl Keys for BorgStorage {
         let _alone = self.repo.site.gate.write().await;
         self.repo.noticed(self.repo.keep_only(keys).await)?;
         // A repository that was opened with a removed key must be opened again.
-        lock(&self.repo.site.opened).retain(|_, opened| opened.key == keys.own);
+        self.repo.site.opened.lock().retain(|_, opened| opened.key == keys.own);
         Ok(())
     }
 

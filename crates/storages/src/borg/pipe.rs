@@ -1,5 +1,6 @@
 //! Named pipes that notice when the program at the other end is gone.
 
+use parking_lot::Mutex;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     fs::{CWD, FileType, Mode, mknodat},
@@ -11,7 +12,7 @@ use std::{
     os::unix::fs::OpenOptionsExt,
     path::Path,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -44,7 +45,7 @@ impl Line {
     }
     /// Leaves a pipe open until the program has been ended: its end would look like a good one.
     pub fn keep(&self, pipe: Writer) {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).push(pipe.file);
+        self.kept.lock().push(pipe.file);
     }
     fn go_on(&self) -> io::Result<()> {
         match self.has_ended() || self.is_over() {

@@ -2,7 +2,7 @@
 
 use super::{
     address::Address,
-    child::{Borg, Call, Input, LOCK_PATIENCE, LONG, QUICK, lock, words},
+    child::{Borg, Call, Input, LOCK_PATIENCE, LONG, QUICK, words},
     pipe::{Line, Over},
     room::Room,
     trouble,
@@ -14,10 +14,11 @@ use crate::{
 };
 use mainstay_drivers::{engine::Chunking, runtime::ExecOutput};
 use mainstay_model::{ClusterId, Kind, Result, Secret};
+use parking_lot::Mutex;
 use std::{
     collections::{HashMap, HashSet},
     sync::{
-        Arc, Mutex, OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -54,7 +55,7 @@ pub struct Opened {
 impl Site {
     /// With other credentials a repository is opened anew, but not while a backup uses it: the WAL archive would wait for that.
     pub fn passphrase(&self, handle: &[u8; 32], key: &Secret) -> Option<Secret> {
-        let opened = lock(&self.opened);
+        let opened = self.opened.lock();
         let by_key = || opened.values().find(|opened| opened.key == *key && self.gate.try_write().is_err());
         opened.get(handle).or_else(by_key).map(|opened| opened.passphrase.clone())
     }

@@ -1,9 +1,7 @@
 //! The last moment something moved: what is given up is silence, however long all of it takes.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 #[derive(Clone)]
@@ -15,11 +13,11 @@ impl Beat {
     }
 
     pub fn touch(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.0.lock() = Instant::now();
     }
 
     pub fn last(&self) -> Instant {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 
     /// Ends when nothing has moved for `quiet`, counted from now at the earliest.

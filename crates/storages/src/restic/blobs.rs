@@ -6,12 +6,12 @@ use super::{
     nodes,
     repo::Repo,
     seal::{BlobId, raw},
-    site::guard,
     table::IndexBlob,
     trees::{Content, Tree},
     window::Windows,
 };
 use mainstay_model::{Error, Kind, Result};
+use parking_lot::Mutex;
 use rustic_core::{
     FileType, Id, TreeId,
     repofile::{BlobType, Node},
@@ -19,7 +19,7 @@ use rustic_core::{
 use std::{
     io::Read,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
 pub struct Blobs {
@@ -63,13 +63,13 @@ impl Blobs {
     /// Calls `open` with one copy after the other, until one is good. Only an index that was read after the failure can show that
     /// there is none.
     fn with_any_copy<T>(&self, kind: BlobType, id: &BlobId, open: impl Fn(&Id, &IndexBlob) -> Result<T>) -> Result<T> {
-        let earlier = guard(&self.later).clone();
+        let earlier = self.later.lock().clone();
         let failure = match self.try_copies(earlier.as_deref().unwrap_or(&self.index), kind, id, &open) {
             Err(e) if !e.is_transient() && self.index.scope != Scope::Everything => e,
             done => return done,
         };
         let later = {
-            let mut later = guard(&self.later);
+            let mut later = self.later.lock();
             // Another thread may have read it in the meantime.
             match later.clone().filter(|later| earlier.as_ref().is_none_or(|earlier| !Arc::ptr_eq(earlier, later))) {
                 Some(index) => index,

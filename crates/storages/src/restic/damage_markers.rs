@@ -1,7 +1,7 @@
 //! Records damaged packs durably. Each has a marker in the repository, so that a later process and another installation know of it.
 //! A disk that fails is often read-only or full; then the marker is kept on this host until the storage takes it.
 
-use super::{checked_read::damaged, repo::Repo, seal::hash, site::guard, table::IndexBlob};
+use super::{checked_read::damaged, repo::Repo, seal::hash, table::IndexBlob};
 use crate::place::{
     DAMAGED,
     local::{make_dir, sync_dir},
@@ -23,7 +23,7 @@ impl Repo {
                 self.remove_local_marker(pack);
             }
         }
-        let mut damage = guard(&self.site.damage);
+        let mut damage = self.site.damage.lock();
         for pack in stored.chain(local) {
             if !damage.cleared.contains(&pack) {
                 damage.insert(pack);
@@ -35,7 +35,7 @@ impl Repo {
     /// From now on nothing is built on this pack, and nothing that needs it counts as good.
     pub fn note_damaged(&self, pack: &Id) {
         {
-            let mut damage = guard(&self.site.damage);
+            let mut damage = self.site.damage.lock();
             damage.cleared.remove(pack);
             damage.read.remove(pack);
             if !damage.insert(*pack) {
@@ -54,7 +54,7 @@ impl Repo {
     /// For a pack that is good again, or deleted.
     pub fn clear_damage(&self, pack: &Id) {
         {
-            let mut damage = guard(&self.site.damage);
+            let mut damage = self.site.damage.lock();
             damage.known.remove(pack);
             damage.cleared.insert(*pack);
         }

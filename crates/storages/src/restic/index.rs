@@ -9,7 +9,6 @@ use super::{
     index_format::{IndexFile, IndexPack},
     repo::Repo,
     seal::BlobId,
-    site::guard,
     table::{IndexBlob, Row, Table},
 };
 use crate::workers::Workers;
@@ -122,7 +121,7 @@ impl Index {
             pack.standing = pack.standing.max(Standing::Damaged);
         }
         let missing = index.packs.iter().filter(|pack| pack.standing == Standing::Missing && !pack.is_marked).map(|pack| pack.id);
-        guard(&repo.site.damage).notice(missing.chain(index.damaged_files.iter().copied()));
+        repo.site.damage.lock().notice(missing.chain(index.damaged_files.iter().copied()));
         index.table.freeze();
         Ok(index)
     }

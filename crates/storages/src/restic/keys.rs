@@ -12,7 +12,6 @@ use super::{
     checked_read::read_object,
     repo::Repo,
     seal::{Seal, name_of},
-    site::guard,
 };
 use crate::place::Objects;
 use mainstay_drivers::storage::RepositoryKeys;
@@ -54,7 +53,7 @@ pub fn write(objects: &dyn Objects, master: &Seal, password: &Secret) -> Result<
 
 /// Adds what is missing; with `exact`, then removes what is not in `keys`.
 pub fn ensure(repo: &Repo, keys: &RepositoryKeys, exact: bool) -> Result<()> {
-    let _one = guard(&repo.site.keys);
+    let _one = repo.site.keys.lock();
     let present = present(repo)?;
     let mut keep = Vec::new();
     for secret in std::iter::once(&keys.own).chain(&keys.recovery) {

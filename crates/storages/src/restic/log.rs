@@ -13,7 +13,6 @@ use super::{
     put::{self, Contents},
     repo::Repo,
     seal::BlobId,
-    site::guard,
     snapshots, traffic,
     trees::Content,
 };
@@ -57,10 +56,10 @@ pub fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, progress
 }
 
 fn already(repo: &Repo, label: &SnapshotLabel) -> Result<Option<Stored>> {
-    let known = guard(&repo.site.archive).published.clone();
+    let known = repo.site.archive.lock().published.clone();
     let published = known.map_or_else(|| newest(repo), Ok)?;
     let same = published.iter().filter(|(backup, _)| *backup == label.backup).map(|(_, snapshot)| *snapshot).collect();
-    guard(&repo.site.archive).published.get_or_insert(published);
+    repo.site.archive.lock().published.get_or_insert(published);
     put::find_published(repo, label, same)
 }
 
@@ -73,7 +72,7 @@ fn newest(repo: &Repo) -> Result<VecDeque<(BackupId, Id)>> {
 
 fn reusable_packs(repo: &Repo) -> Result<Vec<IndexPack>> {
     let last = {
-        let archive = guard(&repo.site.archive);
+        let archive = repo.site.archive.lock();
         archive.last.clone().filter(|_| !archive.is_doubted)
     };
     let Some(last) = last else { return Ok(vec![]) };
@@ -81,7 +80,7 @@ fn reusable_packs(repo: &Repo) -> Result<Vec<IndexPack>> {
         Err(e) if e.is_transient() => Err(e),
         Err(_) => Ok(vec![]),
         Ok(_) => {
-            let damage = guard(&repo.site.damage);
+            let damage = repo.site.damage.lock();
             Ok(last.packs.iter().filter(|pack| !damage.has(&pack.id)).cloned().collect())
         }
     }
@@ -110,16 +109,16 @@ fn publish(
 ) -> Result<Stored> {
     let written = uploader.written().clone();
     let older = packs.iter().filter(|pack| written.packs.iter().all(|(id, _)| *id != pack.id)).count();
-    guard(&repo.site.archive).index_files.extend(std::mem::take(&mut contents.index_files));
-    let _one = guard(&repo.site.publishing);
+    repo.site.archive.lock().index_files.extend(std::mem::take(&mut contents.index_files));
+    let _one = repo.site.publishing.lock();
     if let Some(stored) = already(repo, label)? {
         return Ok(stored);
     }
     let check = put::read_back(&written, if older > 0 { "; the rest was read back with earlier parts" } else { "" });
     // If this fails, the record may be there all the same.
-    let published = guard(&repo.site.archive).published.take();
+    let published = repo.site.archive.lock().published.take();
     let (snapshot, stored) = put::write_record(repo, contents, &written, tally, check)?;
-    let mut archive = guard(&repo.site.archive);
+    let mut archive = repo.site.archive.lock();
     let earlier = published.into_iter().flatten().take(NEWEST - 1);
     archive.published = Some([(label.backup.clone(), snapshot)].into_iter().chain(earlier).collect());
     archive.last = Some(Arc::new(LastPart { snapshot, packs }));

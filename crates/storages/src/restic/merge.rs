@@ -6,7 +6,6 @@ use super::{
     index_format::IndexFile,
     repo::Repo,
     repository_lock::{self, Lock},
-    site::guard,
     upkeep::remove_unlocked,
 };
 use crate::{place::Object, workers::Workers};
@@ -22,11 +21,11 @@ const BATCH: usize = 1000;
 
 /// Merges small index files. `false` if more are left to merge.
 pub fn merge(repo: &Repo) -> Result<bool> {
-    let known = std::mem::take(&mut guard(&repo.site.archive).index_files);
+    let known = std::mem::take(&mut repo.site.archive.lock().index_files);
     if repo.site.keeps_locks.load(Ordering::Relaxed) {
         return Ok(true);
     }
-    let _one = guard(&repo.site.index_files);
+    let _one = repo.site.index_files.lock();
     let uploads = repo.site.uploads.watch();
     let mut listed = repo.objects.list(FileType::Index)?;
     listed.retain(|file| !uploads.has(&file.id));
@@ -80,13 +79,13 @@ fn candidates(mut files: Vec<Object>) -> Vec<Id> {
 /// Names the packs that no readable index file names, from their headers, and then deletes the damaged index files. Returns how many
 /// there were.
 pub fn rebuild(repo: &Repo) -> Result<usize> {
-    let _one = guard(&repo.site.index_files);
+    let _one = repo.site.index_files.lock();
     let index = Index::read(repo, Scope::Everything)?;
-    guard(&repo.site.archive).doubt();
+    repo.site.archive.lock().doubt();
     let mut writer = IndexWriter::new(repo);
     let unnamed = index.packs.iter().filter(|pack| pack.file.is_none() && !pack.rows.is_empty() && pack.standing != Standing::Missing);
     for pack in unnamed {
-        guard(&repo.site.damage).doubt_all();
+        repo.site.damage.lock().doubt_all();
         writer.add(index.entry(pack)?, false)?;
     }
     writer.flush()?;

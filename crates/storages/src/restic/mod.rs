@@ -66,12 +66,13 @@ use mainstay_drivers::{
     },
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret, Time, backup::Facts};
+use parking_lot::Mutex;
 use repo::Repo;
 use rustic_core::{FileType, Id, repofile::BlobType};
 use site::guard;
 use std::{
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -169,15 +170,15 @@ impl Restic {
         let (snapshot, described) = (snapshot.to_owned(), self.described.clone());
         self.run(Lane::Ask, move |repo, _| {
             let found = snapshots::get(repo, &snapshot)?;
-            let known = guard(&described).clone();
+            let known = described.lock().clone();
             if let Some(blobs) = known.filter(|blobs| blobs.find(BlobType::Tree, &seal::raw(&found.file.tree)).is_ok()) {
                 return snapshots::record(&blobs, &found);
             }
             let blobs = Arc::new(Blobs::open(repo)?);
-            *guard(&described) = Some(blobs.clone());
+            *described.lock() = Some(blobs.clone());
             tokio::spawn(async move {
                 tokio::time::sleep(DESCRIBED_FOR).await;
-                guard(&described).take();
+                described.lock().take();
             });
             snapshots::record(&blobs, &found)
         })
@@ -191,7 +192,7 @@ impl Storage for Restic {
         let (label, progress, site) = (label.clone(), progress.clone(), &self.repo.site);
         if label.kind == LOG {
             let stored = self.write(Lane::Write, (), move |repo, abandoned| log::put(repo, &label, source, &progress, abandoned)).await?;
-            if guard(&site.archive).index_files.len() >= merge::UPLOADS {
+            if site.archive.lock().index_files.len() >= merge::UPLOADS {
                 self.start_merge();
             }
             return Ok(stored);
@@ -280,7 +281,7 @@ impl Storage for Restic {
 
     fn is_prune_due(&self) -> bool {
         let site = &self.repo.site;
-        let since = guard(&site.pruned_at).map(|at| self.repo.now().duration_since(at));
+        let since = site.pruned_at.lock().map(|at| self.repo.now().duration_since(at));
         !site.keeps_locks.load(Ordering::Relaxed) && since.is_none_or(|since| since.is_negative() || since >= PRUNE_INTERVAL)
     }
 

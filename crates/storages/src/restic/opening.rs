@@ -6,7 +6,7 @@ use super::{
     lock_file::Owner,
     repo::{Clock, PACK_BYTES, Repo},
     seal::Seal,
-    site::{Site, guard},
+    site::Site,
 };
 use crate::{
     place::{Object, Objects},
@@ -108,7 +108,7 @@ impl Opening {
             if keys::damaged(objects)?.len() < objects.list(FileType::Key)?.len() {
                 return Err(self.wrong_key());
             }
-            guard(&self.site.damage).is_new = true;
+            self.site.damage.lock().is_new = true;
             return Err(Error::integrity(format!(
                 "all key files of the repository at {location} are damaged; put them back from a copy, or move the repository away and \
                  run `mainstay storage repair` to copy its backups from other storages"

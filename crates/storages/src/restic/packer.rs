@@ -12,11 +12,12 @@ use super::{
 use crate::{source::Tally, workers::Workers};
 use bytes::Bytes;
 use mainstay_model::Result;
+use parking_lot::{Mutex, MutexGuard};
 use rustic_core::{FileType, Id, repofile::BlobType};
 use std::{
     collections::HashSet,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
@@ -62,7 +63,7 @@ impl Uploader {
     }
 
     pub fn written(&self) -> MutexGuard<'_, Written> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+        self.written.lock()
     }
 
     /// An error ends the whole backup at once.

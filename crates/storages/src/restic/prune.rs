@@ -15,7 +15,6 @@ use super::{
     put,
     repo::{PACK_BYTES, Repo},
     repository_lock::{self, Lock},
-    site::guard,
     snapshots,
     upkeep::remove_unlocked,
 };
@@ -69,12 +68,12 @@ struct Prune<'a> {
 }
 
 pub fn prune(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<Pruned> {
-    let _one = guard(&repo.site.index_files);
+    let _one = repo.site.index_files.lock();
     let lock = Lock::take(repo, true, |by| Err(repository_lock::locked(repo, by)))?;
     let tally = Tally::new(progress, abandoned);
     // In this order: a part that is published in between has its packs in one of the two.
     let uploads = repo.site.uploads.watch();
-    let mut pinned = guard(&repo.site.archive).packs();
+    let mut pinned = repo.site.archive.lock().packs();
     progress.say("finding the data that is still needed");
     let records = snapshots::all(repo)?;
     let blobs = Blobs::new(repo, Index::read(repo, Scope::Everything)?);
@@ -90,13 +89,13 @@ pub fn prune(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Re
         deleted => deleted?,
     };
     repo.set_aside();
-    *guard(&repo.site.pruned_at) = Some(repo.now());
+    *repo.site.pruned_at.lock() = Some(repo.now());
     Ok(Pruned { freed: deleted.saturating_sub(added), doubt: prune.needs.doubt })
 }
 
 impl Prune<'_> {
     fn is_damaged(&self, pack: &Pack) -> bool {
-        guard(&self.repo.site.damage).has(&pack.id)
+        self.repo.site.damage.lock().has(&pack.id)
     }
 
     /// The numbers of the packs to rewrite: the damaged ones, the small ones, and those with the most unused data.
@@ -215,9 +214,9 @@ impl Prune<'_> {
         let gone: HashSet<Id> = deleted().chain(with_fate(Fate::Forget)).map(|pack| pack.id).collect();
         let known = self.repo.load_damage()?;
         known.intersection(&gone).for_each(|pack| self.repo.clear_damage(pack));
-        guard(&self.repo.site.damage).retain(|pack| !gone.contains(pack));
+        self.repo.site.damage.lock().retain(|pack| !gone.contains(pack));
         if with_fate(Fate::Forget).any(|pack| self.pinned.contains(&pack.id)) {
-            guard(&self.repo.site.archive).doubt();
+            self.repo.site.archive.lock().doubt();
         }
         Ok(deleted().map(|pack| pack.size).sum())
     }

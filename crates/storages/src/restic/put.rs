@@ -16,7 +16,6 @@ use super::{
     packer::{Packer, Uploader, Written},
     repo::Repo,
     repository_lock::{self, Lock},
-    site::guard,
     snapshots,
     spool::Spool,
     survey::{self, Survey},
@@ -78,7 +77,7 @@ pub fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, progress
         if again.is_some() {
             check(repo, &contents, &written, progress, &tally)?;
         }
-        let _one = guard(&repo.site.publishing);
+        let _one = repo.site.publishing.lock();
         let earlier: HashSet<Id> = earlier.into_iter().collect();
         let later = snapshots::ids_in(repo)?.into_iter().filter(|id| !earlier.contains(id));
         if let Some(stored) = find_published(repo, label, later.collect())? {
@@ -218,7 +217,7 @@ fn check(repo: &Repo, contents: &Contents, written: &Written, progress: &Progres
     compare(&survey, tally)?;
     let mut older: HashSet<Id> = survey.packs.keys().copied().collect();
     let doubted: HashSet<Id> = {
-        let mut damage = guard(&repo.site.damage);
+        let mut damage = repo.site.damage.lock();
         for (id, _) in &written.packs {
             damage.note_sound(*id);
             older.remove(id);
@@ -231,7 +230,7 @@ fn check(repo: &Repo, contents: &Contents, written: &Written, progress: &Progres
         progress.say("reading older packs, as this storage had damage");
     }
     let is_good = doubted.is_empty() || reading.read(&blobs, |pack| doubted.contains(&pack.id), Depth::Data, progress, tally)?;
-    if !is_good || survey.packs.keys().any(|id| guard(&repo.site.damage).has(id)) {
+    if !is_good || survey.packs.keys().any(|id| repo.site.damage.lock().has(id)) {
         // The error is transient: the next attempt stores that data again.
         let why = reading.first_damage.map_or("a pack could not be read".into(), |e| e.message);
         return Err(Error::unavailable(LOST, format!("this backup would use damaged data: {why}")));

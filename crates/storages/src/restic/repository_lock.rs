@@ -12,16 +12,17 @@ use super::{
     lock_file::{LockFile, Owner, STALE, Standing, host},
     repo::Repo,
     seal::{Seal, name_of},
-    site::{Site, guard},
+    site::Site,
 };
 use crate::place::{LOCKS, Object, Objects};
 use jiff::{SignedDuration, Timestamp};
 use mainstay_drivers::storage::refuses_deletion;
 use mainstay_model::{Error, ErrorCode, Kind, Result};
+use parking_lot::{Condvar, Mutex};
 use rustic_core::Id;
 use std::{
     path::Path,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     thread::{self, JoinHandle},
     time::Duration,
 };
@@ -40,9 +41,9 @@ fn lives(pid: i64) -> bool {
 /// Who keeps a lock of this kind from being taken.
 fn in_the_way(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
     let (host, now) = (host(), Timestamp::now());
-    let known = guard(&repo.site.lock_files).clone();
+    let known = repo.site.lock_files.lock().clone();
     let listed = repo.objects.list_in(LOCKS)?;
-    guard(&repo.site.lock_files).retain(|id, _| !known.contains_key(id) || listed.iter().any(|object| object.id == *id));
+    repo.site.lock_files.lock().retain(|id, _| !known.contains_key(id) || listed.iter().any(|object| object.id == *id));
     for object in listed {
         if object.modified.elapsed().is_ok_and(|age| age > ANCIENT) {
             continue;
@@ -59,7 +60,7 @@ fn in_the_way(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
 
 /// `None` if the lock file is gone, or if it cannot be read and is no longer refreshed.
 fn read(repo: &Repo, object: &Object) -> Result<Option<LockFile>> {
-    if let Some(known) = guard(&repo.site.lock_files).get(&object.id) {
+    if let Some(known) = repo.site.lock_files.lock().get(&object.id) {
         return Ok(Some(known.clone()));
     }
     let bytes = match repo.objects.read_in(LOCKS, &object.id) {
@@ -72,7 +73,7 @@ fn read(repo: &Repo, object: &Object) -> Result<Option<LockFile>> {
     };
     let plain = repo.seal.open_object(&bytes).ok();
     let file: Option<LockFile> = plain.and_then(|plain| serde_json::from_slice(&plain).ok());
-    guard(&repo.site.lock_files).extend(file.clone().map(|file| (object.id, file)));
+    repo.site.lock_files.lock().extend(file.clone().map(|file| (object.id, file)));
     if file.is_none() {
         tracing::warn!("a lock file of the repository at {} is not readable and is ignored", repo.objects.location());
     }
@@ -151,7 +152,7 @@ impl Lock {
     /// Whether other processes may have ignored the lock: this process was stopped for a while, or the storage did not
     /// accept the refresh.
     pub fn has_lapsed(&self) -> bool {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         state.lapsed || is_old(state.written)
     }
 }
@@ -161,19 +162,15 @@ fn is_old(written: Timestamp) -> bool {
 }
 
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The new one is there before the old one goes.
     fn renew(&self) -> Result<()> {
         let file = LockFile::new(&self.owner, self.exclusive);
         let sealed = self.seal.close_object(&serde_json::to_vec(&file).map_err(Error::internal)?)?;
         let id = name_of(&sealed);
         self.objects.write_in(LOCKS, &id, sealed.into())?;
-        guard(&self.site.lock_files).insert(id, file.clone());
+        self.site.lock_files.lock().insert(id, file.clone());
         let old = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.lapsed |= state.id.is_some() && is_old(state.written);
             state.written = file.time;
             state.id.replace(id)
@@ -183,10 +180,9 @@ impl Shared {
 
     /// Until the end.
     fn keep(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         while !state.over {
-            let (next, waited) = self.over.wait_timeout(state, REFRESH).unwrap_or_else(PoisonError::into_inner);
-            state = next;
+            let waited = self.over.wait_for(&mut state, REFRESH);
             if !waited.timed_out() || state.over {
                 continue;
             }
@@ -194,14 +190,14 @@ impl Shared {
             if let Err(e) = self.renew() {
                 tracing::warn!("the lock of a repository could not be refreshed: {e}");
             }
-            state = self.state();
+            state = self.state.lock();
         }
         drop(state);
         self.remove();
     }
 
     fn remove(&self) {
-        let Some(id) = self.state().id.take() else { return };
+        let Some(id) = self.state.lock().id.take() else { return };
         if let Err(e) = self.objects.remove_in(LOCKS, &id) {
             tracing::info!("a lock of a repository could not be removed and will expire: {e}");
             // Where nothing can be removed each backup would leave one more.
@@ -212,7 +208,7 @@ impl Shared {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        self.shared.state().over = true;
+        self.shared.state.lock().over = true;
         self.shared.over.notify_all();
         if let Some(keeper) = self.keeper.take() {
             let _ = keeper.join();

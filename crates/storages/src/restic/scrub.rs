@@ -5,7 +5,6 @@ use super::{
     index::Standing,
     keys, prune,
     repo::Repo,
-    site::guard,
     snapshots,
     verify::{Reading, find_repaired, structure},
 };
@@ -22,8 +21,8 @@ use std::{
 };
 
 pub fn scrub(repo: &Repo, wanted: &[String], depth: Depth, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<Scrubbed> {
-    let was_new = depth == Depth::Structure && std::mem::take(&mut guard(&repo.site.damage).is_new);
-    check(repo, wanted, depth, progress, &Tally::new(progress, abandoned)).inspect_err(|_| guard(&repo.site.damage).is_new |= was_new)
+    let was_new = depth == Depth::Structure && std::mem::take(&mut repo.site.damage.lock().is_new);
+    check(repo, wanted, depth, progress, &Tally::new(progress, abandoned)).inspect_err(|_| repo.site.damage.lock().is_new |= was_new)
 }
 
 fn check(repo: &Repo, wanted: &[String], depth: Depth, progress: &Progress, tally: &Tally) -> Result<Scrubbed> {
@@ -48,7 +47,7 @@ fn check(repo: &Repo, wanted: &[String], depth: Depth, progress: &Progress, tall
             checked => drop(checked?),
         }
     }
-    let is_bad = |id: &Id, standing| standing == Standing::Missing || guard(&repo.site.damage).has(id);
+    let is_bad = |id: &Id, standing| standing == Standing::Missing || repo.site.damage.lock().has(id);
     let packs = blobs.index.packs.iter().filter(|pack| is_bad(&pack.id, pack.standing)).map(|pack| (FileType::Pack, pack.id));
     let index_files = blobs.index.damaged_files.iter().map(|id| (FileType::Index, *id));
     let small_files = if depth == Depth::Data { damaged_small_files(repo)? } else { vec![] };

@@ -8,10 +8,11 @@
 
 use super::{damage::Damage, lock_file::LockFile, log_cache::Archive};
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use rustic_core::Id;
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::AtomicBool},
+    sync::{Arc, Weak, atomic::AtomicBool},
 };
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 
@@ -41,7 +42,7 @@ pub struct Site {
 
 impl Site {
     pub fn has_new_damage(&self) -> bool {
-        guard(&self.damage).is_new
+        self.damage.lock().is_new
     }
 
     /// Waits until nothing writes to the repository.
@@ -62,22 +63,22 @@ pub struct Watch(Arc<Packs>);
 impl Uploads {
     /// To be called before the pack is written.
     pub fn begin(&self, pack: Id) {
-        let (unfinished, watches) = &mut *guard(&self.0);
+        let (unfinished, watches) = &mut *self.0.lock();
         unfinished.insert(pack);
         for watch in watches.iter().filter_map(Weak::upgrade) {
-            guard(&watch).insert(pack);
+            watch.lock().insert(pack);
         }
     }
 
     pub fn end<'a>(&self, packs: impl Iterator<Item = &'a Id>) {
-        let (unfinished, _) = &mut *guard(&self.0);
+        let (unfinished, _) = &mut *self.0.lock();
         for pack in packs {
             unfinished.remove(pack);
         }
     }
 
     pub fn watch(&self) -> Watch {
-        let (unfinished, watches) = &mut *guard(&self.0);
+        let (unfinished, watches) = &mut *self.0.lock();
         let packs = Arc::new(Mutex::new(unfinished.clone()));
         watches.retain(|watch| watch.strong_count() > 0);
         watches.push(Arc::downgrade(&packs));
@@ -87,10 +88,6 @@ impl Uploads {
 
 impl Watch {
     pub fn has(&self, pack: &Id) -> bool {
-        guard(&self.0).contains(pack)
+        self.0.lock().contains(pack)
     }
-}
-
-pub fn guard<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

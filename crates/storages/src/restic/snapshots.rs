@@ -5,7 +5,6 @@ use super::{
     checked_read::{damaged, read_object},
     repo::Repo,
     seal::Seal,
-    site::guard,
 };
 use crate::{
     place::Objects,
@@ -76,7 +75,7 @@ pub fn read_all(repo: &Repo, ids: impl IntoIterator<Item = Id>) -> Result<Record
     match records.damaged.iter().find(|(_, e)| e.kind != Kind::Integrity) {
         Some((_, unreadable)) => Err(unreadable.clone()),
         None => {
-            guard(&repo.site.damage).notice(records.damaged.iter().map(|(id, _)| *id));
+            repo.site.damage.lock().notice(records.damaged.iter().map(|(id, _)| *id));
             Ok(records)
         }
     }

@@ -9,7 +9,6 @@ use super::{
     index_format::IndexPack,
     repo::Repo,
     seal::name_of,
-    site::guard,
     snapshots::{self, Found},
     survey::{self, Survey},
 };
@@ -66,7 +65,7 @@ pub fn structure(blobs: &mut Blobs, found: &Found, progress: &Progress) -> Resul
     let repo = &blobs.repo.clone();
     let mut survey = attempt(blobs);
     // Reading them may have shown new damage.
-    while survey.as_ref().is_ok_and(|survey| survey.packs.keys().any(|pack| guard(&repo.site.damage).has(pack))) {
+    while survey.as_ref().is_ok_and(|survey| survey.packs.keys().any(|pack| repo.site.damage.lock().has(pack))) {
         *blobs = Blobs::open(repo)?;
         survey = attempt(blobs);
     }
@@ -79,7 +78,7 @@ pub fn structure(blobs: &mut Blobs, found: &Found, progress: &Progress) -> Resul
     }
     survey.inspect_err(|e| {
         if e.kind == Kind::Integrity {
-            guard(&repo.site.archive).doubt();
+            repo.site.archive.lock().doubt();
         }
     })
 }
@@ -115,7 +114,7 @@ impl Reading {
     pub fn read(&mut self, blobs: &Blobs, wants: impl Fn(&Pack) -> bool, depth: Depth, progress: &Progress, tally: &Tally) -> Result<bool> {
         let (repo, index): (&Repo, &Index) = (&blobs.repo, &blobs.index);
         let is_known =
-            |id: &Id| self.good.contains(id) || depth == Depth::Unread && guard(&repo.site.damage).was_read_lately(id, repo.now());
+            |id: &Id| self.good.contains(id) || depth == Depth::Unread && repo.site.damage.lock().was_read_lately(id, repo.now());
         let unread: Vec<&Pack> =
             index.packs.iter().filter(|pack| pack.standing == Standing::Sound && wants(pack) && !is_known(&pack.id)).collect();
         progress.total(unread.iter().map(|pack| pack.size).sum());
@@ -137,7 +136,7 @@ impl Reading {
     fn note(&mut self, repo: &Repo, pack: &IndexPack, result: Result<()>, progress: &Progress) -> Result<bool> {
         progress.add(pack.size());
         let Err(e) = result else {
-            guard(&repo.site.damage).note_read(pack.id, repo.now());
+            repo.site.damage.lock().note_read(pack.id, repo.now());
             self.good.insert(pack.id);
             self.bytes += pack.size();
             return Ok(true);
@@ -152,7 +151,7 @@ impl Reading {
             }
             repo.note_damaged(&pack.id);
         }
-        if guard(&repo.site.damage).has(&pack.id) {
+        if repo.site.damage.lock().has(&pack.id) {
             self.first_damage.get_or_insert(e);
         }
         Ok(false)

@@ -4,11 +4,9 @@
 use crate::place::Objects;
 use bytes::Bytes;
 use mainstay_model::Result;
+use parking_lot::Mutex;
 use rustic_core::{FileType, Id};
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::VecDeque, sync::Arc};
 
 /// What is fetched in one go; larger reads are not gathered.
 const WINDOW: u64 = 4 << 20;
@@ -45,7 +43,7 @@ impl Windows {
     fn stretch(&self, at: (Id, u64)) -> Result<Bytes> {
         let slot = self.slot(at);
         // A second reader waits for the first one instead of downloading again.
-        let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = slot.lock();
         if let Some(bytes) = &*slot {
             return Ok(bytes.clone());
         }
@@ -54,7 +52,7 @@ impl Windows {
     }
 
     fn slot(&self, at: (Id, u64)) -> Stretch {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.kept.lock();
         let known = kept.iter().position(|(k, _)| *k == at).and_then(|n| kept.remove(n));
         let entry = known.unwrap_or_else(|| (at, Stretch::default()));
         let slot = entry.1.clone();

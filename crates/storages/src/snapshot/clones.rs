@@ -7,6 +7,7 @@ use crate::{
 };
 use mainstay_drivers::storage::Keeper;
 use mainstay_model::{Error, ErrorCode, Kind, Result};
+use parking_lot::Mutex;
 use rustix::{fs::ioctl_ficlone, io::Errno};
 use std::{
     collections::HashSet,
@@ -14,7 +15,7 @@ use std::{
     io::{self, ErrorKind},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 /// The files of one snapshot that were kept and did not come as entries yet.
@@ -30,19 +31,15 @@ impl Clones {
         Arc::new(Clones { files: staging.files(), tally: tally.clone(), kept: Mutex::new(Some(HashSet::new())) })
     }
 
-    fn kept(&self) -> MutexGuard<'_, Option<HashSet<PathBuf>>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether this file is there already.
     pub fn take(&self, path: &Path) -> bool {
-        self.kept().as_mut().is_some_and(|kept| kept.remove(path))
+        self.kept.lock().as_mut().is_some_and(|kept| kept.remove(path))
     }
 
     /// Returns when nothing can be kept any more: the directory may go. What was kept and never came
     /// as an entry is in no list and must not be in the snapshot.
     pub fn close(&self) -> Result<()> {
-        match self.kept().take().unwrap_or_default().into_iter().next() {
+        match self.kept.lock().take().unwrap_or_default().into_iter().next() {
             None => Ok(()),
             Some(path) => Err(Error::integrity(format!("{} was opened for the backup, but is missing in it", path.display()))),
         }
@@ -63,7 +60,7 @@ impl Clones {
 
 impl Keeper for Clones {
     fn keep(&self, path: &Path, file: File, size: u64) -> File {
-        let mut kept = self.kept();
+        let mut kept = self.kept.lock();
         let Some(open) = kept.as_mut().filter(|_| !self.tally.is_over()) else { return file };
         match self.share(path, &file, size) {
             Ok(copy) => {

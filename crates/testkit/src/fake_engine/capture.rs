@@ -4,7 +4,7 @@ use super::{
     FakeEngine, RECOVERY, Style, accounts_of,
     database::{log_length, position_of, read_db, read_log},
 };
-use crate::{Faults, lock};
+use crate::Faults;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -90,7 +90,7 @@ impl Source for Captured {
 impl FakeEngine {
     /// All of it as it is now.
     pub(super) fn take(&self, node: &Node) -> Result<Captured> {
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         self.replicate()?;
         let (db, rows) = (read_db(&node.paths.data)?, read_log(&node.paths.data));
         let position = position_of(&db, rows.len());

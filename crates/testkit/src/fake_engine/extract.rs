@@ -4,7 +4,6 @@ use super::{
     FakeEngine,
     database::{read_db, read_log, write_db, write_log},
 };
-use crate::lock;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -78,7 +77,7 @@ impl Extract for FakeEngine {
 
 impl FakeEngine {
     fn place_rows(&self, target: &Node, part: &Part, placing: Placing) -> Result<()> {
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         let data = &target.paths.data;
         let (mut db, mut rows) = (read_db(data)?, read_log(data));
         match (placing, db.staged.get_mut(&part.stage)) {

@@ -4,7 +4,6 @@ use super::{
     FakeEngine, Style,
     database::{log_length, position_of, read_db, read_log, write_log},
 };
-use crate::lock;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -18,7 +17,7 @@ use std::{path::Path, time::Duration};
 impl Failover for FakeEngine {
     async fn position(&self, node: &Node) -> Result<Position> {
         self.faults.before("engine.position").await?;
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         self.replicate()?;
         Ok(position_of(&read_db(&node.paths.data)?, log_length(&node.paths.data)))
     }
@@ -31,7 +30,7 @@ impl Failover for FakeEngine {
             Style::Halting => {
                 {
                     // A fast shutdown sends its replicas what they lack before it goes.
-                    let _world = lock(&self.world);
+                    let _world = self.world.lock();
                     self.replicate()?;
                 }
                 node.runtime.stop(&instance, StopMode::Graceful).await?;
@@ -99,7 +98,7 @@ impl Failover for FakeEngine {
 
     async fn take_log(&self, node: &Node, lost: &Path) -> Result<Option<LogTaken>> {
         self.faults.before("engine.take_log").await?;
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         let (rows, theirs) = (read_log(&node.paths.data), read_log(lost));
         if self.style == Style::Pausing || !theirs.starts_with(&rows) {
             return Ok(None);

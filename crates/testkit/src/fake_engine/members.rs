@@ -6,7 +6,7 @@ use super::{
     database::{Database, log_length, position_of, read_db, read_log, write_db, write_log},
     voters::VOTES,
 };
-use crate::{fake_runtime::Process, lock};
+use crate::fake_runtime::Process;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -57,7 +57,7 @@ impl MultiPrimary for FakeEngine {
 
     async fn membership(&self, node: &Node) -> Result<Membership> {
         self.faults.before("engine.membership").await?;
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         self.replicate()?;
         let belongs = |id: &str| self.belongs(&InstanceId(id.into()));
         let others = node.plan.peers.iter().flatten().filter(|peer| belongs(peer.node.as_str())).map(|peer| peer.name.clone()).collect();

@@ -2,7 +2,6 @@
 //! its rows begin, so that clients of the target can have rows of their own.
 
 use super::{FakeEngine, append_to_log, log_length, read_log, write_log};
-use crate::lock;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -25,7 +24,7 @@ fn place(source: &Source) -> &Path {
 
 impl FakeEngine {
     fn fill(&self, node: &Node, rows: &[String]) -> Result<()> {
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         let data = &node.paths.data;
         let own: Vec<String> = read_log(data).into_iter().filter(|row| !row.starts_with(MOVED)).collect();
         write_log(data, &own)?;

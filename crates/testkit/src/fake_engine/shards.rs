@@ -5,7 +5,6 @@ use super::{
     FakeEngine, Server,
     database::{Database, log_length, read_db, read_log, write_db, write_log},
 };
-use crate::lock;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -74,7 +73,7 @@ impl Sharding for FakeEngine {
     }
 
     async fn take_over(&self, node: &Node, _: bool) -> Result<()> {
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         self.replicate()?;
         let (own, plan) = (self.running(node)?, &node.plan);
         let Some(old) = read_db(&own.data)?.upstream else { return Ok(()) };
@@ -97,7 +96,7 @@ impl Sharding for FakeEngine {
     }
 
     async fn move_slots(&self, node: &Node, target: &Upstream, slots: &HashSlots, _: &Progress) -> Result<()> {
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         let from = self.running(node)?.data;
         let to = self.listening(target).ok_or_else(|| Error::unavailable(ErrorCode::Upstream, "the target does not answer"))?.data;
         let (mut moved, kept): (Vec<_>, Vec<_>) = read_log(&from).into_iter().partition(|row| slots.contains(slot_of(row)));

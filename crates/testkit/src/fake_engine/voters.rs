@@ -5,7 +5,7 @@ use super::{
     database::log_length,
     members::{MEMBER, catch_up},
 };
-use crate::{fake_runtime::Process, lock};
+use crate::fake_runtime::Process;
 use mainstay_drivers::{Result, engine::Node, runtime::InstanceId};
 use mainstay_model::{Error, NodeId};
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ impl Council {
 
 impl FakeEngine {
     pub(super) fn join_council(&self, node: &Node, member: &InstanceId, theirs: &Path) -> Result<()> {
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         if self.faults.is_on(VOTES) { Council::of(member, theirs)?.write(&node.paths.data) } else { Ok(()) }
     }
 
@@ -48,7 +48,7 @@ impl FakeEngine {
         if !self.faults.is_on(VOTES) {
             return Ok(());
         }
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         self.gather()?;
         let mut council = Council::of(&InstanceId(node.plan.id.to_string()), &node.paths.data)?;
         if !council.voters.iter().any(|voter| self.belongs(&InstanceId(voter.clone()))) {

@@ -5,7 +5,6 @@ use super::{
     FakeEngine,
     database::{position_of, read_db, read_log, write_log},
 };
-use crate::lock;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -48,7 +47,7 @@ impl WalArchive for FakeEngine {
     }
 
     async fn reach(&self, node: &Node, spool: &Path) -> Result<Reach> {
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         let at = crate::now();
         let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         let (db, rows) = (read_db(&server.data)?, read_log(&server.data));
@@ -68,7 +67,7 @@ impl WalArchive for FakeEngine {
     }
 
     fn pieces(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<Piece>> {
-        let _world = lock(&self.world);
+        let _world = self.world.lock();
         let mut pieces = vec![];
         for first in segments(spool) {
             let path = segment(spool, first);

@@ -11,13 +11,13 @@ use mainstay_model::ErrorCode;
 impl Keys for FakeStorage {
     async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         self.faults.before("storage.ensure_keys").await?;
-        *lock(&self.repository.keys) = all_keys(keys);
+        *self.repository.keys.lock() = all_keys(keys);
         self.faults.after("storage.ensure_keys")
     }
 
     async fn add_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         self.faults.before("storage.add_keys").await?;
-        let mut all = lock(&self.repository.keys);
+        let mut all = self.repository.keys.lock();
         let missing: Vec<Secret> = all_keys(keys).into_iter().filter(|k| !all.contains(k)).collect();
         all.extend(missing);
         drop(all);
@@ -26,7 +26,7 @@ impl Keys for FakeStorage {
 
     async fn try_key(&self, key: &Secret) -> Result<()> {
         self.faults.before("storage.try_key").await?;
-        match lock(&self.repository.keys).contains(key) {
+        match self.repository.keys.lock().contains(key) {
             true => Ok(()),
             false => Err(Error::forbidden("the key does not open the repository").with_code(ErrorCode::WrongKey)),
         }
@@ -58,7 +58,7 @@ impl Locks for FakeStorage {
             return Ok(None);
         }
         let until = now().plus_seconds(keep.as_secs() as i64);
-        let mut snapshots = lock(&self.repository.snapshots);
+        let mut snapshots = self.repository.snapshots.lock();
         let kept = snapshots.get_mut(snapshot).ok_or_else(|| Error::not_found("snapshot", snapshot))?;
         kept.locked = kept.locked.max(Some(until));
         Ok(kept.locked)

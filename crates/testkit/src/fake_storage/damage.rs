@@ -1,6 +1,6 @@
 //! What becomes of data in a storage behind everybody's back.
 
-use super::{FakeStorages, Piece, lock, piece};
+use super::{FakeStorages, Piece, piece};
 use mainstay_drivers::storage::SnapshotEntry;
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ impl FakeStorages {
 
     /// The same in one storage only.
     pub fn damage_in(&self, storage: &str, snapshot: &str) {
-        for (_, repository) in lock(&self.repositories).iter().filter(|(address, _)| address.starts_with(storage)) {
-            let mut snapshots = lock(&repository.snapshots);
+        for (_, repository) in self.repositories.lock().iter().filter(|(address, _)| address.starts_with(storage)) {
+            let mut snapshots = repository.snapshots.lock();
             let Some(kept) = snapshots.get_mut(snapshot) else { continue };
             if let Some(piece) = kept.entries.iter_mut().max_by_key(|p| p.bytes.len()) {
                 let mut bytes = piece.bytes.to_vec();
@@ -25,8 +25,8 @@ impl FakeStorages {
 
     /// The same in a snapshot's rows, for every snapshot there that has the same ones: a storage keeps them once.
     pub fn damage_shared_in(&self, storage: &str, snapshot: &str) {
-        for (_, repository) in lock(&self.repositories).iter().filter(|(address, _)| address.starts_with(storage)) {
-            let mut snapshots = lock(&repository.snapshots);
+        for (_, repository) in self.repositories.lock().iter().filter(|(address, _)| address.starts_with(storage)) {
+            let mut snapshots = repository.snapshots.lock();
             let rows = snapshots.get(snapshot).and_then(|k| k.entries.iter().find(|p| p.entry.path.ends_with("log")).cloned());
             let Some(Piece { bytes, hash, .. }) = rows else { continue };
             let mut bytes = bytes.to_vec();
@@ -38,8 +38,8 @@ impl FakeStorages {
 
     /// Adds an entry to a snapshot, as somebody with the key could.
     pub fn smuggle(&self, snapshot: &str, entry: SnapshotEntry, bytes: &[u8]) {
-        for repository in lock(&self.repositories).values() {
-            if let Some(kept) = lock(&repository.snapshots).get_mut(snapshot) {
+        for repository in self.repositories.lock().values() {
+            if let Some(kept) = repository.snapshots.lock().get_mut(snapshot) {
                 kept.entries.push(piece(entry.clone(), bytes.to_vec()));
             }
         }

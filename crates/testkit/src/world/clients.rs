@@ -5,15 +5,15 @@ use crate::{
     FakeWorld,
     fake_engine::{GROUP, MEMBER, PAUSES, read_db, shards::SHARD_OF},
     fake_runtime::Process,
-    lock,
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{ClusterId, NodeId, Result, Time, route::Target};
 use mainstay_operations::{Faults, Point, Verdict, When};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
 pub struct Clients {
@@ -76,32 +76,32 @@ impl Clients {
 
     /// Clients stay away from now on, or come back.
     pub fn stay_away(&self, away: bool) {
-        lock(&self.state).away = away;
+        self.state.lock().away = away;
     }
 
     /// From now on some do not go through the endpoint, but to the node's own port.
     pub fn go_to_nodes(&self) {
-        lock(&self.state).direct = true;
+        self.state.lock().direct = true;
     }
 
     pub(super) fn forget(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         *state = State { away: state.away, direct: state.direct, ..State::default() };
     }
 
     /// Every acknowledged write of a cluster, in order.
     pub fn acks(&self, cluster: &ClusterId) -> Vec<Ack> {
-        lock(&self.state).acks.iter().filter(|a| &a.cluster == cluster).cloned().collect()
+        self.state.lock().acks.iter().filter(|a| &a.cluster == cluster).cloned().collect()
     }
 
     /// What must never be seen and was.
     pub fn seen(&self) -> Vec<String> {
-        lock(&self.state).seen.iter().cloned().collect()
+        self.state.lock().seen.iter().cloned().collect()
     }
 
     /// One write to each cluster, and one look at who takes writes.
     pub fn turn(&self, place: &str) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let processes = self.outside.runtime.processes();
         let writable = self.writable(&processes);
         let are_equals = |nodes: &[NodeId]| nodes.iter().all(|n| is_one_of_several(&processes, n));

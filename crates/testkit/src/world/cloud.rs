@@ -1,6 +1,6 @@
 //! A provider and its machines. A machine that joins gets the world's one agent.
 
-use crate::{Faults, lock};
+use crate::Faults;
 use async_trait::async_trait;
 use mainstay_control::{App, app::agents::Network, requests::hosts::join};
 use mainstay_drivers::{
@@ -14,10 +14,11 @@ use mainstay_model::{
     provider::{MachinePlan, ProviderRegion},
 };
 use mainstay_rpc::verbs::peers::Join;
+use parking_lot::Mutex;
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
 };
 
 pub const FIRST_HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 1));
@@ -48,7 +49,7 @@ pub struct FakeCloud {
 
 impl FakeCloud {
     pub fn running(&self) -> Vec<FakeMachine> {
-        lock(&self.account).machines.iter().filter(|machine| !machine.is_gone).cloned().collect()
+        self.account.lock().machines.iter().filter(|machine| !machine.is_gone).cloned().collect()
     }
 }
 
@@ -89,7 +90,7 @@ impl Provider for FakeCloud {
         self.faults.before("provider.create").await?;
         let config: serde_json::Value =
             serde_json::from_str(new.user_data.reveal().trim_start_matches("#cloud-config")).map_err(Error::internal)?;
-        let (machines, NewMachine { id, name, region, plan, .. }) = (&mut lock(&self.account).machines, new.clone());
+        let (machines, NewMachine { id, name, region, plan, .. }) = (&mut self.account.lock().machines, new.clone());
         let (remote_id, address) = (machines.len().to_string(), Some([203, 0, 113, 10 + machines.len() as u8].into()));
         let found =
             FoundMachine { remote_id, name, region, plan: plan.name, state: "on".into(), address, machine: Some(id), is_labelled: true };
@@ -101,7 +102,8 @@ impl Provider for FakeCloud {
 
     async fn destroy(&self, _: &str, remote_id: &str) -> Result<()> {
         self.faults.before("provider.destroy").await?;
-        lock(&self.account)
+        self.account
+            .lock()
             .machines
             .iter_mut()
             .filter(|machine| machine.found.remote_id == remote_id)
@@ -110,12 +112,12 @@ impl Provider for FakeCloud {
     }
 
     async fn set_firewall(&self, _: &str, rules: &[FirewallRule]) -> Result<String> {
-        lock(&self.account).firewall = Some(rules.to_vec());
+        self.account.lock().firewall = Some(rules.to_vec());
         Ok("firewall".into())
     }
 
     async fn has_firewall(&self, _: &str) -> Result<bool> {
-        Ok(lock(&self.account).firewall.is_some())
+        Ok(self.account.lock().firewall.is_some())
     }
 }
 
@@ -143,7 +145,7 @@ struct Connected(FakeCloud, usize);
 
 impl Connected {
     fn with<T>(&self, work: impl FnOnce(&mut FakeMachine) -> T) -> T {
-        work(&mut lock(&self.0.account).machines[self.1])
+        work(&mut self.0.account.lock().machines[self.1])
     }
 }
 
@@ -177,7 +179,7 @@ impl Remote for Connected {
     }
 
     async fn join(&self, joining: &Joining) -> Result<()> {
-        let app = lock(&self.0.app).upgrade().ok_or_else(|| Error::unavailable(ErrorCode::ServerUnreachable, "no control plane"))?;
+        let app = self.0.app.lock().upgrade().ok_or_else(|| Error::unavailable(ErrorCode::ServerUnreachable, "no control plane"))?;
         let (secret, name, address) = (JoinToken::parse(joining.token.reveal())?.secret, joining.name.clone(), self.addresses().1);
         let (public_key, protocol) = (self.1.to_string(), mainstay_rpc::PROTOCOL);
         let joined =

@@ -1,6 +1,6 @@
 use super::*;
+use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
-use std::sync::Mutex;
 
 /// A file that is gone, and one of more than two chunks.
 struct Files(Vec<Entry>);
@@ -30,11 +30,11 @@ fn recorded(write: impl FnOnce(&Sender)) -> Vec<Vec<u8>> {
     let messages = Arc::new(Mutex::new(vec![]));
     let kept = messages.clone();
     let send: Sender = Arc::new(move |message| {
-        kept.lock().unwrap().push(message);
+        kept.lock().push(message);
         Ok(())
     });
     write(&send);
-    messages.lock().unwrap().clone()
+    messages.lock().clone()
 }
 
 fn sent(is_compressed: bool) -> Vec<Vec<u8>> {

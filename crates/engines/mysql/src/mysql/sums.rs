@@ -4,11 +4,12 @@
 use mainstay_drivers::{Result, files};
 use mainstay_engine_support::written::WrittenFiles;
 use mainstay_model::{Error, ErrorCode, backup::Check};
+use parking_lot::{Condvar, Mutex};
 use std::{
     fs::File,
     io::{self, Read},
     path::Path,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -30,22 +31,17 @@ struct State {
 }
 
 impl Sums {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Has to be read to its end, whoever gets it.
     pub fn file(self: &Arc<Self>, path: &Path) -> Ticket {
-        self.state().open += 1;
+        self.state.lock().open += 1;
         Ticket { sums: self.clone(), path: path.to_string_lossy().into_owned(), is_done: false }
     }
 
     /// Whether all files were read; waits a moment for it.
     pub fn is_complete(&self) -> Result<bool> {
-        let state = self.state();
+        let mut state = self.state.lock();
         let waiting = |state: &mut State| state.open > 0 && state.failure.is_none();
-        let (state, _) =
-            self.changed.wait_timeout_while(state, Duration::from_millis(200), waiting).unwrap_or_else(PoisonError::into_inner);
+        self.changed.wait_while_for(&mut state, waiting, Duration::from_millis(200));
         match &state.failure {
             Some(why) => Err(Error::failed(ErrorCode::CaptureIncomplete, why)),
             None => Ok(state.open == 0),
@@ -54,7 +50,7 @@ impl Sums {
 
     /// A line for each. The last one says how many there are.
     pub fn list(&self) -> String {
-        let lines = self.state().lines.clone();
+        let lines = self.state.lock().lines.clone();
         lines.iter().fold(String::new(), |all, line| all + line + "\n") + &format!("{} files\n", lines.len())
     }
 }
@@ -68,7 +64,7 @@ pub(super) struct Ticket {
 
 impl Ticket {
     fn done(&mut self, size: u64, sum: u32) {
-        let mut state = self.sums.state();
+        let mut state = self.sums.state.lock();
         state.lines.push(line(sum, size, &self.path));
         state.open -= 1;
         self.is_done = true;
@@ -79,7 +75,7 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         if !self.is_done {
-            let mut state = self.sums.state();
+            let mut state = self.sums.state.lock();
             state.failure.get_or_insert_with(|| format!("{} was not read to its end", self.path));
             self.sums.changed.notify_all();
         }

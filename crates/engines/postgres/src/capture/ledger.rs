@@ -3,10 +3,8 @@
 //! having been read to the end fails the backup, whatever the reader's owner makes of that.
 
 use super::pieces::Line;
-use std::{
-    sync::{Arc, Condvar, Mutex, MutexGuard},
-    time::Duration,
-};
+use parking_lot::{Condvar, Mutex};
+use std::{sync::Arc, time::Duration};
 
 #[derive(Default)]
 pub(super) struct Ledger {
@@ -27,23 +25,19 @@ struct State {
 }
 
 impl Ledger {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(|e| e.into_inner())
-    }
-
     pub fn ticket(self: &Arc<Self>, what: &str) -> Ticket {
-        self.state().outstanding += 1;
+        self.state.lock().outstanding += 1;
         Ticket { ledger: self.clone(), what: what.into(), done: false }
     }
 
     /// The first failure is the one that tells.
     pub fn fail(&self, why: &str) {
-        self.state().failure.get_or_insert_with(|| why.to_string());
+        self.state.lock().failure.get_or_insert_with(|| why.to_string());
     }
 
     /// A file is not what it should be if it were unchanged.
     pub fn differs(&self, path: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.failure.is_none() {
             state.failure = Some(format!(
                 "{path} differs from the previous backup, but its size and time did not change: the disk or that backup is damaged"
@@ -53,45 +47,46 @@ impl Ledger {
     }
 
     pub fn is_of_the_earlier(&self) -> bool {
-        self.state().differs
+        self.state.lock().differs
     }
 
     /// A file that is taken over as it was.
     pub fn kept(&self, line: Line) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.kept += line.size;
         state.lines.push(line);
     }
 
     /// Of a file that is read in part.
     pub fn spared(&self, bytes: u64) {
-        self.state().kept += bytes;
+        self.state.lock().kept += bytes;
     }
 
     pub fn kept_bytes(&self) -> u64 {
-        self.state().kept
+        self.state.lock().kept
     }
 
     pub fn damaged(&self, page: Damaged) {
-        self.state().damaged.push(page);
+        self.state.lock().damaged.push(page);
     }
 
     pub fn take_damaged(&self) -> Vec<Damaged> {
-        std::mem::take(&mut self.state().damaged)
+        std::mem::take(&mut self.state.lock().damaged)
     }
 
     pub fn failure(&self) -> Option<String> {
-        self.state().failure.clone()
+        self.state.lock().failure.clone()
     }
 
     /// Waits until nobody reads, or for `patience`; says whether nobody does.
     pub fn idle_within(&self, patience: Duration) -> bool {
-        let waited = self.changed.wait_timeout_while(self.state(), patience, |s| s.outstanding > 0);
-        waited.unwrap_or_else(|e| e.into_inner()).0.outstanding == 0
+        let mut state = self.state.lock();
+        self.changed.wait_while_for(&mut state, |s| s.outstanding > 0, patience);
+        state.outstanding == 0
     }
 
     pub fn take_lines(&self) -> Vec<Line> {
-        std::mem::take(&mut self.state().lines)
+        std::mem::take(&mut self.state.lock().lines)
     }
 }
 
@@ -109,13 +104,13 @@ impl Ticket {
 
     pub(crate) fn complete(&mut self, line: Option<Line>) {
         self.done = true;
-        self.ledger.state().lines.extend(line);
+        self.ledger.state.lock().lines.extend(line);
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let mut state = self.ledger.state();
+        let mut state = self.ledger.state.lock();
         state.outstanding -= 1;
         if !self.done {
             let what = &self.what;

@@ -24,11 +24,12 @@ use mainstay_model::{
     console::{ConsoleDone, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid, ConsoleValue, Language},
     node::NodeRole,
 };
+use parking_lot::Mutex;
 use redis::cmd;
 use reply::Reader;
 use std::{
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -225,7 +226,7 @@ impl Talk {
             if kind == "ASK" {
                 link.ask(&["ASKING"]).await?;
             }
-            *self.handle.at.lock().unwrap_or_else(PoisonError::into_inner) = (other.cloned(), id);
+            *self.handle.at.lock() = (other.cloned(), id);
             (self.link, self.opened.node) = (link, other.map_or(&node.plan.name, |other| &other.name).clone());
             said = self.link.say(words, is_full).await?;
         }
@@ -260,7 +261,7 @@ impl Interrupter for Handle {
     /// One that waits (`BLPOP`, `WAIT`) is let go; a script is killed as its user may do, where it has not
     /// written. Everything else is over before anybody could ask.
     async fn interrupt(&self) -> Result<()> {
-        let (other, id) = self.at.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let (other, id) = self.at.lock().clone();
         if self.runs_script.load(Ordering::Acquire) {
             return self.kill_script(other.as_ref()).await;
         }

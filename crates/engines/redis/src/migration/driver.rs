@@ -21,13 +21,9 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::migrating::{cancellable, source_changed};
 use mainstay_model::Error;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::{
-    collections::BTreeMap,
-    path::Path,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 const TOO_MANY: &str = "100000";
 
@@ -162,7 +158,7 @@ impl Live for RedisFamily {
     }
 
     async fn detach(&self, _node: &Node, name: &str) -> Result<()> {
-        FOLLOWING.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
+        FOLLOWING.lock().remove(name);
         Ok(())
     }
 
@@ -174,7 +170,7 @@ impl Live for RedisFamily {
 
 /// A copy that failed or was interrupted may have missed changes, so it is not used again.
 async fn with_copy<T>(node: &Node, source: &Source, name: &str, work: impl AsyncFnOnce(&mut Copy) -> Result<T>) -> Result<T> {
-    let place = FOLLOWING.lock().unwrap_or_else(PoisonError::into_inner).entry(name.into()).or_default().clone();
+    let place = FOLLOWING.lock().entry(name.into()).or_default().clone();
     let mut place = place.lock().await;
     let mut copy = match place.take() {
         Some(copy) => copy,

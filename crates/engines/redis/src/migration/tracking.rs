@@ -6,12 +6,9 @@
 use super::login;
 use crate::{connect::Session, info::Info, values::Key};
 use mainstay_drivers::{Result, migration::Source};
+use parking_lot::Mutex;
 use redis::{PushInfo, PushKind, Value, cmd};
-use std::{
-    collections::HashSet,
-    convert::Infallible,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::HashSet, convert::Infallible, sync::Arc};
 
 #[derive(Default)]
 pub(super) struct Changes {
@@ -32,10 +29,6 @@ impl Changes {
     }
 }
 
-fn locked(changes: &Mutex<Changes>) -> MutexGuard<'_, Changes> {
-    changes.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// A session at the source that hears of every change.
 pub(super) struct Tracking {
     session: Session,
@@ -48,7 +41,7 @@ impl Tracking {
         let changes = Arc::new(Mutex::default());
         let heard = changes.clone();
         let hear = move |report| {
-            locked(&heard).note(report);
+            heard.lock().note(report);
             Ok::<_, Infallible>(())
         };
         let mut session = login::listening(source, hear).await?;
@@ -61,7 +54,7 @@ impl Tracking {
     pub async fn changes<T>(&mut self, with: impl FnOnce(&mut Changes) -> T) -> Result<T> {
         self.session.ask::<()>("asking for changes", &cmd("PING")).await?;
         let swaps = swaps(&mut self.session).await?;
-        let mut changes = locked(&self.changes);
+        let mut changes = self.changes.lock();
         changes.is_everything |= std::mem::replace(&mut self.swaps, swaps) != swaps;
         Ok(with(&mut changes))
     }

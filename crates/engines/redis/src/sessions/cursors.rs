@@ -2,10 +2,11 @@
 //! continues a scan on any of its connections, so the cursors that a process has issued are remembered for the whole cluster.
 
 use super::frames::{Frames, words};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{HashMap, VecDeque},
     hash::{DefaultHasher, Hash, Hasher},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 /// At this number, only those are kept that are still to be continued, and of them at most the newest 50,000.
@@ -54,7 +55,7 @@ pub(super) struct Issued(Arc<Mutex<Known>>);
 
 impl Issued {
     fn lock(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn add(&self, scan: Scan, number: u64) {

@@ -1,10 +1,11 @@
 //! Lua scripts move with a session. A replica has none, and `EVALSHA` that fails inside `MULTI` leaves the other commands executed.
 
 use mainstay_drivers::sessions::Obstacle;
+use parking_lot::{Mutex, MutexGuard};
 use sha1::{Digest, Sha1};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 /// So much of a command with a script is looked at.
@@ -27,7 +28,7 @@ struct Known {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

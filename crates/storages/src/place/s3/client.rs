@@ -24,11 +24,12 @@ use futures::{StreamExt, stream};
 use mainstay_drivers::storage::{PathStyle, Place, S3Place, StorageSpec};
 use mainstay_logins::sigv4::{Signed, Signer};
 use mainstay_model::{Error, ErrorCode, Result, Secret, error::shown};
+use parking_lot::Mutex;
 use reqwest::{Method, header::HeaderValue};
 use std::{
     convert::Infallible,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -236,12 +237,12 @@ impl Client {
     }
 
     fn note(&self, good: bool) {
-        let mut given_up = self.given_up.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut given_up = self.given_up.lock();
         *given_up = if good { None } else { Some(Instant::now()) };
     }
 
     fn patience(&self) -> Duration {
-        let given_up = *self.given_up.lock().unwrap_or_else(PoisonError::into_inner);
+        let given_up = *self.given_up.lock();
         match given_up {
             Some(at) if at.elapsed() < self.limits.patience => self.limits.patience / 20,
             _ => self.limits.patience,

@@ -2,7 +2,8 @@
 
 use mainstay_drivers::storage::S3Place;
 use mainstay_model::Secret;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
 
 #[derive(Clone)]
 pub struct Login {
@@ -46,7 +47,7 @@ impl Logins {
     }
 
     pub fn current(&self) -> Login {
-        self.own.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.own.lock().clone()
     }
 
     fn all(&self) -> impl Iterator<Item = Arc<Mutex<Login>>> {
@@ -58,6 +59,6 @@ impl Logins {
     }
 
     pub fn replace(&self, new: &Login) {
-        self.all().for_each(|login| *login.lock().unwrap_or_else(PoisonError::into_inner) = new.clone());
+        self.all().for_each(|login| *login.lock() = new.clone());
     }
 }

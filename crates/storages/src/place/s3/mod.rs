@@ -42,10 +42,7 @@ use request::Ask;
 use reqwest::Method;
 use rustic_core::{FileType, Id};
 use sha2::{Digest, Sha256};
-use std::{
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 impl S3 {
     /// Looks at the whole place, not at one repository.
@@ -177,12 +174,12 @@ impl Objects for S3 {
     fn lock_clock(&self) -> Result<Option<Timestamp>> {
         let rule = self.client.wait(self.lock_rule())?;
         let now = rule.as_ref().map(|r| r.now);
-        *self.lock.lock().unwrap_or_else(PoisonError::into_inner) = rule;
+        *self.lock.lock() = rule;
         Ok(now)
     }
 
     fn lock(&self, kind: FileType, id: &Id, until: Timestamp) -> Result<()> {
-        let rule = self.lock.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let rule = self.lock.lock().clone();
         match rule {
             None => Ok(()),
             Some(rule) => self.client.wait(self.lock_object(&self.key(kind, id), &rule, until)),

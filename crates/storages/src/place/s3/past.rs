@@ -3,10 +3,8 @@
 use super::{listing::Listed, versions::History};
 use jiff::Timestamp;
 use mainstay_model::{Error, Result, Time};
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::HashMap;
 
 pub struct Past {
     time: Timestamp,
@@ -27,7 +25,7 @@ impl Past {
     }
 
     pub fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     pub fn choose(&self, history: &History) -> Option<Listed> {

@@ -10,12 +10,10 @@ use crate::place::{Put, path_of};
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
 use mainstay_model::{Error, ErrorCode, Result};
+use parking_lot::Mutex;
 use reqwest::Method;
 use rustic_core::{FileType, Id};
-use std::{
-    sync::{Arc, Mutex},
-    time::SystemTime,
-};
+use std::{sync::Arc, time::SystemTime};
 
 pub struct S3 {
     pub client: Arc<Client>,

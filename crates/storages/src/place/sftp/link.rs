@@ -10,13 +10,14 @@ use crate::{
 use mainstay_drivers::storage::{PASSWORD, SftpPlace};
 use mainstay_logins::ssh::{self, Connection};
 use mainstay_model::{Error, ErrorCode, Result, Secret};
+use parking_lot::Mutex;
 use russh::keys::{PrivateKey, PublicKey};
 use russh_sftp::client::{Config, RawSftpSession, error::Error as Fault};
 use std::{
     collections::HashMap,
     io,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -136,12 +137,12 @@ impl Link {
     }
 
     fn note(&self, good: bool) {
-        *self.given_up.lock().unwrap_or_else(PoisonError::into_inner) = if good { None } else { Some(Instant::now()) };
+        *self.given_up.lock() = if good { None } else { Some(Instant::now()) };
     }
 
     /// After it was given up, a storage is only tried briefly.
     fn patience(&self) -> Duration {
-        let given_up = *self.given_up.lock().unwrap_or_else(PoisonError::into_inner);
+        let given_up = *self.given_up.lock();
         match given_up {
             Some(at) if at.elapsed() < self.patience => self.patience / 20,
             _ => self.patience,
