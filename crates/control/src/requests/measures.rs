@@ -13,12 +13,7 @@ use mainstay_model::{Result, Time, cluster::Cluster, node::Node};
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
-/// The curves of a cluster's nodes, by node number.
-pub async fn of_cluster(app: &App, cluster: &Cluster, range: Range) -> Result<Curves> {
-    until(app, cluster, range, app.now()).await
-}
-
-/// The same for a range that ends at `end`.
+/// The curves of a cluster's nodes, by node number, for a range that ends at `end`.
 pub async fn until(app: &App, cluster: &Cluster, range: Range, end: Time) -> Result<Curves> {
     let topology = Topology::load(app, &cluster.id).await?;
     let now = app.now().micros().div_euclid(1_000_000);

@@ -246,11 +246,15 @@ fn refuse_unwell(place: &Place, report: &StorageReport, wanted: Wanted) -> Resul
 
 /// Sets or removes the region label.
 pub async fn set_region(app: &App, row: &StorageRow, region: Option<String>) -> Result<StorageRow> {
+    change_row(app, row, |row| row.region = region).await
+}
+
+async fn change_row(app: &App, row: &StorageRow, change: impl FnOnce(&mut StorageRow)) -> Result<StorageRow> {
     let mut tx = app.store.begin_write().await?;
-    let row = StorageRow { region, ..store::storages::get(&mut tx, &row.id).await? };
+    let mut row = store::storages::get(&mut tx, &row.id).await?;
+    change(&mut row);
     store::storages::update(&mut tx, &row).await?;
-    store::commit(tx).await?;
-    Ok(row)
+    store::commit(tx).await.map(|()| row)
 }
 
 /// Changes the limits. They also apply to running and waiting backups.
@@ -272,14 +276,7 @@ pub async fn set_limits(app: &App, row: &StorageRow, change: impl FnOnce(Limits)
 /// Adds a storage for existing repositories of another edition: see [`rekey`].
 pub(crate) async fn add_edition(app: &App, project: &ProjectId, new: NewStorage, edition: u32) -> Result<StorageRow> {
     let (row, _) = add_for(app, project, new, Wanted::OldBackups).await?;
-    if edition == row.edition {
-        return Ok(row);
-    }
-    let mut tx = app.store.begin_write().await?;
-    let row = StorageRow { edition, ..store::storages::get(&mut tx, &row.id).await? };
-    store::storages::update(&mut tx, &row).await?;
-    store::commit(tx).await?;
-    Ok(row)
+    if edition == row.edition { Ok(row) } else { change_row(app, &row, |row| row.edition = edition).await }
 }
 
 /// Snapshots are next to the storage `local` by default: in the data directory, like the databases.
