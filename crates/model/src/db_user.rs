@@ -104,12 +104,12 @@ pub struct Database {
     pub default: bool,
 }
 
-/// A logical replication slot: the place of one consumer in the stream of changes.
+/// A replication slot that a user has made: the place of one consumer in the stream of changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplicationSlot {
     /// Name of the slot.
     pub name: String,
-    /// Database whose changes it has.
+    /// Database whose changes it has. Empty for a physical slot.
     pub database: String,
     /// Whether a consumer is connected.
     pub active: bool,
@@ -121,6 +121,12 @@ pub struct ReplicationSlot {
     pub lost: bool,
     /// Whether the slot follows a promotion: the cluster has replicas, and each has a complete copy of the slot.
     pub failover: bool,
+}
+
+impl ReplicationSlot {
+    pub fn is_physical(&self) -> bool {
+        self.database.is_empty()
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use crate::{
     connect::{Session, takes_no_logins, try_admin},
-    in_force,
+    in_force, slots,
     tools::{parse_lsn, position},
 };
 use mainstay_drivers::engine::{Exposure, Node, PROBE_TIMEOUT};
@@ -56,7 +56,7 @@ SELECT (SELECT count(*) FROM pg_stat_activity
        (SELECT coalesce(array_agg(application_name ORDER BY application_name), '{}') FROM pg_stat_replication
          WHERE usename = 'mainstay_replication' AND state IN ('streaming', 'catchup')
            AND application_name NOT IN ('pg_basebackup', 'mainstay_log')) AS replicas,
-       (SELECT string_agg(slot_name, ', ' ORDER BY slot_name) FROM pg_replication_slots
+       (SELECT coalesce(array_agg(slot_name::text ORDER BY slot_name), '{}') FROM pg_replication_slots
          WHERE slot_type = 'physical' AND wal_status = 'lost') AS lost,
        current_setting('synchronous_standby_names') <> '' AS waits,
        (SELECT count(*) FROM pg_stat_activity
@@ -153,7 +153,8 @@ fn starting(now: Time, e: &tokio_postgres::Error) -> Observed {
 
 async fn observe(session: &Session, node: &Node, now: Time) -> Result<Observed, tokio_postgres::Error> {
     let (standing, who, waiting) = tokio::try_join!(settled(session), session.query_one(WHO, &[]), waiting(session, node))?;
-    let lost: Option<String> = who.try_get("lost")?;
+    let mut lost: Vec<String> = who.try_get("lost")?;
+    lost.retain(|slot| slots::is_own(node.plan.cluster_name.as_str(), slot));
     let mut seen = Observed {
         state: EngineState::Ready,
         role: Some(if standing.recovering { NodeRole::Replica } else { NodeRole::Primary }),
@@ -161,11 +162,11 @@ async fn observe(session: &Session, node: &Node, now: Time) -> Result<Observed, 
         connections: u64::try_from(who.try_get::<_, i64>("clients")?).ok(),
         replicas: who.try_get("replicas")?,
         waits_for_replica: (!standing.recovering).then(|| who.try_get("waits")).transpose()?,
-        detail: lost.as_ref().map(|slots| format!("WAL that {slots} needed was deleted; rebuild these nodes")),
+        detail: (!lost.is_empty()).then(|| format!("WAL that {} needed was deleted; rebuild these nodes", lost.join(", "))),
         waiting,
         ..Observed::unknown(now, "")
     };
-    seen.health.lost_replicas = lost.iter().flat_map(|slots| slots.split(", ")).map(|slot| slot.replace('_', "-")).collect();
+    seen.health.lost_replicas = lost.iter().map(|slot| slot.replace('_', "-")).collect();
     seen.health.limits.push(connections(node, who.try_get("taken")?, who.try_get("unreserved")?));
     if standing.recovering {
         seen.link_up = Some(standing.is_streaming());

@@ -1,10 +1,10 @@
-//! Logical replication slots. From version 17 on, replicas copy the slots that are marked for failover.
+//! The replication slots that users have made. From version 17 on, replicas copy the logical slots that are marked for failover.
 
 use crate::{
     Postgres,
     access::{ADMIN, port},
     cells::Cells,
-    config::{auto_conf, read_auto_conf},
+    config::{auto_conf, read_auto_conf, slot_name},
     connect::{Session, admin, ident, literal, sql},
     names::Name,
     replicate::drop_slot,
@@ -25,7 +25,7 @@ SELECT slot_name::text, textsend(database::text), active, wal_status IS NOT DIST
                                 restart_lsn), 0)::bigint,
        pg_size_bytes(current_setting('max_slot_wal_keep_size')), coalesce((to_jsonb(s) ->> 'failover')::bool, false)
   FROM pg_replication_slots s
- WHERE slot_type = 'logical' AND NOT temporary AND confirmed_flush_lsn IS NOT NULL AND slot_name !~ '^pg_[0-9]+_sync_' ORDER BY 1";
+ WHERE NOT temporary AND (slot_type = 'physical' OR confirmed_flush_lsn IS NOT NULL) AND slot_name !~ '^pg_[0-9]+_sync_' ORDER BY 1";
 
 #[async_trait]
 impl Slots for Postgres {
@@ -34,7 +34,7 @@ impl Slots for Postgres {
     }
 
     async fn list(&self, node: &Node) -> Result<Vec<ReplicationSlot>> {
-        list(&admin(node).await?).await
+        list(&admin(node).await?, node).await
     }
 
     async fn keep(&self, node: &Node) -> Result<()> {
@@ -42,7 +42,8 @@ impl Slots for Postgres {
             return Ok(());
         }
         let session = admin(node).await?;
-        let slots = list(&session).await?;
+        let mut slots = list(&session, node).await?;
+        slots.retain(|slot| !slot.is_physical());
         for slot in slots.iter().filter(|slot| !slot.failover && !slot.lost) {
             mark_for_failover(node, &slot.name).await?;
         }
@@ -56,7 +57,7 @@ impl Slots for Postgres {
 
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {
         let session = admin(node).await?;
-        if list(&session).await?.iter().any(|slot| slot.name == name) { drop_slot(&session, name).await } else { Ok(()) }
+        if list(&session, node).await?.iter().any(|slot| slot.name == name) { drop_slot(&session, name).await } else { Ok(()) }
     }
 
     async fn synced(&self, node: &Node) -> Result<Vec<String>> {
@@ -66,7 +67,7 @@ impl Slots for Postgres {
         session.batch_execute(WAKE).await.map_err(sql("copying the replication slots"))?;
         const COPIED: &str = "SELECT slot_name::text FROM pg_replication_slots s WHERE (to_jsonb(s) ->> 'synced')::bool";
         let copied: Vec<String> = session.query_scalar(COPIED, &[]).await.map_err(sql("listing the copies of replication slots"))?;
-        Ok(list(&session).await?.into_iter().filter(|slot| !slot.lost && copied.contains(&slot.name)).map(|slot| slot.name).collect())
+        Ok(list(&session, node).await?.into_iter().filter(|slot| !slot.lost && copied.contains(&slot.name)).map(|slot| slot.name).collect())
     }
 }
 
@@ -80,7 +81,13 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
     node.put_files(vec![private_file(auto_conf(&node.paths.data), content)]).await
 }
 
-async fn list(session: &Session) -> Result<Vec<ReplicationSlot>> {
+/// Whether Mainstay has made a physical slot with this name, for a replica or for the WAL archive.
+pub(super) fn is_own(cluster: &str, slot: &str) -> bool {
+    let number = slot.strip_prefix(&slot_name(cluster)).and_then(|rest| rest.strip_prefix('_'));
+    slot == wal_archive::SLOT || number.is_some_and(|number| number.parse::<u32>().is_ok())
+}
+
+async fn list(session: &Session, node: &Node) -> Result<Vec<ReplicationSlot>> {
     let slot = |row: &tokio_postgres::Row| {
         let lost: bool = row.cell(3)?;
         Ok(ReplicationSlot {
@@ -93,7 +100,10 @@ async fn list(session: &Session) -> Result<Vec<ReplicationSlot>> {
             failover: row.cell(6)?,
         })
     };
-    session.query(ALL, &[]).await.map_err(sql("listing the replication slots"))?.iter().map(slot).collect()
+    let rows = session.query(ALL, &[]).await.map_err(sql("listing the replication slots"))?;
+    let mut slots = rows.iter().map(slot).collect::<Result<Vec<ReplicationSlot>>>()?;
+    slots.retain(|slot| !(slot.is_physical() && is_own(node.plan.cluster_name.as_str(), &slot.name)));
+    Ok(slots)
 }
 
 /// Only the replication protocol can do this, and only with a slot that is not in use: its consumer has to connect again.
@@ -122,8 +132,8 @@ SELECT wanted FROM (SELECT coalesce(string_agg(slot_name, ',' ORDER BY slot_name
     session.batch_execute("SELECT pg_reload_conf()").await.map_err(sql(doing))
 }
 
-pub(super) async fn remove_all(session: &Session) -> Result<()> {
-    for slot in list(session).await? {
+pub(super) async fn remove_all(session: &Session, node: &Node) -> Result<()> {
+    for slot in list(session, node).await? {
         drop_slot(session, &slot.name).await?;
     }
     Ok(())
@@ -137,4 +147,19 @@ pub(super) async fn remove_stopped(data: &Path) -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_slots_of_nodes_and_of_the_archive_are_own() {
+        for slot in ["my_shop_2", "my_shop_14", "mainstay_log"] {
+            assert!(is_own("my-shop", slot), "{slot}");
+        }
+        for slot in ["my_shop", "my_shop_", "my_shop_copy", "my_shop2", "standby_1"] {
+            assert!(!is_own("my-shop", slot), "{slot}");
+        }
+    }
 }

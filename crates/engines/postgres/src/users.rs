@@ -101,7 +101,7 @@ async fn remove(session: &Session, node: &Node, name: &str) -> Result<()> {
         there.batch_execute(&hand_over).await.map_err(sql(&format!("{doing} in database {database}")))?;
     }
     if is_last_replicating(session, node, name).await? {
-        slots::remove_all(session).await?;
+        slots::remove_all(session, node).await?;
     }
     session.batch_execute(&format!("DROP ROLE {role}")).await.map_err(sql(&doing))
 }

@@ -11,6 +11,8 @@ export const accesses: Record<DbAccess, { title: string; tables: string; keys: s
 
 export const scopeText = (user: DbUser, hasKeys: boolean): string => (hasKeys ? user.keys.join(' ') || 'All keys' : user.databases.join(', ') || 'All databases');
 
+export const slotDatabase = (slot: ReplicationSlot): string => slot.database || 'None (physical slot)';
+
 export const slotState = (slot: ReplicationSlot): string => (slot.lost ? 'Lost: the consumer needs a new slot' : slot.active ? 'Consumer connected' : 'No consumer');
 
 export function retainedText({ retained_bytes: retained, limit_bytes: limit }: ReplicationSlot): string {

@@ -102,6 +102,16 @@ fn freeing_disk_space_is_refused_if_it_would_lose_a_slot() {
     shop.m.cli(&["disk", "free", "shop"]);
 }
 
+#[test]
+fn a_physical_slot_of_a_user_is_listed_and_those_of_replicas_are_not() {
+    let Some(shop) = Shop::create("postgres", &["--replicas", "1", "--set", "wal_level=logical"]) else { return };
+    let login = create_user(&shop.m, "feed", "replication", &[]);
+    shop.may(&login, "select pg_create_physical_replication_slot('standby', true)");
+    assert_eq!(each(&shop.m.cli(&["cluster", "slots", "shop"]), "name"), ["standby"]);
+    shop.m.cli(&["cluster", "slots", "shop", "--delete", "standby", "--yes"]);
+    assert_eq!(shop.sql("select count(*) from pg_replication_slots where slot_name in ('standby', 'shop_2')").trim(), "1");
+}
+
 /// Creates the slot `feed`, and returns when Mainstay has had time to notice it.
 fn create_slot(m: &Mainstay, login: &Credentials) {
     assert!(receiver(login).arg("--create-slot").status().unwrap().success());

@@ -9,7 +9,7 @@ import { DataTable, type MenuItem } from '~/shared/ui/DataTable';
 import { Loaded } from '~/shared/ui/Loaded';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Time } from '~/shared/ui/Time';
-import { accesses, retainedText, scopeText, slotState } from '../model';
+import { accesses, retainedText, scopeText, slotDatabase, slotState } from '../model';
 import { databasesQuery, slotsQuery, useRefreshAfterOperations, usersQuery, type Change, type Place } from '../queries';
 import { CreateUserDialog } from './CreateUserDialog';
 import { CredentialsDialog } from './CredentialsDialog';
@@ -161,7 +161,7 @@ function Slots(place: Place) {
               rows={slots}
               columns={[
                 { id: 'name', head: 'Name', cell: nameOf },
-                { id: 'database', head: 'Database', cell: (s) => s.database },
+                { id: 'database', head: 'Database', cell: slotDatabase },
                 { id: 'state', head: 'Status', cell: slotState },
                 { id: 'failover', head: 'Follows a promotion', cell: (s) => (s.failover ? 'Yes' : 'No') },
                 { id: 'retained', head: 'Retained WAL', number: true, cell: retainedText },
@@ -169,7 +169,7 @@ function Slots(place: Place) {
               id={nameOf}
               name={(s) => `slot ${s.name}`}
               menu={admin ? (s) => [{ label: 'Delete…', danger: true, onClick: () => setDeleted(s.name) }] : undefined}
-              card={(s) => card(s.name, `${s.database} · ${slotState(s)} · Retained WAL: ${retainedText(s)}`)}
+              card={(s) => card(s.name, `${slotDatabase(s)} · ${slotState(s)} · Retained WAL: ${retainedText(s)}`)}
             />
           )
         }
