@@ -84,6 +84,16 @@ impl LimitEffect {
             LimitEffect::Evicts => "evicts keys",
         }
     }
+
+    /// Follows "it will".
+    pub fn in_future_words(self) -> &'static str {
+        match self {
+            LimitEffect::RefusesConnections => "refuse new connections",
+            LimitEffect::RefusesWrites => "refuse writes",
+            LimitEffect::RefusesInserts => "refuse inserts",
+            LimitEffect::Evicts => "evict keys",
+        }
+    }
 }
 
 impl NodeLimit {

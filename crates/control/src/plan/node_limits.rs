@@ -82,11 +82,12 @@ fn is_measured(seen: &Observed, name: LimitName) -> bool {
 fn near(health: &ClusterHealth, node: &NodeHealth, limit: &NodeLimit, percent: f64) -> Option<String> {
     (limit.effect != LimitEffect::Evicts && limit.percent() >= percent).then(|| {
         format!(
-            "node {} of cluster {} has used {percent} % or more of {}, and {} at the limit; {}",
+            "node {} of cluster {} has used {} % of {}. At 100 %, it will {}; {}",
             node.node.name,
             health.cluster.name,
+            limit.percent().floor(),
             limit.subject(),
-            limit.effect.in_words(),
+            limit.effect.in_future_words(),
             limit.advice
         )
     })
@@ -147,6 +148,13 @@ mod tests {
             let is_degraded = refusal("shop-1", &health.nodes[0].seen).is_some();
             assert_eq!(is_degraded, matches!(alert, Some(LimitReached | WritesBlocked)), "{name:?} {used} {effect:?}");
         }
+    }
+
+    #[test]
+    fn a_warning_has_the_real_use_and_says_that_nothing_is_refused_yet() {
+        let mut health = with_limit(LimitName::Sequence, 93, LimitEffect::RefusesInserts);
+        let sentence = after_a_minute(&mut health, &[]).remove(0).sentence;
+        assert!(sentence.contains("has used 93 % of") && sentence.contains("At 100 %, it will refuse inserts"), "{sentence}");
     }
 
     #[test]

@@ -61,8 +61,9 @@ SELECT (SELECT count(*) FROM pg_stat_activity
        current_setting('synchronous_standby_names') <> '' AS waits,
        (SELECT count(*) FROM pg_stat_activity
          WHERE backend_type = 'client backend' AND (usename <> 'mainstay' OR backend_start < now() - interval '10 seconds')) AS taken,
-       current_setting('max_connections')::bigint - current_setting('superuser_reserved_connections')::bigint
-           - coalesce(current_setting('reserved_connections', true)::bigint, 0) AS unreserved";
+       current_setting('max_connections')::bigint AS most,
+       current_setting('superuser_reserved_connections')::bigint
+           + coalesce(current_setting('reserved_connections', true)::bigint, 0) AS reserved";
 
 /// Where a running server stands.
 pub(super) struct Standing {
@@ -167,7 +168,7 @@ async fn observe(session: &Session, node: &Node, now: Time) -> Result<Observed, 
         ..Observed::unknown(now, "")
     };
     seen.health.lost_replicas = lost.iter().map(|slot| slot.replace('_', "-")).collect();
-    seen.health.limits.push(connections(node, who.try_get("taken")?, who.try_get("unreserved")?));
+    seen.health.limits.push(connections(node, who.try_get("taken")?, who.try_get("most")?, who.try_get("reserved")?));
     if standing.recovering {
         seen.link_up = Some(standing.is_streaming());
         seen.lag_bytes = standing.lag_bytes();
@@ -183,13 +184,14 @@ async fn observe(session: &Session, node: &Node, now: Time) -> Result<Observed, 
 }
 
 /// Clients get the connections that are not reserved. A long session of Mainstay, such as a backup, takes one of them.
-fn connections(node: &Node, taken: i64, unreserved: i64) -> NodeLimit {
+fn connections(node: &Node, taken: i64, most: i64, reserved: i64) -> NodeLimit {
     let cluster = &node.plan.cluster_name;
     let advice = format!(
         "see who has them with `mainstay cluster activity {cluster} --idle`; close some in the application, use a pool (`mainstay \
          cluster pooling {cluster} transaction`), or raise max_connections with `mainstay cluster settings {cluster}`, which \
-         needs a restart"
+         needs a restart. Of the {most} connections of max_connections, {reserved} are reserved for Mainstay"
     );
+    let unreserved = most - reserved;
     NodeLimit::new(LimitName::Connections, taken.unsigned_abs(), unreserved.unsigned_abs(), LimitEffect::RefusesConnections, advice)
 }
 

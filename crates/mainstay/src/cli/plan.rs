@@ -6,7 +6,9 @@ use mainstay_api_types::Plan;
 impl Show for Plan {
     fn people(&self) -> String {
         let mut lines = self.summary.clone();
-        lines.extend(self.numbers.iter().map(|(name, value)| format!("{}: {}", name.replace('_', " "), number(name, *value))));
+        // The warnings name each of these primaries and say what it lacks.
+        let numbers = self.numbers.iter().filter(|(name, _)| name.as_str() != "primaries_without_room");
+        lines.extend(numbers.map(|(name, value)| format!("{}: {}", name.replace('_', " "), number(name, *value))));
         lines.extend(self.warnings.iter().map(|w| format!("warning: {w}")));
         if !self.steps.is_empty() {
             lines.push("Steps:".into());
