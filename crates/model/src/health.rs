@@ -40,6 +40,33 @@ pub struct HealthReport {
 pub struct SlowSession {
     pub session: u64,
     pub seconds: u64,
+    /// What keeps the lock for which the session waits, also through other sessions that wait.
+    #[serde(default)]
+    pub lock_holder: Option<LockHolder>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LockHolder {
+    Session(u64),
+    PreparedTransaction,
+}
+
+impl HealthReport {
+    pub fn has_slow_session(&self) -> bool {
+        self.longest_transaction.is_some() || self.longest_lock_wait.is_some()
+    }
+
+    /// `waits` has pairs of a session that waits and one that it waits for, which is 0 for a prepared transaction.
+    pub fn add_lock_holders(&mut self, waits: &[(u64, u64)]) {
+        let blocker_of = |session: &u64| waits.iter().find(|(waiting, _)| waiting == session).map(|(_, blocking)| *blocking);
+        for slow in self.longest_transaction.iter_mut().chain(&mut self.longest_lock_wait) {
+            // In a deadlock, the chain has no end.
+            let holder = std::iter::successors(blocker_of(&slow.session), blocker_of).take(waits.len()).last();
+            slow.lock_holder =
+                holder.map(|session| if session == 0 { LockHolder::PreparedTransaction } else { LockHolder::Session(session) });
+        }
+    }
 }
 
 impl Health {
@@ -50,5 +77,26 @@ impl Health {
     pub fn all_limits(&self) -> impl Iterator<Item = &NodeLimit> {
         let reported = self.report.iter().flat_map(|report| &report.limits);
         self.limits.iter().chain(reported).chain(self.sequences.iter().flatten())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_holder_of_a_lock_is_at_the_head_of_the_queue() {
+        for (waits, holder) in [
+            (vec![(3, 4)], None),
+            (vec![(7, 3)], Some(LockHolder::Session(3))),
+            (vec![(3, 4), (7, 3)], Some(LockHolder::Session(4))),
+            (vec![(7, 3), (3, 0)], Some(LockHolder::PreparedTransaction)),
+            (vec![(7, 3), (3, 4), (4, 3)], Some(LockHolder::Session(3))),
+        ] {
+            let slow = SlowSession { session: 7, seconds: 60, lock_holder: None };
+            let mut report = HealthReport { longest_transaction: Some(slow), ..HealthReport::default() };
+            report.add_lock_holders(&waits);
+            assert_eq!(report.longest_transaction.unwrap().lock_holder, holder, "{waits:?}");
+        }
     }
 }

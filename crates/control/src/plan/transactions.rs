@@ -8,7 +8,7 @@ use mainstay_model::{
     Time,
     alert::{Alert, AlertKind, Condition},
     cluster::Wanted,
-    health::{HealthReport, SlowSession},
+    health::{HealthReport, LockHolder, SlowSession},
     node::NodeRole,
     text::count,
     threshold::{Threshold, Thresholds},
@@ -45,21 +45,21 @@ fn problem(kind: AlertKind, health: &ClusterHealth, node: &NodeHealth, report: &
     let (cluster, name) = (&health.cluster.name, &node.node.name);
     let beyond = |slow: Option<SlowSession>, threshold: Threshold| {
         let minutes = held.value(threshold);
-        slow.filter(|slow| slow.seconds >= minutes * 60).map(|slow| (slow.session, count(minutes, "minute")))
+        slow.filter(|slow| slow.seconds >= minutes * 60).map(|slow| (slow, count(minutes, "minute")))
     };
     match kind {
-        AlertKind::LongTransaction => beyond(report.longest_transaction, Threshold::TransactionMinutes).map(|(session, time)| {
+        AlertKind::LongTransaction => beyond(report.longest_transaction, Threshold::TransactionMinutes).map(|(slow, time)| {
+            let is_waiting = report.longest_lock_wait.is_some_and(|waiting| waiting.session == slow.session);
             format!(
-                "session {session} on node {name} of cluster {cluster} has had a transaction open for more than {time}, so it keeps its \
-                 locks and old row versions pile up. See it with `mainstay cluster activity {cluster}`, and end it with `--terminate \
-                 {session}`"
+                "session {} on node {name} of cluster {cluster} has had a transaction open for more than {time}, so it keeps its locks \
+                 and old row versions pile up. {}",
+                slow.session,
+                advice(cluster.as_str(), slow, is_waiting)
             )
         }),
-        AlertKind::LongLockWait => beyond(report.longest_lock_wait, Threshold::LockWaitMinutes).map(|(session, time)| {
-            format!(
-                "session {session} on node {name} of cluster {cluster} has waited for a lock for more than {time}. `mainstay cluster \
-                 activity {cluster}` shows what blocks it, and `--terminate` ends a session"
-            )
+        AlertKind::LongLockWait => beyond(report.longest_lock_wait, Threshold::LockWaitMinutes).map(|(slow, time)| {
+            let advice = advice(cluster.as_str(), slow, true);
+            format!("session {} on node {name} of cluster {cluster} has waited for a lock for more than {time}. {advice}", slow.session)
         }),
         _ => {
             // A replica repeats the prepared transactions of its primary.
@@ -77,6 +77,22 @@ fn problem(kind: AlertKind, health: &ClusterHealth, node: &NodeHealth, report: &
     }
 }
 
+/// Ending a session that only waits frees nothing for the others in the queue.
+fn advice(cluster: &str, slow: SlowSession, is_waiting: bool) -> String {
+    let activity = format!("mainstay cluster activity {cluster}");
+    match slow.lock_holder {
+        Some(LockHolder::Session(holder)) => format!(
+            "It waits for session {holder}, which holds the lock. See that session with `{activity}`, and end it with `{activity} \
+             --terminate {holder}`"
+        ),
+        Some(LockHolder::PreparedTransaction) => {
+            format!("It waits for a prepared transaction, which holds the lock. See that transaction with `{activity}`")
+        }
+        None if is_waiting => format!("`{activity}` shows what blocks it, and `--terminate` ends a session"),
+        None => format!("See it with `{activity}`, and end it with `{activity} --terminate {}`", slow.session),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -84,8 +100,17 @@ mod tests {
     use mainstay_model::{node::EngineState, workload::PreparedTransaction};
 
     #[test]
+    fn the_advice_ends_the_holder_of_a_lock_and_not_a_session_that_waits() {
+        let advised = |lock_holder, is_waiting| advice("shop", SlowSession { session: 7, seconds: 0, lock_holder }, is_waiting);
+        assert!(advised(None, false).contains("--terminate 7"));
+        assert!(!advised(None, true).contains("--terminate 7"));
+        assert!(advised(Some(LockHolder::Session(3)), true).contains("--terminate 3"));
+        assert!(!advised(Some(LockHolder::PreparedTransaction), true).contains("--terminate"));
+    }
+
+    #[test]
     fn only_what_lasts_beyond_its_threshold_is_an_alert() {
-        let slow = |seconds| Some(SlowSession { session: 7, seconds });
+        let slow = |seconds| Some(SlowSession { session: 7, seconds, lock_holder: None });
         let prepared = |seconds| vec![PreparedTransaction { name: "'a'".into(), seconds: Some(seconds), ..PreparedTransaction::default() }];
         let none = HealthReport::default;
         for (role, report, alert) in [

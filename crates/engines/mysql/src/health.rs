@@ -3,7 +3,7 @@
 use crate::{
     MariaDb,
     connect::{Session, admin, by_name},
-    damage, sequences, transactions,
+    damage, sequences, transactions, workload,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
@@ -37,13 +37,17 @@ impl HealthChecks for MariaDb {
     async fn check_health(&self, node: &Node, now: Time) -> Result<HealthReport> {
         let damage = damage::recent(node, now).await?;
         let mut session = admin(node).await?;
-        Ok(HealthReport {
+        let mut report = HealthReport {
             limits: vec![],
             damage,
             prepared: transactions::prepared(&mut session, node).await?,
             longest_transaction: transactions::longest(&mut session).await?,
             longest_lock_wait: transactions::longest_lock_wait(&mut session).await?,
-        })
+        };
+        if report.has_slow_session() {
+            report.add_lock_holders(&workload::waits(node, &mut session).await?);
+        }
+        Ok(report)
     }
 
     async fn prepared_transactions(&self, node: &Node) -> Result<Vec<PreparedTransaction>> {

@@ -66,7 +66,7 @@ async fn slowest(session: &mut Session, seconds: &str) -> Result<Option<SlowSess
     let cells = session.rows(DOING, &first).await?.concat();
     let numbers: Vec<u64> = cells.iter().flatten().filter_map(|number| number.parse().ok()).collect();
     Ok(match numbers[..] {
-        [session, seconds] => Some(SlowSession { session, seconds }),
+        [session, seconds] => Some(SlowSession { session, seconds, lock_holder: None }),
         _ => None,
     })
 }

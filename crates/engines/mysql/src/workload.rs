@@ -40,7 +40,7 @@ fn number<T: FromStr>(cell: &Option<String>) -> Option<T> {
 }
 
 /// Pairs of a session that waits and one that it waits for.
-async fn waits(node: &Node, session: &mut Session) -> Result<Vec<(u64, u64)>> {
+pub(super) async fn waits(node: &Node, session: &mut Session) -> Result<Vec<(u64, u64)>> {
     let (table, waiting, blocking) = match dialect(node).vendor {
         Vendor::MariaDb => ("information_schema.INNODB_LOCK_WAITS", "requesting_trx_id", "blocking_trx_id"),
         Vendor::MySql => ("performance_schema.data_lock_waits", "REQUESTING_ENGINE_TRANSACTION_ID", "BLOCKING_ENGINE_TRANSACTION_ID"),

@@ -22,13 +22,17 @@ use mainstay_model::{
 impl HealthChecks for Postgres {
     async fn check_health(&self, node: &Node, _now: Time) -> Result<HealthReport> {
         let session = admin(node).await?;
-        Ok(HealthReport {
+        let mut report = HealthReport {
             limits: wraparound::limits(&session, node).await?,
             damage: damage(&session).await?,
             prepared: transactions::prepared(&session, node).await?,
             longest_transaction: transactions::longest(&session).await?,
             longest_lock_wait: transactions::longest_lock_wait(&session).await?,
-        })
+        };
+        if report.has_slow_session() {
+            report.add_lock_holders(&transactions::waits(&session).await?);
+        }
+        Ok(report)
     }
 
     async fn prepared_transactions(&self, node: &Node) -> Result<Vec<PreparedTransaction>> {

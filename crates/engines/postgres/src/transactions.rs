@@ -42,6 +42,16 @@ pub(super) async fn longest_lock_wait(session: &Session) -> Result<Option<SlowSe
     earliest(session, &waits).await
 }
 
+/// Pairs of a session that waits and one that it waits for.
+pub(super) async fn waits(session: &Session) -> Result<Vec<(u64, u64)>> {
+    const WAITS: &str = "SELECT pid::bigint, unnest(pg_blocking_pids(pid))::bigint FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+    let mut pairs = vec![];
+    for row in session.query(WAITS, &[]).await.map_err(sql(DOING))? {
+        pairs.extend(row.count(0)?.zip(row.count(1)?));
+    }
+    Ok(pairs)
+}
+
 /// `sessions` selects `pid` and `since`.
 async fn earliest(session: &Session, sessions: &str) -> Result<Option<SlowSession>> {
     let first = format!(
@@ -49,5 +59,5 @@ async fn earliest(session: &Session, sessions: &str) -> Result<Option<SlowSessio
           WHERE since < now() - interval '{SLOW_SECONDS} seconds' ORDER BY since LIMIT 1"
     );
     let Some(row) = session.query_opt(&first, &[]).await.map_err(sql(DOING))? else { return Ok(None) };
-    Ok(row.count(0)?.zip(row.count(1)?).map(|(session, seconds)| SlowSession { session, seconds }))
+    Ok(row.count(0)?.zip(row.count(1)?).map(|(session, seconds)| SlowSession { session, seconds, lock_holder: None }))
 }
