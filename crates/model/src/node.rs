@@ -19,8 +19,8 @@ pub enum NodeRole {
 }
 
 /// Status of a node: `creating`; `seeding` (data is being copied, or the server is starting); `running`; `lagging` (a
-/// replica that is behind or disconnected); `stopped`; `fenced` (a former primary that must be rebuilt with a resync);
-/// `failed`; `unknown`.
+/// replica that is behind or disconnected); `ahead` (a replica with writes that its primary lacks); `stopped`; `fenced` (a
+/// former primary that must be rebuilt with a resync); `failed`; `unknown`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeStatus {
@@ -28,6 +28,7 @@ pub enum NodeStatus {
     Seeding,
     Running,
     Lagging,
+    Ahead,
     Stopped,
     Fenced,
     Failed,

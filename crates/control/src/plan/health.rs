@@ -163,7 +163,9 @@ fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>
     }
     let (status, why) = status::node_status(&node.node, node.role, cluster.wanted, &node.seen, now);
     let delay = match status {
-        NodeStatus::Running | NodeStatus::Lagging if node.seen.trouble.is_none() => return (Some(false), 0.0, String::new()),
+        NodeStatus::Running | NodeStatus::Lagging | NodeStatus::Ahead if node.seen.trouble.is_none() => {
+            return (Some(false), 0.0, String::new());
+        }
         _ if health.is_worked_on => WORKED_ON_SECONDS,
         NodeStatus::Unknown | NodeStatus::Seeding | NodeStatus::Running => STARTING_SECONDS,
         _ => DOWN_SECONDS,

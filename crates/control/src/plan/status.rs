@@ -47,7 +47,7 @@ fn ready(role: NodeRole, seen: &Observed) -> (NodeStatus, Option<String>) {
         return (NodeStatus::Running, seen.detail.clone());
     }
     if seen.is_ahead {
-        return (NodeStatus::Lagging, Some("has writes that the primary lacks; promote it to keep them".into()));
+        return (NodeStatus::Ahead, Some("has writes that the primary lacks; promote it to keep them".into()));
     }
     if let Some(error) = &seen.apply_error {
         return (NodeStatus::Lagging, Some(format!("stopped applying changes: {error}")));
@@ -217,6 +217,7 @@ mod tests {
             (Replica, seen(Ready, Replica, Some(true), Some(LAG_BYTES + 1)), NodeStatus::Lagging),
             (Replica, seen(Ready, Replica, Some(false), Some(0)), NodeStatus::Lagging),
             (Replica, seen(Ready, Replica, None, None), NodeStatus::Lagging),
+            (Replica, Observed { is_ahead: true, ..seen(Ready, Replica, Some(false), None) }, NodeStatus::Ahead),
             (Primary, seen(Starting, Primary, None, None), NodeStatus::Seeding),
             (Primary, seen(Crashed, Primary, None, None), NodeStatus::Failed),
             (Primary, seen(Stopped, Primary, None, None), NodeStatus::Stopped),

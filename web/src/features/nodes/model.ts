@@ -16,8 +16,8 @@ export function removeBlocked(c: Cluster, n: Node): string | undefined {
 export function promoteBlocked(c: Cluster, n: Node): string | undefined {
   if (isMultiPrimary(c)) return 'All nodes already accept writes.';
   if (n.role === 'primary') return `This node is already the primary${n.shard ? ` of shard ${n.shard}` : ''}.`;
-  // A replica that has lost its primary is lagging: the server says what promoting it would cost.
-  return n.status === 'running' || n.status === 'lagging' ? undefined : `The node’s status is “${lookOf('node', n.status).word.toLowerCase()}”.`;
+  // A replica that has lost its primary is lagging or ahead: the server says what promoting it would cost.
+  return ['running', 'lagging', 'ahead'].includes(n.status) ? undefined : `The node’s status is “${lookOf('node', n.status).word.toLowerCase()}”.`;
 }
 
 export const planName = (n: Node): string => (n.size ? `${n.size.title}: ${sizeText(n.size)}` : 'Whole machine');
