@@ -6,9 +6,15 @@
 //! temporary directory, or is the given PostgreSQL database.
 use mainstay_control::{
     App, Options, Parts, plan,
-    requests::{retention, schedules, tokens},
-    state::{projects, storages},
-    tasks::{self, drill, expire, overdue},
+    requests::{
+        backups::{retention, schedules},
+        people::tokens,
+    },
+    state::{people::projects, storages},
+    tasks::{
+        self,
+        backups::{expire, overdue, restore_tests},
+    },
 };
 use mainstay_model::{
     BackupId, ClusterId, ClusterName, Result, Time,
@@ -150,7 +156,7 @@ async fn fill(app: &App, scale: &Scale) -> Result<()> {
     for n in 0..scale.clusters {
         let cluster = cluster(app, &storage, n)?;
         let mut schedule = schedule(app, &cluster, &storage, &timing)?;
-        plan::schedule::afresh(&mut schedule, app.now(), rules())?;
+        plan::backups::schedule::afresh(&mut schedule, app.now(), rules())?;
         let mut tx = app.store.begin_write().await?;
         store::clusters::insert(&mut tx, &cluster).await?;
         store::schedules::insert(&mut tx, &schedule).await?;
@@ -164,8 +170,8 @@ async fn fill(app: &App, scale: &Scale) -> Result<()> {
     Ok(())
 }
 
-fn rules() -> plan::schedule::Rules {
-    plan::schedule::Rules { catch_up_seconds: 6 * 3600, jitter_seconds: 30 }
+fn rules() -> plan::backups::schedule::Rules {
+    plan::backups::schedule::Rules { catch_up_seconds: 6 * 3600, jitter_seconds: 30 }
 }
 
 fn schedule(app: &App, cluster: &Cluster, storage: &StorageRow, timing: &Timing) -> Result<Schedule> {
@@ -267,10 +273,10 @@ async fn standing_tasks(app: &App) {
     })
     .await;
     timed("restore tests: select the next cluster", 3, async || {
-        let _ = drill::once(app).await; // without an agent it ends at the check for free space
+        let _ = restore_tests::once(app).await; // without an agent it ends at the check for free space
     })
     .await;
-    timed("schedules: check when nothing is due", ROUNDS, async || tasks::schedule::tick(app).await.expect("a look")).await;
+    timed("schedules: check when nothing is due", ROUNDS, async || tasks::backups::schedule::tick(app).await.expect("a look")).await;
 }
 
 /// All schedules are due in the same minute, each at its own second of the first thirty.
@@ -284,7 +290,7 @@ async fn three_o_clock(app: &App, clock: &Hand, scale: &Scale) {
     for second in 0..=30 {
         clock.set(slot.plus_seconds(second));
         let begun = Instant::now();
-        tasks::schedule::tick(app).await.expect("a look");
+        tasks::backups::schedule::tick(app).await.expect("a look");
         let took = begun.elapsed();
         (seconds, slowest) = (seconds + took, slowest.max(took));
     }

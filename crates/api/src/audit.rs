@@ -4,7 +4,7 @@ use crate::{Endpoint, problem, shared};
 use axum::{extract::Request, response::Response};
 use mainstay_control::{
     Actor, App,
-    requests::{clusters, disks},
+    requests::{clusters, hosts::disks},
 };
 use mainstay_model::{AuditEntry, AuditId, AuditResult, Error, Kind, Result, error::shown, project::Project};
 use serde_json::{Value, json};

@@ -4,8 +4,8 @@ use crate::{Need, audit::Object, cookies, hosts::is_handshake, problem::Answer, 
 use axum::http::{HeaderMap, Method, header};
 use mainstay_control::{
     Actor, App, app,
-    requests::{people, tokens},
-    state::projects,
+    requests::people::{self, tokens},
+    state::people::projects,
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, Kind, Result, project::Project, role::Role};
 use std::{

@@ -16,7 +16,7 @@ use axum::{
 use families::{Families, Labels};
 use mainstay_control::requests::{
     clusters::{self, ClusterView},
-    projects,
+    people::projects,
 };
 use mainstay_model::{Result, cluster::ClusterStatus, node::NodeRole, project::Project};
 use mainstay_operations::{Filter, Status};

@@ -24,7 +24,7 @@ use axum::{
 use futures::FutureExt;
 use mainstay_control::{
     Actor,
-    requests::{disks, projects},
+    requests::{hosts::disks, people::projects},
 };
 use mainstay_model::{AuditEntry, Error, ErrorCode, Kind, OperationId, Result};
 use std::{

@@ -1,7 +1,7 @@
 //! Creates the document of a recovery kit.
 
 use mainstay_api_types as dto;
-use mainstay_control::requests::{backups, recovery_kit};
+use mainstay_control::requests::{backups, restores::recovery_kit};
 use mainstay_drivers::storage::{PASSWORD, PathStyle, Place, S3Place, StorageSpec};
 use mainstay_model::{Secret, project::Project};
 use mainstay_store::storages::StorageRow;

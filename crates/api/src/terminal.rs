@@ -8,7 +8,7 @@ use crate::{audit, auth::Caller};
 use axum::extract::ws::{CloseFrame, Message, WebSocket};
 use mainstay_control::{
     App,
-    requests::{people, terminals::Terminal},
+    requests::{clusters::terminals::Terminal, people},
 };
 use mainstay_model::{
     AuditEntry, AuditId, AuditResult, Error, ErrorCode, Role,

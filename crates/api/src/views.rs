@@ -5,9 +5,15 @@ mod cluster;
 pub use cluster::*;
 use mainstay_api_types as dto;
 use mainstay_control::{
-    plan::{damage, storage, suspicious},
-    requests::{groups::GroupView, restores::Planned, retention::Explained},
-    state::group_backups::GroupBackupView,
+    plan::{
+        backups::{damage, suspicious},
+        storages::place,
+    },
+    requests::{
+        backups::{groups::GroupView, retention::Explained},
+        restores::Planned,
+    },
+    state::backups::group_backups::GroupBackupView,
 };
 use mainstay_drivers::storage::{FoundBackup, FoundRepository, Place};
 use mainstay_model::{
@@ -216,7 +222,7 @@ fn status(s: Status) -> dto::OperationStatus {
 
 pub fn storage(row: &StorageRow) -> dto::Storage {
     // A location written by a newer version may be unreadable.
-    let location = storage::place_of(row).map_or_else(|_| "unknown".into(), |p| location(&p));
+    let location = place::place_of(row).map_or_else(|_| "unknown".into(), |p| location(&p));
     dto::Storage {
         id: row.id.to_string(),
         name: row.name.to_string(),
@@ -229,7 +235,7 @@ pub fn storage(row: &StorageRow) -> dto::Storage {
         bandwidth: row.limits.bandwidth,
         parallel: row.limits.parallel,
         last_check: row.last_check.clone(),
-        as_of: storage::as_of(row),
+        as_of: place::as_of(row),
         traffic: None,
     }
 }

@@ -1,7 +1,7 @@
 //! How long it takes to plan a million backups of ten thousand clusters, as one hourly run does.
 //!
 //! `cargo run --release -p mainstay-control --example retention`
-use mainstay_control::plan::retention::{Class, Clock, Item, Lane, Pins, Policy, Rules, ScheduleFacts, plan};
+use mainstay_control::plan::backups::retention::{Class, Clock, Item, Lane, Pins, Policy, Rules, ScheduleFacts, plan};
 use mainstay_model::{
     BackupId, ScheduleId, StorageId, Time,
     retention::{Gfs, Retention},

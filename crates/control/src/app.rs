@@ -16,7 +16,7 @@ pub mod task_results;
 pub mod terminals;
 pub mod write_queue;
 
-use crate::plan::certificate;
+use crate::plan::monitoring::certificate;
 use dry_run_guard::Guarded;
 use latest::Latest;
 use mainstay_drivers::{

@@ -2,9 +2,9 @@
 
 use crate::{
     App, Parts,
-    ops::{self, notices::Notices},
-    plan::metrics::RECENT_SECONDS,
-    requests::{projects, storages},
+    ops::{self, monitoring::notices::Notices},
+    plan::monitoring::metrics::RECENT_SECONDS,
+    requests::{people::projects, storages},
     state::{hosts, journal::StoreDatabase},
 };
 use mainstay_model::Result;

@@ -25,8 +25,8 @@ use mainstay_control::{
             create::{self, NewCluster},
         },
     },
-    state::{self, new_backup, projects, topology::Topology},
-    tasks::{self, Periodic, deliver},
+    state::{self, backups::new_backup, clusters::topology::Topology, people::projects},
+    tasks::{self, Periodic, monitoring::deliver},
 };
 use mainstay_drivers::storage::Storages;
 use mainstay_model::{

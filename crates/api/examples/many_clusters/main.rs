@@ -9,8 +9,8 @@ use agents::Placed;
 use mainstay_control::{
     App, Options, Parts,
     app::{agents::Network, measures::Sample},
-    requests::{hosts, tokens},
-    state::{self, leaders, projects},
+    requests::{hosts, people::tokens},
+    state::{self, nodes::leaders, people::projects},
     tasks,
 };
 use mainstay_model::{

@@ -2,7 +2,12 @@
 
 use crate::{routes, shared::Shared, views};
 use mainstay_control::{
-    requests::{alerts, backups, clusters, groups, notifiers, people, restores, retention, schedules},
+    requests::{
+        backups::{self, groups, retention, schedules},
+        clusters,
+        monitoring::{alerts, notifiers},
+        people, restores,
+    },
     state::storages,
 };
 use mainstay_model::{Error, Kind, OperationId, ProjectId, Result};

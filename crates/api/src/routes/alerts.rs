@@ -15,8 +15,11 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::requests::{
-    alerts, clusters,
-    thresholds::{self, View},
+    clusters,
+    monitoring::{
+        alerts,
+        thresholds::{self, View},
+    },
 };
 use mainstay_model::{Error, Result, alert::Alert, cluster::Cluster, error::shown};
 use mainstay_store::alerts::AlertFilter;

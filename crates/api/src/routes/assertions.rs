@@ -17,7 +17,7 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::assertions::{self, Wish};
+use mainstay_control::requests::backups::assertions::{self, Wish};
 use mainstay_model::{assertion::Assertion, backup::Check, cluster::Cluster};
 
 fn seen(a: Assertion) -> dto::Assertion {

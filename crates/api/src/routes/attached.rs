@@ -17,12 +17,12 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::attach::AttachCluster,
+    ops::clusters::attach::AttachCluster,
     requests::{
         backups,
         clusters::attach::{self, Attachment},
     },
-    state::engines,
+    state::hosts::engines,
 };
 use mainstay_model::{Error, Secret};
 

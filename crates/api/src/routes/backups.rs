@@ -21,9 +21,15 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::{back_up, copy_backup, delete::backup, drill, verify},
-    requests::{self, backups, retention},
-    state::{self, backups::DEFAULT_RETENTION_DAYS, new_backup::NewBackup},
+    ops::backups::{back_up, copy_backup, delete_backup, restore_test, verify},
+    requests::{
+        self,
+        backups::{self, retention},
+    },
+    state::{
+        self,
+        backups::{DEFAULT_RETENTION_DAYS, new_backup::NewBackup},
+    },
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, Result, backup::Backup, text};
 use mainstay_store::backups::BackupFilter;
@@ -87,7 +93,7 @@ pub async fn create(
     let cluster = find(&s, &c, &id).await?;
     let new = new_backup(b)?;
     let retention_days = new.retention_days;
-    let note = state::engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| state::clusters::running(&cluster).is_ok());
+    let note = state::hosts::engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| state::clusters::running(&cluster).is_ok());
     if q.is_true("dry_run") {
         backups::may_create(&s.app, &cluster).await?;
         let kept = match new.by_policy {
@@ -110,11 +116,16 @@ pub async fn copy(
 ) -> Answer {
     let backup = get(&s, &c, &id).await?;
     if q.is_true("dry_run") {
-        let storage = state::copies::wanted(&s.app, &backup, &b.storage).await?;
+        let storage = state::backups::copies::wanted(&s.app, &backup, &b.storage).await?;
         let summary = format!("backup {} of {} is copied to storage {}", backup.id, backup.cluster_name, storage.name);
         return Would::of::<copy_backup::CopyBackup>(summary).locking(backup.id.as_str()).planned(&s).await;
     }
-    accepted(&s, &requests::copies::add(&s.app, &c.actor, &backup, &b.storage).await?, Some(("backup", backup.id.as_str()))).await
+    accepted(
+        &s,
+        &requests::backups::copy_to_storage::add(&s.app, &c.actor, &backup, &b.storage).await?,
+        Some(("backup", backup.id.as_str())),
+    )
+    .await
 }
 
 async fn shown(s: &Shared, backup: Backup) -> Answer {
@@ -139,7 +150,7 @@ pub async fn delete(
     still(&headers, &[&tag(&backup)])?;
     if q.is_true("dry_run") {
         backups::unread(&s.app, &backup).await?;
-        let would = Would::of::<backup::DeleteBackup>(format!("backup {} of {} is deleted", backup.id, backup.cluster_name));
+        let would = Would::of::<delete_backup::DeleteBackup>(format!("backup {} of {} is deleted", backup.id, backup.cluster_name));
         let last = backups::is_last_good(&s.app, &backup).await?.then(|| backups::last_good_warning(&backup));
         let part = retention::whole_of(&s.app, &backup)
             .await?
@@ -186,7 +197,7 @@ pub async fn drill(
     let backup = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&backup)])?;
     if q.is_true("dry_run") {
-        let would = Would::of::<drill::Drill>(format!("backup {} is restored into a temporary instance and checked", backup.id));
+        let would = Would::of::<restore_test::Drill>(format!("backup {} is restored into a temporary instance and checked", backup.id));
         return would.locking(backup.id.as_str()).planned(&s).await;
     }
     accepted(&s, &backups::drill(&s.app, &c.actor, &backup).await?, None).await

@@ -15,8 +15,8 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::{install_engine::InstallEngine, remove_engine::RemoveEngine},
-    requests::builds::{self, Placed},
+    ops::hosts::{install_engine::InstallEngine, remove_engine::RemoveEngine},
+    requests::hosts::builds::{self, Placed},
 };
 use mainstay_model::{
     amount::about,

@@ -22,25 +22,29 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     ops::{
-        create_cluster,
-        delete::cluster,
-        move_endpoint,
-        on_machines::OnMachines,
-        reindex, resync, rotate,
-        start_stop::{restart, start, stop},
+        clusters::{
+            create_cluster,
+            delete::cluster,
+            move_endpoint, reindex, rotate_password,
+            start_stop::{restart, start, stop},
+        },
+        hosts::on_machines::OnMachines,
+        nodes::resync,
     },
-    plan::activity::Event,
+    plan::monitoring::activity::Event,
     requests::{
-        activity,
         clusters::{
             self, Deletion,
             create::{self, NewCluster},
+            impact, settings, test_copies,
         },
-        impact, machines, nodes, settings, staging,
+        hosts::machines,
+        monitoring::activity,
+        nodes,
     },
     state::{
         clusters::{alive, managed, running, unprotected},
-        engines,
+        hosts::engines,
     },
 };
 use mainstay_model::{AllowEntry, Error, ErrorCode, Kind, Result, build::plain, cluster::Cluster, text::count};
@@ -137,11 +141,11 @@ pub async fn patch(
     let mut cluster = on_cluster::find(&s, &c, &id).await?;
     still(&headers, &[&on_cluster::tag(&cluster)])?;
     if let Some(replication) = b.replication {
-        mainstay_control::state::replication::allow(&s.app, &cluster, replication).await?;
+        mainstay_control::state::nodes::replication::allow(&s.app, &cluster, replication).await?;
     }
     // First, as it may refuse.
     if let Some(refresh) = &b.refresh {
-        cluster = staging::set_refresh(&s.app, &cluster, refresh).await?;
+        cluster = test_copies::set_refresh(&s.app, &cluster, refresh).await?;
     }
     let changed = clusters::set_switch(&s.app, &cluster, |row| {
         row.protected = b.protected.unwrap_or(row.protected);
@@ -265,7 +269,8 @@ pub async fn reindex(on: OnCluster) -> Answer {
 
 pub async fn rotate(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::rotate(&on.shared.app, &on.caller.actor, cluster).await;
-    on.run::<rotate::Rotate, _, _>("the password is changed; the old one no longer works", async |cluster| running(cluster), act).await
+    on.run::<rotate_password::Rotate, _, _>("the password is changed; the old one no longer works", async |cluster| running(cluster), act)
+        .await
 }
 
 pub async fn move_endpoint(on: OnCluster) -> Answer {

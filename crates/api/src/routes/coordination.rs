@@ -3,7 +3,7 @@
 use crate::{auth::Caller, body::Json as Body, problem::Answer, shared::Shared};
 use axum::{Extension, Json, extract::State, response::IntoResponse};
 use mainstay_api_types as dto;
-use mainstay_control::requests::coordination;
+use mainstay_control::requests::hosts::coordination;
 
 pub async fn show(State(s): State<Shared>) -> Answer {
     let view = coordination::show(&s.app).await?;

@@ -17,7 +17,7 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::{ops::set_database::SetDatabase, requests::db_users, state::slots};
+use mainstay_control::{ops::clusters::set_database::SetDatabase, requests::clusters::db_users, state::clusters::slots};
 use mainstay_model::{amount::about, error::shown};
 
 type Named = Path<(String, String)>;

@@ -17,8 +17,8 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::set_db_user::{self, Change, SetDbUser},
-    requests::{clusters, db_users},
+    ops::clusters::set_db_user::{self, Change, SetDbUser},
+    requests::clusters::{self, db_users},
 };
 use mainstay_model::{cluster::Cluster, error::shown};
 

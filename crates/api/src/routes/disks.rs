@@ -14,8 +14,8 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    plan::disk::{DiskUsage, Tenant, percent},
-    requests::{
+    plan::monitoring::disk_alerts::{DiskUsage, Tenant, percent},
+    requests::hosts::{
         disk_use::{self, DiskUse},
         disks,
     },

@@ -13,7 +13,7 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::drills;
+use mainstay_control::requests::backups::restore_tests;
 use mainstay_model::drill::DrillRecord;
 
 fn view(d: DrillRecord) -> dto::DrillRun {
@@ -32,5 +32,5 @@ fn view(d: DrillRecord) -> dto::DrillRun {
 
 pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
-    Ok(page(drills::list(&s.app, &cluster, &q.paging()?).await?, view).into_response())
+    Ok(page(restore_tests::list(&s.app, &cluster, &q.paging()?).await?, view).into_response())
 }

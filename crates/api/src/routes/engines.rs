@@ -7,7 +7,7 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::state::engines;
+use mainstay_control::state::hosts::engines;
 
 fn view(engine: dto::Engine) -> dto::Engine {
     dto::Engine { versions: engine.plain_versions(), ..engine }

@@ -16,7 +16,7 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::{ops::set_extension::SetExtension, requests::extensions};
+use mainstay_control::{ops::clusters::set_extension::SetExtension, requests::clusters::extensions};
 use mainstay_model::cluster::Cluster;
 
 pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {

@@ -19,9 +19,9 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::{back_up_group::BackUpGroup, restore_group::RestoreGroup},
-    requests::groups::{self, Into},
-    state::group_backups::GroupBackupView,
+    ops::{backups::back_up_group::BackUpGroup, restores::restore_group::RestoreGroup},
+    requests::backups::groups::{self, Into},
+    state::backups::group_backups::GroupBackupView,
 };
 use mainstay_model::{Error, Result, group::Group, role::Role};
 

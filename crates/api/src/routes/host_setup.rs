@@ -13,18 +13,15 @@ use crate::{
 use axum::{Extension, Json, extract::State, response::IntoResponse};
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::{
+    ops::hosts::{
         add_host::{self, AddHost},
         upgrade_hosts::UpgradeHosts,
     },
-    requests::{
-        hosts::{
-            add::{self, Access, Wish},
-            upgrade,
-        },
-        machines,
+    requests::hosts::{
+        add::{self, Access, Wish},
+        machines, upgrade,
     },
-    state::ssh,
+    state::hosts::ssh,
 };
 use mainstay_drivers::ssh::SignIn;
 use mainstay_model::{

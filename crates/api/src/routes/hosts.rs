@@ -17,11 +17,8 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     Actor,
-    requests::{
-        hosts::{self, Change, HostView, join, remove},
-        machines,
-    },
-    state::providers,
+    requests::hosts::{self, Change, HostView, join, machines, remove},
+    state::hosts::providers,
 };
 use mainstay_model::{Error, OperationId, Result, cluster::Cluster, fleet::Host, node::Node, provider::Machine};
 

@@ -16,7 +16,7 @@ use axum::{
     extract::{Path, State},
 };
 use mainstay_api_types as dto;
-use mainstay_control::{ops::set_pitr, requests::pitr};
+use mainstay_control::{ops::backups::set_pitr, requests::backups::pitr};
 use mainstay_model::cluster::Cluster;
 
 pub(crate) fn wish(b: dto::SetPointInTime) -> pitr::Wanted {

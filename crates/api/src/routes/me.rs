@@ -18,10 +18,7 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     Actor,
     app::Person,
-    requests::{
-        people::{self, IDLE_SECONDS, Profile},
-        projects,
-    },
+    requests::people::{self, IDLE_SECONDS, Profile, projects},
 };
 use mainstay_model::{Error, ErrorCode, Kind, Result, SessionId, user::Session};
 use std::net::IpAddr;

@@ -7,7 +7,7 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::{app::measures::NodeCurves, plan::metrics::Range, requests};
+use mainstay_control::{app::measures::NodeCurves, plan::monitoring::metrics::Range, requests};
 use mainstay_model::{Error, Time, node::NodeRole};
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path
         (None, range) if q.get("until").is_none() => Range::parse(range.unwrap_or("1h"))?,
         _ => return Err(Error::invalid("since", "give either range, or since with an optional until").into()),
     };
-    let found = requests::measures::until(&s.app, &cluster, range, until).await?;
-    let marks = requests::activity::marks(&s.app, &cluster, until.min(now).plus_seconds(-range.seconds)..=until).await?;
+    let found = requests::monitoring::metrics::until(&s.app, &cluster, range, until).await?;
+    let marks = requests::monitoring::activity::marks(&s.app, &cluster, until.min(now).plus_seconds(-range.seconds)..=until).await?;
     let marks = marks.into_iter().map(|(at, kind)| dto::CurveMark { at, kind: kind.into() }).collect();
     let by_name = |series: BTreeMap<&str, Vec<Option<f64>>>| series.into_iter().map(|(name, values)| (name.to_owned(), values)).collect();
     let node = |n: NodeCurves| dto::NodeCurves {

@@ -18,8 +18,8 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::migrate::{Migrate, WAIT},
-    requests::migrations::{self, Checked, MigrationRequest, NewSource},
+    ops::clusters::migrate::{Migrate, WAIT},
+    requests::clusters::migrations::{self, Checked, MigrationRequest, NewSource},
 };
 use mainstay_model::{
     Error, ErrorCode, Kind, Secret,

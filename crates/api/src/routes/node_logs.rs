@@ -9,7 +9,7 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types::{self as dto, routes::parameters::LOG_FILTERS};
-use mainstay_control::requests::inspect;
+use mainstay_control::requests::monitoring::inspect;
 use mainstay_model::{Result, server_log::LogFilter};
 
 fn filter(s: &Shared, c: &Caller, q: &Query) -> Result<LogFilter> {

@@ -20,25 +20,34 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     ops::{
-        add_node, move_node,
-        on_machines::OnMachines,
-        promote::{self, forced},
-        remove_node,
-        shards::promote::PromoteInShard,
-        start_stop::restart_node,
+        clusters::start_stop::restart_node,
+        hosts::on_machines::OnMachines,
+        nodes::{
+            add_node, move_node,
+            promote::{self, forced},
+            remove_node,
+            shards::promote::PromoteInShard,
+        },
     },
-    plan::{candidate::Loss, damage, leader::spans_hosts, resize::in_words},
+    plan::{
+        backups::damage,
+        clusters::resize::in_words,
+        nodes::{candidate::Loss, leader::spans_hosts},
+    },
     requests::{
-        impact, machines,
+        clusters::{impact, resize},
+        hosts::machines,
         nodes::{self, Promotion},
-        resize,
     },
-    state::{clusters::running, members, slots, topology::Topology, unlogged},
+    state::{
+        clusters::{running, slots, topology::Topology, unlogged},
+        nodes::multi_primary,
+    },
 };
 use mainstay_model::{Error, ErrorCode, Result, cluster::Cluster, leader::Replication, node::Node};
 
 pub(crate) async fn topology(s: &Shared, cluster: &Cluster) -> Result<Topology> {
-    mainstay_control::state::shards::load(&s.app, &cluster.id).await
+    mainstay_control::state::nodes::shards::load(&s.app, &cluster.id).await
 }
 
 /// A node whose data can be replaced by a copy: not the primary, unless others accept writes too.
@@ -98,7 +107,7 @@ pub async fn add(
     let size = resize::of_new_node(&s.app, &cluster, &super::resize::wish(b.size.unwrap_or_default())).await?;
     if q.is_true("dry_run") {
         let placed = nodes::plan_add(&s.app, &cluster, (b.host.as_deref(), b.shard), size.as_ref()).await?;
-        let votes = mainstay_control::state::engines::votes(&s.app, &cluster.engine).await?;
+        let votes = mainstay_control::state::hosts::engines::votes(&s.app, &cluster.engine).await?;
         let kind = if cluster.is_multi_primary() || votes { "node that accepts writes" } else { "replica" };
         let shard = nodes::shard_for(&cluster, b.shard)?.map(|shard| format!("shard {} of ", shard.number)).unwrap_or_default();
         let would = Would::of::<add_node::AddNode>(format!("a {kind} is added to {shard}{}", cluster.name));
@@ -127,7 +136,7 @@ pub async fn move_to(
         let placed = nodes::plan_move(&s.app, &topology, names, to).await?;
         let would =
             Would::of::<move_node::MoveNode>(format!("{} is replaced by a new node on host {}", node.name, placed.names.join(", ")));
-        let votes = mainstay_control::state::engines::votes(&s.app, &cluster.engine).await?;
+        let votes = mainstay_control::state::hosts::engines::votes(&s.app, &cluster.engine).await?;
         let would = match topology.is_primary(node) {
             true if cluster.is_multi_primary() || votes => {
                 would.also("clients are sent to the new node; their open connections are closed")
@@ -192,7 +201,7 @@ pub async fn promote(
     let (cluster, topology) = seen(&s, &c, &id, &node, &headers).await?;
     if q.is_true("dry_run") {
         running(&cluster)?;
-        members::refuse_promotion(&cluster)?;
+        multi_primary::refuse_promotion(&cluster)?;
         let node = replica(&topology, &node)?;
         if cluster.is_sharded() {
             let would = in_shard(node, &nodes::promotion(&s.app, &topology, node, b.allow_data_loss).await?);

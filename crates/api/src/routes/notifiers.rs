@@ -14,7 +14,7 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::notifiers::{self, Changes, NewNotifier, NotifierView};
+use mainstay_control::requests::monitoring::notifiers::{self, Changes, NewNotifier, NotifierView};
 use mainstay_drivers::notifier::{Channel, Chat, Email, Webhook};
 use mainstay_model::{Error, Kind, Result, Secret, error::shown, notice::Events};
 use mainstay_store::{

@@ -8,7 +8,7 @@ use crate::{
 };
 use axum::extract::State;
 use axum::response::IntoResponse;
-use mainstay_control::state::plans;
+use mainstay_control::state::clusters::plans;
 
 pub async fn list(State(s): State<Shared>, q: Query) -> Answer {
     let plans::Offered { plans, warning } = plans::offered(&s.app).await?;

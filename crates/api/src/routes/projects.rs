@@ -17,7 +17,7 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    requests::{self, projects, recovery_kit},
+    requests::{self, people::projects, restores::recovery_kit},
     state,
 };
 use mainstay_model::{OperationId, ProjectId, Result, Secret, project::Project};
@@ -82,7 +82,7 @@ pub async fn export_kit(State(s): State<Shared>, Extension(c): Extension<Caller>
 
 pub async fn keys(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let project = seen(&s, &c, &id).await?;
-    let view = requests::recovery_keys::view(&s.app, &project.id).await?;
+    let view = requests::restores::recovery_keys::view(&s.app, &project.id).await?;
     let shown = dto::RecoveryKeys {
         items: view.names.into_iter().map(|(name, created_at)| dto::NamedKey { name, created_at }).collect(),
         in_place: view.in_place,
@@ -104,17 +104,17 @@ pub async fn add_key(
     Body(b): Body<dto::AddRecoveryKey>,
 ) -> Answer {
     let project = seen(&s, &c, &id).await?;
-    Ok(made(&project, &b.name, requests::recovery_keys::add(&s.app, &c.actor, &project, &b.name).await?))
+    Ok(made(&project, &b.name, requests::restores::recovery_keys::add(&s.app, &c.actor, &project, &b.name).await?))
 }
 
 pub async fn rotate_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let project = seen(&s, &c, &id).await?;
-    let rotated = requests::recovery_keys::rotate(&s.app, &c.actor, &project).await?;
+    let rotated = requests::restores::recovery_keys::rotate(&s.app, &c.actor, &project).await?;
     mark_exported(&s, &project.id).await?;
-    Ok(made(&project, state::recovery_keys::FIRST, rotated))
+    Ok(made(&project, state::restores::recovery_keys::FIRST, rotated))
 }
 
 pub async fn remove_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, name)): Path<(String, String)>) -> Answer {
     let project = seen(&s, &c, &id).await?;
-    accepted(&s, &requests::recovery_keys::remove(&s.app, &c.actor, &project, &name).await?, None).await
+    accepted(&s, &requests::restores::recovery_keys::remove(&s.app, &c.actor, &project, &name).await?, None).await
 }

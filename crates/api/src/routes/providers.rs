@@ -15,12 +15,12 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::destroy_machine::DestroyMachine,
-    requests::{
+    ops::hosts::destroy_machine::DestroyMachine,
+    requests::hosts::{
         machines::{self, MachineView, Order},
-        providers::{self, Wish},
+        provider_accounts::{self, Wish},
     },
-    state::providers as accounts,
+    state::hosts::providers as accounts,
 };
 use mainstay_model::{Error, Result, provider::Account};
 
@@ -71,7 +71,7 @@ pub async fn list(State(s): State<Shared>, q: Query) -> Answer {
 pub async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddProvider>) -> Answer {
     let dto::AddProvider { name, kind, token, access_key, secret_key, endpoint, image, ssh_public_keys, max_machines } = b;
     let wish = Wish { token, access_key, secret_key, image, ssh_keys: Some(ssh_public_keys), max_machines };
-    let account = providers::add(&s.app, &name, &kind, endpoint.as_deref(), wish).await?;
+    let account = provider_accounts::add(&s.app, &name, &kind, endpoint.as_deref(), wish).await?;
     c.on("provider", account.id.as_str(), &account.name);
     let warning = "providers are experimental: they were tested against their published API descriptions, and not with real accounts";
     Ok(warned((StatusCode::CREATED, Json(view(&s, account).await?)).into_response(), [warning]))
@@ -85,7 +85,7 @@ pub async fn change(
 ) -> Answer {
     let dto::ChangeProvider { token, access_key, secret_key, image, ssh_public_keys: ssh_keys, max_machines } = b;
     let wish = Wish { token, access_key, secret_key, image, ssh_keys, max_machines };
-    Ok(Json(view(&s, providers::change(&s.app, find(&s, &c, &id).await?, wish).await?).await?).into_response())
+    Ok(Json(view(&s, provider_accounts::change(&s.app, find(&s, &c, &id).await?, wish).await?).await?).into_response())
 }
 
 pub async fn remove(
@@ -94,7 +94,7 @@ pub async fn remove(
     Path(id): Path<String>,
     Body(b): Body<dto::RemoveProvider>,
 ) -> Answer {
-    let left = providers::remove(&s.app, &find(&s, &c, &id).await?, b.keep_machines, b.confirm.as_deref()).await?;
+    let left = provider_accounts::remove(&s.app, &find(&s, &c, &id).await?, b.keep_machines, b.confirm.as_deref()).await?;
     Ok(warned(StatusCode::NO_CONTENT.into_response(), left))
 }
 
@@ -104,7 +104,7 @@ pub async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Pat
         ok: found.is_ok(),
         sentence: found.unwrap_or_else(|e| e.message),
     };
-    let calls: Vec<_> = providers::check(&s.app, &find(&s, &c, &id).await?).await?.into_iter().map(call).collect();
+    let calls: Vec<_> = provider_accounts::check(&s.app, &find(&s, &c, &id).await?).await?.into_iter().map(call).collect();
     Ok(Json(dto::ProviderCheck { ok: calls.iter().all(|call| call.ok), calls }).into_response())
 }
 
@@ -115,7 +115,7 @@ pub async fn regions(State(s): State<Shared>, Extension(c): Extension<Caller>, P
 }
 
 pub async fn plans(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
-    let (_, all) = providers::plans(&s.app, &find(&s, &c, &id).await?.id, q.get("region").unwrap_or_default()).await?;
+    let (_, all) = provider_accounts::plans(&s.app, &find(&s, &c, &id).await?.id, q.get("region").unwrap_or_default()).await?;
     Ok(part(&q, all, |plan| &plan.name)?.into_response())
 }
 

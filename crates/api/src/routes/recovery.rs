@@ -14,13 +14,13 @@ use crate::{
 use axum::{Extension, Json, extract::State, response::IntoResponse};
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::recover_cluster::RecoverCluster,
+    ops::restores::recover_cluster::RecoverCluster,
     requests::{
-        recovery::{self, From, Request},
+        restores::recovery::{self, From, Request},
         storages::deleted,
     },
     state,
-    tasks::self_backup,
+    tasks::backups::self_backup,
 };
 use mainstay_model::{Error, Result, amount::about, cluster::Mode, secret::recovery_key};
 
@@ -72,7 +72,7 @@ pub async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q
         let also =
             format!("{} backups of that cluster are added to the project", repository.backups.iter().filter(|b| b.error.is_none()).count());
         let (engine, version) = (&backup.facts.engine, backup.facts.pinned_version());
-        let install = match state::engines::choose_for_data(&s.app, engine, &version, Mode::Single, request.use_installed).await {
+        let install = match state::hosts::engines::choose_for_data(&s.app, engine, &version, Mode::Single, request.use_installed).await {
             Ok(_) => None,
             Err(e) => Some(e.install.clone().ok_or(e)?),
         };

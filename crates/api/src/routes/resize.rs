@@ -19,9 +19,9 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::{resize::Resize, start_stop::restart::RestartCluster},
-    plan::resize::{SizeWish, in_words},
-    requests::resize::{self, Planned},
+    ops::clusters::{resize::Resize, start_stop::restart::RestartCluster},
+    plan::clusters::resize::{SizeWish, in_words},
+    requests::clusters::resize::{self, Planned},
 };
 use mainstay_model::{Result, Role, cluster::Cluster};
 

@@ -20,12 +20,15 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::{self, restore_in_place, restore_new, undo_restore},
+    ops::{
+        self,
+        restores::{restore_in_place, restore_new, undo_restore},
+    },
     requests::restores::{
         self, RestoreRequest,
         extract::{ExtractRequest, Extraction},
     },
-    state::slots,
+    state::clusters::slots,
 };
 use mainstay_model::{
     Error, ErrorCode, Kind, Result,
@@ -109,7 +112,7 @@ async fn would_extract(s: &Shared, planned: Extraction) -> Answer {
     let unknown = rows
         .is_none()
         .then(|| format!("not checked: whether the backup has {what}, and whether it can be copied; that shows when the backup runs"));
-    Would::of::<ops::extract::Extract>(summary)
+    Would::of::<ops::restores::extract::Extract>(summary)
         .warning(loses.into_iter().chain(unknown).collect())
         .number("rows", rows)
         .number("seconds", seconds.map(|s| s.ceil() as u64))

@@ -19,10 +19,10 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::{delete::purge::PurgeCluster, undelete_cluster::UndeleteCluster},
+    ops::{clusters::delete::purge::PurgeCluster, restores::undelete_cluster::UndeleteCluster},
     requests::{
-        recycle_bin,
-        retention::{self, Preview},
+        backups::retention::{self, Preview},
+        restores::recycle_bin,
     },
 };
 use mainstay_model::{Result, cluster::Cluster, retention::BackupPolicy, text::count};

@@ -19,8 +19,8 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    plan::{outlook, schedule},
-    requests::schedules::{self, ScheduleView, SetSchedule, Times},
+    plan::backups::{count_forecast, schedule},
+    requests::backups::schedules::{self, ScheduleView, SetSchedule, Times},
 };
 use mainstay_model::{
     Error, Result, Time,
@@ -176,7 +176,7 @@ pub async fn preview_of_group(
 async fn previewed(s: &Shared, owner: Owner, q: &Query, b: dto::SetSchedule) -> Answer {
     let count = usize::try_from(q.number("count")?.unwrap_or(PREVIEW)).unwrap_or(usize::MAX);
     let (schedule, next_runs) = schedules::preview(&s.app, owner, wish(b)?, count).await?;
-    let outlook = outlook::in_a_year(&schedule.timing, &schedule.retention, s.app.now())?;
+    let outlook = count_forecast::in_a_year(&schedule.timing, &schedule.retention, s.app.now())?;
     let days = |since: Time| (outlook.at.micros() - since.micros()) / 86_400_000_000;
     let (cluster, group) = owned(&schedule);
     let preview = dto::SchedulePreview {

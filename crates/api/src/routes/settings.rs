@@ -17,8 +17,8 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::{configure, set_allow_list, set_pooling},
-    requests::{clusters, impact, pooling, settings},
+    ops::clusters::{configure, set_allow_list, set_pooling},
+    requests::clusters::{self, impact, pooling, settings},
     state::clusters::alive,
 };
 use mainstay_model::{

@@ -10,18 +10,18 @@ use crate::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::shards::{convert::ConvertToShards, reshard::Reshard},
-    requests::shards::{self, Planned},
+    ops::nodes::shards::{convert::ConvertToShards, reshard::Reshard},
+    requests::nodes::shard_count::{self, Planned},
 };
 use mainstay_model::{cluster::Cluster, text::count};
 
 pub async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer {
     let (s, cluster) = (&on.shared, on.cluster().await?);
-    let planned = shards::plan(&s.app, &cluster, b.shards).await?;
+    let planned = shard_count::plan(&s.app, &cluster, b.shards).await?;
     if on.is_dry_run() {
         return would(&cluster, b.shards, planned, s.app.agent.is_alone()).locking(cluster.id.as_str()).planned(s).await;
     }
-    accepted(s, &shards::set(&s.app, &on.caller.actor, &cluster, planned, b.confirm.as_deref()).await?, None).await
+    accepted(s, &shard_count::set(&s.app, &on.caller.actor, &cluster, planned, b.confirm.as_deref()).await?, None).await
 }
 
 fn would(cluster: &Cluster, shards: u32, planned: Planned, is_alone: bool) -> Would<'static> {

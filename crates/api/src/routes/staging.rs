@@ -16,8 +16,8 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::{restore_in_place::RestoreInPlace, restore_new::RestoreNew},
-    requests::staging::{self, NewCopy},
+    ops::restores::{restore_in_place::RestoreInPlace, restore_new::RestoreNew},
+    requests::clusters::test_copies::{self, NewCopy},
 };
 use mainstay_model::cluster::Cluster;
 
@@ -31,7 +31,7 @@ pub async fn copy(
     let source = find(&s, &c, &id).await?;
     let new = NewCopy { name: b.name, script: b.script, keep_databases: b.keep_databases, refresh: b.refresh };
     if q.is_true("dry_run") {
-        let (planned, copy) = staging::plan(&s.app, &source, &new).await?;
+        let (planned, copy) = test_copies::plan(&s.app, &source, &new).await?;
         let summary = format!("{} is created with the data of {} from {}", new.name, source.name, planned.plan.recovery_point);
         let would = Would::of::<RestoreNew>(summary).warning(planned.plan.warnings);
         let masked = "the script runs before anybody can connect; other databases are left out unless they are named, and other \
@@ -43,14 +43,14 @@ pub async fn copy(
         };
         return would.planned(&s).await;
     }
-    let (target, operation) = staging::create(&s.app, &c.actor, &source, &new).await?;
+    let (target, operation) = test_copies::create(&s.app, &c.actor, &source, &new).await?;
     accepted(&s, &operation, Some(("cluster", target.as_str()))).await
 }
 
 pub async fn refresh(on: OnCluster) -> Answer {
     let app = &on.shared.app;
-    let check = async |cluster: &Cluster| staging::source(app, cluster).await.map(drop);
-    let act = async |cluster: &Cluster| staging::refresh(app, &on.caller.actor, cluster).await;
+    let check = async |cluster: &Cluster| test_copies::source(app, cluster).await.map(drop);
+    let act = async |cluster: &Cluster| test_copies::refresh(app, &on.caller.actor, cluster).await;
     on.run::<RestoreInPlace, _, _>(
         "its data is replaced by that of the newest backup; its address and login stay; it gets the backup's version if that is newer",
         check,

@@ -16,7 +16,7 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::{rekey_storage::RekeyStorage, repair_storage::RepairStorage, undelete_storage::UndeleteStorage},
+    ops::storages::{rekey_storage::RekeyStorage, repair_storage::RepairStorage, undelete_storage::UndeleteStorage},
     requests::{
         self,
         storages::{Login, NewStorage, deleted},
@@ -153,7 +153,7 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<StorageRow> {
 pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let row = get(&s, &c, &id).await?;
     let requests = |count| (row.kind == "s3").then_some(count);
-    let traffic = state::traffic::last_day(&s.app, &row.id).await?.map(|(since, sum)| dto::StorageTraffic {
+    let traffic = state::storages::traffic::last_day(&s.app, &row.id).await?.map(|(since, sum)| dto::StorageTraffic {
         since,
         sent_bytes: sum.sent,
         received_bytes: sum.received,

@@ -16,7 +16,7 @@ use axum::{
     },
     response::Response,
 };
-use mainstay_control::requests::{nodes, terminals};
+use mainstay_control::requests::{clusters::terminals, nodes};
 use mainstay_model::{Error, ErrorCode, console::STATEMENT_BYTES};
 
 /// Maximum size of a message. Larger ones close the connection.

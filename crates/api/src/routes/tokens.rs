@@ -15,7 +15,7 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::tokens::{self, NewToken};
+use mainstay_control::requests::people::tokens::{self, NewToken};
 use mainstay_model::{Error, ErrorCode, Kind, Role, TokenId};
 use mainstay_store::tokens::TokenRow;
 

@@ -19,13 +19,13 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::upgrade::{major::UpgradeCluster, minor::UpdateCluster, rehearse::RehearseUpgrade, undo::UndoUpgrade},
-    plan::schedule,
+    ops::clusters::upgrade::{major::UpgradeCluster, minor::UpdateCluster, rehearse::RehearseUpgrade, undo::UndoUpgrade},
+    plan::backups::schedule,
     requests::{
-        schedules,
-        upgrades::{self, How, Planned},
+        backups::schedules,
+        clusters::upgrades::{self, How, Planned},
     },
-    state::slots,
+    state::clusters::slots,
 };
 use mainstay_model::{Result, cluster::Cluster, schedule::Window};
 

@@ -8,7 +8,7 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::inspect;
+use mainstay_control::requests::monitoring::inspect;
 use mainstay_model::{Error, browse::PageRequest};
 
 pub async fn sessions(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {

@@ -2,10 +2,10 @@
 
 use mainstay_api_types as dto;
 use mainstay_control::{
-    plan::{pitr::Span, placement::shared_hosts, shards},
+    plan::{backups::pitr::Span, hosts::placement::shared_hosts, nodes::shards},
     requests::{
-        clusters::{ClusterView, NodeView},
-        pitr, settings,
+        backups::pitr,
+        clusters::{ClusterView, NodeView, settings},
     },
 };
 use mainstay_model::{
@@ -77,7 +77,7 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
     }
 }
 
-fn recoverability(r: mainstay_control::plan::recoverability::Recoverability) -> dto::Recoverability {
+fn recoverability(r: mainstay_control::plan::backups::recoverability::Recoverability) -> dto::Recoverability {
     dto::Recoverability {
         to: r.to,
         copies_verified: r.copies_verified,
@@ -90,7 +90,7 @@ fn recoverability(r: mainstay_control::plan::recoverability::Recoverability) -> 
     }
 }
 
-fn host_failover(outlook: mainstay_control::plan::leader::Outlook) -> dto::HostFailover {
+fn host_failover(outlook: mainstay_control::plan::nodes::leader::Outlook) -> dto::HostFailover {
     let nodes =
         outlook.nodes.into_iter().map(|(name, can_take_over, reason)| dto::FailoverCandidate { name, can_take_over, reason }).collect();
     let timeline = outlook.takeover.map(timeline);
@@ -104,7 +104,7 @@ fn host_failover(outlook: mainstay_control::plan::leader::Outlook) -> dto::HostF
     }
 }
 
-fn timeline(t: mainstay_control::plan::leader::Takeover) -> dto::FailoverTimeline {
+fn timeline(t: mainstay_control::plan::nodes::leader::Takeover) -> dto::FailoverTimeline {
     let steps = t.steps().map(|(title, seconds)| dto::FailoverStep { title: title.into(), seconds }).into();
     dto::FailoverTimeline { under_way: t.at.is_none(), at: t.at, from: t.from, to: t.to, steps, lost: t.lost }
 }

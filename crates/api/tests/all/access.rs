@@ -1,7 +1,7 @@
 //! Every route with every role: who may, and who may not; and the audit of both.
-use mainstay_control::requests::{projects, tokens};
-
 use crate::support::{Served, serve};
+use mainstay_control::requests::people::{projects, tokens};
+
 use mainstay_api::{Endpoint, Need};
 use mainstay_model::{TokenId, role::Role};
 use mainstay_store::tokens::TokenRow;

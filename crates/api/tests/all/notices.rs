@@ -1,7 +1,7 @@
 //! Notifiers and alerts: what each takes, and that what is secret goes in and never comes out.
 
 use crate::support::{Served, serve};
-use mainstay_control::{requests::notifiers, state::alerts};
+use mainstay_control::{requests::monitoring::notifiers, state::monitoring::alerts};
 use mainstay_model::{
     alert::{AlertKind, Condition},
     role::Role,

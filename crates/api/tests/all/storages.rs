@@ -1,7 +1,7 @@
 //! Storages of every kind: what each takes, and that what logs in goes in and never comes out.
 
 use crate::support::{serve, serve_world};
-use mainstay_control::{state::storages, tasks::check_storages};
+use mainstay_control::{state::storages, tasks::storages::check_storages};
 use mainstay_model::{Error, Role};
 use mainstay_store as store;
 use serde_json::{Value, json};

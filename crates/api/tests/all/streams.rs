@@ -1,7 +1,7 @@
 //! Events of operations: they come, they end, and they hold up nobody.
 
 use crate::support::{Served, serve, serve_world};
-use mainstay_control::requests::tokens::{self, NewToken};
+use mainstay_control::requests::people::tokens::{self, NewToken};
 use mainstay_model::Role;
 use serde_json::json;
 use std::time::{Duration, Instant};

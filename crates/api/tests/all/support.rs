@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use mainstay_api_types::{Operation, OperationStatus};
 use mainstay_client::Client;
-use mainstay_control::{App, Options as ControlOptions, Parts, requests::tokens, state::projects};
+use mainstay_control::{App, Options as ControlOptions, Parts, requests::people::tokens, state::people::projects};
 use mainstay_drivers::{engine::Chunking, progress::Progress, runtime::HostFacts, storage::StorageReport};
 use mainstay_model::{
     Error, ErrorCode, Result,

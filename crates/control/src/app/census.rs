@@ -1,7 +1,7 @@
 //! All clusters that are not deleted, for tasks that go through them every few seconds. A task that finds something to do reads
 //! that cluster again before it acts.
 
-use crate::plan::topology::Topology;
+use crate::plan::clusters::topology::Topology;
 use mainstay_model::{
     ClusterId,
     cluster::{Cluster, Wanted},

@@ -1,6 +1,6 @@
 //! How full the disks are, and since when, kept in memory for forecasts and alerts.
 
-use crate::{app::measures::days_to_full, plan::disk};
+use crate::{app::measures::days_to_full, plan::monitoring::disk_alerts};
 use mainstay_model::{
     NodeId, Time,
     node_limit::{LimitEffect, LimitName, NodeLimit},
@@ -55,7 +55,7 @@ impl Disks {
             // After the clock was set back, points in the future are removed.
             past.retain(|(at, _)| (0.0..=KEPT_SECONDS).contains(&(seconds - at)));
             if past.last().is_none_or(|(last, _)| seconds - last >= STEP_SECONDS) {
-                past.push((seconds, disk::percent(&disk)));
+                past.push((seconds, disk_alerts::percent(&disk)));
             }
             all.push(Known { disk, at: now, past });
         }
@@ -68,7 +68,7 @@ impl Disks {
         let all = self.lock();
         let known = all.iter().find(|known| known.disk.nodes.contains(node) && known.disk.total_bytes > 0)?;
         let max = known.disk.total_bytes;
-        let used = if disk::is_full(&known.disk) { max } else { max.saturating_sub(known.disk.free_bytes) };
+        let used = if disk_alerts::is_full(&known.disk) { max } else { max.saturating_sub(known.disk.free_bytes) };
         let advice = "see what uses the space with `mainstay disk list`; free some of it, or enlarge the disk";
         let limit = NodeLimit::new(LimitName::Disk, used, max, LimitEffect::RefusesWrites, advice.into());
         Some(NodeLimit { object: Some(known.disk.path.display().to_string()), days_to_full: days_to_full(&known.past), ..limit })
@@ -77,7 +77,8 @@ impl Disks {
     /// Why these nodes cannot write, if their disk was full at the latest measurement.
     pub(crate) fn trouble_of<'a>(&self, mut nodes: impl Iterator<Item = &'a NodeId>) -> Option<String> {
         let all = self.lock();
-        nodes.find_map(|node| all.iter().map(|k| &k.disk).find(|d| disk::is_full(d) && d.nodes.contains(node)).map(disk::full))
+        nodes
+            .find_map(|node| all.iter().map(|k| &k.disk).find(|d| disk_alerts::is_full(d) && d.nodes.contains(node)).map(disk_alerts::full))
     }
 }
 

@@ -1,7 +1,7 @@
 //! What is known of failover between hosts, and what each host was told.
 
 use super::cluster_locks::ClusterLocks;
-use crate::plan::{leader::Takeover, topology::Topology};
+use crate::plan::{clusters::topology::Topology, nodes::leader::Takeover};
 use mainstay_model::{
     ClusterId, HostId, NodeId, Time,
     fleet::Host,

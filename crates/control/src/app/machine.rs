@@ -1,6 +1,6 @@
 //! Processor and memory use of each host, by all its processes.
 
-use crate::plan::usage::Use;
+use crate::plan::monitoring::usage_alerts::Use;
 use mainstay_drivers::runtime::{HostFacts, ProcessorTime};
 use mainstay_model::{HostId, Time};
 use parking_lot::Mutex;

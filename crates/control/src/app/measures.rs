@@ -1,6 +1,6 @@
 //! What nodes used in the last hour: one sample a step, kept in memory. Longer ago, averages are stored.
 
-use crate::plan::metrics::{BUCKET_SECONDS, RECENT_SECONDS, Range, STEP_SECONDS, average, maximum, usage};
+use crate::plan::monitoring::metrics::{BUCKET_SECONDS, RECENT_SECONDS, Range, STEP_SECONDS, average, maximum, usage};
 use mainstay_drivers::runtime::ProcessorTime;
 use mainstay_model::{NodeId, Time, metrics::Bucket, node::Observed, workload::Counters};
 use mainstay_rpc::verbs::NodeMeasured;

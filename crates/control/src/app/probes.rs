@@ -1,6 +1,6 @@
 //! What the latest probe of each node has found.
 
-use crate::plan::candidate::LastKnown;
+use crate::plan::nodes::candidate::LastKnown;
 use mainstay_model::{NodeId, node::Observed};
 use parking_lot::Mutex;
 use std::{collections::HashMap, time::Instant};

@@ -1,7 +1,7 @@
 //! The storage write queue: who writes to which storage, and who waits.
 
-use crate::plan::{
-    storage,
+use crate::plan::storages::{
+    place,
     write_queue::{self, Order, Ticket},
 };
 use mainstay_drivers::storage::Place;
@@ -59,7 +59,7 @@ impl State {
 /// Borg's bandwidth limit applies to each process, not to the storage. So with a limit and no number, one process may
 /// run.
 fn most(row: &StorageRow) -> Option<u32> {
-    let alone = row.limits.bandwidth.is_some() && matches!(storage::place_of(row), Ok(Place::Borg(_)));
+    let alone = row.limits.bandwidth.is_some() && matches!(place::place_of(row), Ok(Place::Borg(_)));
     row.limits.parallel.or(alone.then_some(1))
 }
 

@@ -1,12 +1,26 @@
 //! Backups: create, find, verify, test, download and delete them.
 
+pub mod assertions;
+pub mod copy_to_storage;
+pub mod groups;
+pub mod pitr;
+pub mod restore_tests;
+pub mod retention;
+pub mod schedules;
+
 use crate::{
     Actor, App,
-    ops::{back_up, child_backup, delete::backup, drill, submit, verify},
+    ops::{
+        backups::{back_up, child_backup, delete_backup, restore_test, verify},
+        submit,
+    },
     state::{
-        backups::{self, DEFAULT_RETENTION_DAYS},
-        clusters, engines,
-        new_backup::{self, NewBackup},
+        backups::{
+            self, DEFAULT_RETENTION_DAYS,
+            new_backup::{self, NewBackup},
+        },
+        clusters,
+        hosts::engines,
         storages,
     },
 };
@@ -131,9 +145,9 @@ pub(crate) async fn drill_to(app: &App, by: &Actor, backup: &Backup, until: Opti
     if !backup.is_restorable() && !condemned {
         return Err(backups::not_restorable(backup));
     }
-    let state = drill::State { backup: backup.id.clone(), node: NodeId::new(), seconds: None, checks: vec![], until, storage: None };
+    let state = restore_test::State { backup: backup.id.clone(), node: NodeId::new(), seconds: None, checks: vec![], until, storage: None };
     let subject = submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
-    let submit = submit::submission::<drill::Drill>(&state, Some(subject), Lock::Exclusive, &by.name)?;
+    let submit = submit::submission::<restore_test::Drill>(&state, Some(subject), Lock::Exclusive, &by.name)?;
     super::submit::on_backup(app, submit).await
 }
 
@@ -157,9 +171,10 @@ pub async fn delete(app: &App, by: &Actor, backup: &Backup) -> Result<OperationI
         ));
     }
     unread(app, backup).await?;
-    let state = backup::State { backup: backup.id.clone(), status_before: backup.status, deleting_before: None, stays: Default::default() };
+    let state =
+        delete_backup::State { backup: backup.id.clone(), status_before: backup.status, deleting_before: None, stays: Default::default() };
     let subject = submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
-    let submit = submit::submission::<backup::DeleteBackup>(&state, Some(subject), Lock::Exclusive, &by.name)?;
+    let submit = submit::submission::<delete_backup::DeleteBackup>(&state, Some(subject), Lock::Exclusive, &by.name)?;
     super::submit::on_backup(app, submit).await
 }
 

@@ -2,9 +2,19 @@
 
 pub mod attach;
 pub mod create;
+pub mod db_users;
 pub mod deletion;
 pub mod endpoint;
+pub mod extensions;
+pub mod impact;
 pub mod login;
+pub mod migrations;
+pub mod pooling;
+pub mod resize;
+pub mod settings;
+pub mod terminals;
+pub mod test_copies;
+pub mod upgrades;
 
 pub use deletion::{Deletion, delete, may_delete};
 pub use endpoint::{elsewhere, is_in_place, may_move_endpoint, move_endpoint};
@@ -12,22 +22,23 @@ pub use login::{Login, credentials, credentials_of};
 
 use crate::{
     Actor, App,
-    ops::{
-        reindex, rotate, set_allow_list,
+    ops::clusters::{
+        reindex, rotate_password, set_allow_list,
         start_stop::{restart, start, stop},
     },
     plan::{
-        leader::Outlook,
-        node_limits, notes,
-        recoverability::{self, Drills, Kept, RECENT_DAYS, Recoverability},
-        status, storage,
+        backups::recoverability::{self, Drills, Kept, RECENT_DAYS, Recoverability},
+        clusters::{status, version_notes},
+        monitoring::node_limits,
+        nodes::leader::Outlook,
+        storages::place,
     },
-    requests::{
-        pitr,
-        settings::{self, Change},
-        submit::submit,
+    requests::{backups::pitr, submit::submit},
+    state::{
+        clusters::{self, topology::Topology},
+        monitoring::probe,
+        nodes::{leaders, shards},
     },
-    state::{clusters, leaders, probe, shards, topology::Topology},
 };
 use futures::{StreamExt, TryStreamExt};
 use mainstay_model::{
@@ -42,6 +53,7 @@ use mainstay_model::{
 use mainstay_operations::Status;
 use mainstay_rpc::verbs::EngineFacts;
 use mainstay_store::{self as store, Page, Paging, storages::StorageRow};
+use settings::Change;
 use std::{collections::BTreeMap, net::IpAddr};
 
 /// A cluster as it looks now.
@@ -163,7 +175,7 @@ impl Shared {
 }
 
 fn kept(row: StorageRow) -> Kept {
-    let is_here = storage::place_of(&row).is_ok_and(|place| place.directory().is_some());
+    let is_here = place::place_of(&row).is_ok_and(|place| place.directory().is_some());
     Kept { storage: row.id, kind: row.kind, is_here, region: row.region }
 }
 
@@ -207,15 +219,15 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     let recoverability = recoverability::recoverability(good.as_ref(), &recent, &drills, &shared.kept, moment);
     let installed = shared.versions.get(&cluster.engine).map_or(&[][..], Vec::as_slice);
     let is_scheduled = schedules.iter().any(|schedule| schedule.enabled);
-    let mut notes = notes::notes(&cluster, installed, app.now());
-    notes.extend(notes::unscheduled(&cluster).filter(|_| !is_scheduled));
+    let mut notes = version_notes::notes(&cluster, installed, app.now());
+    notes.extend(version_notes::unscheduled(&cluster).filter(|_| !is_scheduled));
     let closed = "on rented machines, the provider's firewall lets no client in until the cluster has an allow-list; see `cluster allow`";
     notes.extend((shared.has_machines && cluster.is_open_to_all()).then(|| closed.into()));
     notes.extend(app.limit_problems.get(&cluster.id));
     Ok(ClusterView {
-        maintenance_at: notes::maintenance_at(&cluster, app.now()),
+        maintenance_at: version_notes::maintenance_at(&cluster, app.now()),
         shared_address: if cluster.setup.attached { Default::default() } else { app.options.shared_address.clone() },
-        pooler_problem: crate::state::pooling::problem(app, &cluster.id),
+        pooler_problem: crate::state::clusters::pooling::problem(app, &cluster.id),
         host_failover: leaders::outlook(app, &shared.leaders, &cluster, nodes.iter().map(|n| &n.node).collect()).await?,
         cluster,
         project: shared.project.clone(),
@@ -237,19 +249,19 @@ async fn status_of(app: &App, cluster: &Cluster, nodes: &[NodeView]) -> Result<(
     let full_disk = app.disks.trouble_of(nodes.iter().map(|n| &n.node.id));
     let blocked = nodes.iter().find_map(|n| node_limits::refusal(&n.node.name, &n.observed));
     let trouble = nodes.iter().find_map(|n| n.observed.trouble.clone());
-    let sorting = crate::plan::collations::changed(cluster, &nodes.iter().map(|n| (&n.node, &n.observed)).collect::<Vec<_>>());
+    let sorting = crate::plan::clusters::collations::changed(cluster, &nodes.iter().map(|n| (&n.node, &n.observed)).collect::<Vec<_>>());
     let slow = nodes.iter().filter(|n| n.observed.slow).find_map(|n| Some(format!("{} {}", n.node.name, n.observed.detail.as_ref()?)));
     let problem = full_disk.or(blocked).or(trouble).or(slow).or(sorting);
     let mut status = status::cluster_status(cluster, &rows);
     if let Some(better) = nodes.iter().find(|better| nodes.iter().any(|n| n.observed.held_back_for.contains(&better.node.id))) {
-        let (name, way_out) = (&better.node.name, crate::plan::better_copy::way_out(cluster.name.as_str(), &better.node.name));
+        let (name, way_out) = (&better.node.name, crate::plan::nodes::better_copy::way_out(cluster.name.as_str(), &better.node.name));
         let reason = format!("the primary is held back, as the replica {name} has writes that its files lack. {way_out}");
         status.1 = if status.0 == ClusterStatus::Failed { Some(reason) } else { status.1 };
     }
     if cluster.is_sharded() {
         let is_worked_on = app.runner.holder(cluster.id.as_str()).await?.is_some_and(|holder| holder.status != Status::Stuck);
         let looks: Vec<_> = nodes.iter().map(|n| (&n.node, n.observed.clone())).collect();
-        status = crate::plan::shards::status(cluster, &looks, is_worked_on, status);
+        status = crate::plan::nodes::shards::status(cluster, &looks, is_worked_on, status);
     }
     Ok(status::with_disk(status, problem))
 }
@@ -289,7 +301,7 @@ pub async fn reindex(app: &App, by: &Actor, cluster: &Cluster) -> Result<Operati
 
 pub async fn rotate(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     clusters::running(cluster)?;
-    submit::<rotate::Rotate>(app, by, cluster, &rotate::State { cluster: cluster.id.clone() }).await
+    submit::<rotate_password::Rotate>(app, by, cluster, &rotate_password::State { cluster: cluster.id.clone() }).await
 }
 
 /// `changes` with `None` go back to their default.

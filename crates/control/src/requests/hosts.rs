@@ -1,8 +1,15 @@
 //! Hosts: list, change, drain and remove them.
 
 pub mod add;
+pub mod builds;
+pub mod coordination;
+pub mod disk_use;
+pub mod disks;
+pub mod engines;
 pub mod first;
 pub mod join;
+pub mod machines;
+pub mod provider_accounts;
 pub mod remove;
 pub mod upgrade;
 
@@ -10,7 +17,10 @@ use crate::{
     Actor, App,
     app::agents::{Network, Seen},
     requests::nodes,
-    state::{hosts, providers, topology::nodes_on},
+    state::{
+        clusters::topology::nodes_on,
+        hosts::{self, providers},
+    },
 };
 use futures::future::join_all;
 use mainstay_model::{

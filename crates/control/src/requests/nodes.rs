@@ -1,25 +1,36 @@
 //! Nodes: list, add, remove, promote, restart and rebuild them.
 
+pub mod shard_count;
+
 use crate::{
     Actor, App, app,
     ops::{
-        add_node, move_node, on_machines,
-        promote::{self, forced},
-        remove_node, resync,
-        shards::promote as in_shard,
-        start_stop::restart_node,
+        clusters::start_stop::restart_node,
+        hosts::on_machines,
+        nodes::{
+            add_node, move_node,
+            promote::{self, forced},
+            remove_node, resync,
+            shards::promote as in_shard,
+        },
     },
     plan::{
-        candidate::{self, Loss},
-        placement::Placement,
+        hosts::placement::Placement,
+        nodes::candidate::{self, Loss},
     },
     requests::{
         self,
         clusters::NodeView,
-        machines,
+        hosts::machines,
         submit::{submit, submit_to},
     },
-    state::{self, engines, members, placement, probe, shards, topology::Topology},
+    state::{
+        self,
+        clusters::topology::Topology,
+        hosts::{engines, placement},
+        monitoring::probe,
+        nodes::{multi_primary, shards},
+    },
 };
 use mainstay_model::{
     Error, ErrorCode, HostId, NodeId, OperationId, Result, build,
@@ -52,11 +63,11 @@ pub async fn resync(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], 
     if chosen.is_empty() {
         chosen = topology.beside_primary().map(|n| n.id.clone()).collect();
     }
-    state::probe::look(app, &topology).await?;
+    state::monitoring::probe::look(app, &topology).await?;
     for node in topology.nodes.iter().filter(|node| chosen.contains(&node.id)) {
-        crate::plan::better_copy::may_rebuild(cluster.name.as_str(), node, &app.observed(&node.id))?;
+        crate::plan::nodes::better_copy::may_rebuild(cluster.name.as_str(), node, &app.observed(&node.id))?;
     }
-    let copied = if cluster.is_multi_primary() { Some(members::copied(app, &topology, &chosen).await?) } else { None };
+    let copied = if cluster.is_multi_primary() { Some(multi_primary::copied(app, &topology, &chosen).await?) } else { None };
     submit_to::<resync::Resync>(app, by, cluster, &resync::State { cluster: cluster.id.clone(), nodes: chosen }, copied).await
 }
 
@@ -122,7 +133,7 @@ pub async fn plan_add(app: &App, cluster: &Cluster, (host, shard): Where<'_>, si
     }
     let mut placed = placement::choose_in(app, &sized, shard_for(cluster, shard)?, &Vec::from_iter(host.map(String::from))).await?;
     if cluster.is_multi_primary() || engines::votes(app, &cluster.engine).await? {
-        placed.warnings.extend(crate::plan::members::too_few(Topology::load(app, &cluster.id).await?.nodes.len() as u32 + 1));
+        placed.warnings.extend(crate::plan::nodes::multi_primary::too_few(Topology::load(app, &cluster.id).await?.nodes.len() as u32 + 1));
     }
     Ok(placed)
 }
@@ -152,7 +163,7 @@ pub async fn plan_on_machine(
         if is_smaller { format!("{sentence}; it has less memory than the other nodes, also if it becomes the primary") } else { sentence };
     let size = Some(plan.node_size()).filter(|size| Some(size) != cluster.setup.plan.as_ref());
     let size = match size {
-        Some(size) => Some(requests::resize::of_size(app, cluster, size).await?),
+        Some(size) => Some(requests::clusters::resize::of_size(app, cluster, size).await?),
         None => None,
     };
     let then = new_node(app, cluster, hosts.first().map(|host| host.host.clone()), shard, size).await?;
@@ -202,7 +213,7 @@ pub async fn plan_move(app: &App, topology: &Topology, nodes: &[String], to: Opt
     }
     topology.nodes.iter().try_for_each(|node| app.agent.agent(node.host.as_ref()).map(drop))?;
     for node in nodes {
-        members::may_move(app, topology, find(topology, node)?).await?;
+        multi_primary::may_move(app, topology, find(topology, node)?).await?;
     }
     let (named, mut all) = (Vec::from_iter(to.map(String::from)), Placement { hosts: vec![], names: vec![], warnings: vec![] });
     // The nodes of each shard are kept apart by themselves.
@@ -238,7 +249,7 @@ pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Res
     }
     let node = find(topology, node)?;
     if cluster.is_multi_primary() {
-        members::may_leave(app, topology, node).await?;
+        multi_primary::may_leave(app, topology, node).await?;
     } else if cluster.shard_of(&node.id).is_some_and(|shard| shard.nodes.len() == 1) {
         let why = format!(
             "{} is the only node of its shard; remove shards with `mainstay cluster shards {} --set NUMBER`",
@@ -248,7 +259,7 @@ pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Res
     } else if topology.is_primary(node) {
         return Err(Error::conflict(ErrorCode::IsPrimary, format!("{} is the primary; promote another node first", node.name)));
     }
-    state::replication::allow_without(topology, node)?;
+    state::nodes::replication::allow_without(topology, node)?;
     Ok(node)
 }
 
@@ -259,7 +270,7 @@ pub async fn remove(app: &App, by: &Actor, cluster: &Cluster, node: &str, confir
     app::confirmed(confirm, &node.name)?;
     let state =
         remove_node::State { cluster: cluster.id.clone(), node: node.id.clone(), peer: topology.peer(node)?, ends_read_only: false };
-    submit_to::<remove_node::RemoveNode>(app, by, cluster, &state, members::instead_of(app, &topology, &node.id)).await
+    submit_to::<remove_node::RemoveNode>(app, by, cluster, &state, multi_primary::instead_of(app, &topology, &node.id)).await
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -277,7 +288,7 @@ pub async fn keeps_sessions(app: &App, cluster: &Cluster) -> Result<bool> {
 
 /// Chooses the planned promotion if it is possible. Data loss is only accepted if there is no other way.
 pub async fn promotion(app: &App, topology: &Topology, node: &Node, allow_data_loss: bool) -> Result<Promotion> {
-    members::refuse_promotion(&topology.cluster)?;
+    multi_primary::refuse_promotion(&topology.cluster)?;
     if topology.cluster.is_sharded() {
         return match in_shard::check(app, topology, &node.id, false) {
             Err(e) if allow_data_loss && candidate::is_about_loss(&e) => {
@@ -305,7 +316,7 @@ pub async fn promote(
     confirm: Option<&str>,
 ) -> Result<OperationId> {
     state::clusters::running(cluster)?;
-    members::refuse_promotion(cluster)?;
+    multi_primary::refuse_promotion(cluster)?;
     let topology = shards::load(app, &cluster.id).await?;
     let node = find(&topology, node)?;
     if topology.is_primary(node) {

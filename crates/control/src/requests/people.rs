@@ -7,7 +7,9 @@
 pub mod links;
 pub mod members;
 pub mod passwords;
+pub mod projects;
 pub mod sessions;
+pub mod tokens;
 pub mod users;
 
 pub use links::{Accept, FIRST_SECONDS, LinkInfo, accept, ensure_first_link, invitations, invite, link_info, password_link, withdraw};

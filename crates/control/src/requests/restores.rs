@@ -3,17 +3,26 @@
 pub mod extract;
 pub mod open;
 pub mod planning;
+pub mod reconcile;
+pub mod recovery;
+pub mod recovery_keys;
+pub mod recovery_kit;
+pub mod recycle_bin;
 pub mod source;
+pub mod stale_database;
 
 pub use planning::{Planned, plan};
 pub use source::RestoreRequest;
 
 use crate::{
     Actor, App, app,
-    ops::{self, restore_in_place, restore_new, undo_restore},
-    plan::{damage, slot_map},
-    requests::{self, schedules},
-    state::{self, engines, projects},
+    ops::{
+        self,
+        restores::{restore_in_place, restore_new, undo_restore},
+    },
+    plan::{backups::damage, nodes::slot_map},
+    requests::{self, backups::schedules},
+    state::{self, hosts::engines, people::projects},
 };
 use mainstay_model::{
     BackupId, ClusterName, Error, ErrorCode, Kind, OperationId, OptionalExtension, ProjectId, RestoreId, Result,
@@ -157,7 +166,7 @@ fn prepare_into(app: &App, by: &Actor, planned: Planned, target: Cluster, group:
         voters: vec![],
         accepted: planned.accept_differences.then(Vec::new),
         notes: vec![],
-        upgrade: planned.upgrade.map(|to| (ops::upgrade::release_of(&target), to)),
+        upgrade: planned.upgrade.map(|to| (ops::clusters::upgrade::release_of(&target), to)),
     };
     let submit = ops::submit::submission::<restore_in_place::RestoreInPlace>(
         &state,
@@ -268,14 +277,14 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
         ));
     }
     let voters = restore.previous_voters.clone();
-    if cluster.is_sharded() || state::members::vote(app, &cluster).await? {
+    if cluster.is_sharded() || state::nodes::multi_primary::vote(app, &cluster).await? {
         let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
         if nodes.len() != voters.len() + 1 || !nodes.iter().all(|n| n.id == node || voters.contains(&n.id)) {
             return Err(gone(&format!("nodes were added or removed since, and the previous data needs the previous nodes{backup}")));
         }
     }
     let replaced_at = restore.previous_until.map_or(restore.started_at, |until| until.plus_days(-app.options.previous_days));
-    let returning = state::db_users::returning_from(app, &cluster.id, &cluster.engine, replaced_at).await?;
+    let returning = state::restores::db_users::returning_from(app, &cluster.id, &cluster.engine, replaced_at).await?;
     let state = undo_restore::State { cluster: cluster.id.clone(), restore: restore.id.clone(), node, aside, voters, returning };
     Ok((cluster, state))
 }

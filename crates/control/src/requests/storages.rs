@@ -11,11 +11,11 @@ pub use repair::repair;
 
 use crate::{
     Actor, App,
-    plan::storage,
+    plan::storages::place,
     state::{
-        damage, projects, self_backup,
-        storages::{self, DEFAULT, SECRET},
-        traffic, undeletable,
+        backups::{damage, self_backup},
+        people::projects,
+        storages::{self, DEFAULT, SECRET, traffic, undeletable},
     },
 };
 use mainstay_drivers::storage::{BorgPlace, Place, S3Place, SftpPlace, StorageReport, StorageSpec};
@@ -88,7 +88,7 @@ pub async fn admit(app: &App, by: &Actor, project: &ProjectId, place: &Place) ->
         roots = options.storage_roots.clone();
         roots.extend(options.default_storage.parent().filter(|_| roots.is_empty()).map(Into::into));
         for row in store::storages::all(&mut *app.store.read().await?).await?.iter().filter(|row| &row.project != project) {
-            taken.extend(storage::place_of(row)?.directory().map(Into::into));
+            taken.extend(place::place_of(row)?.directory().map(Into::into));
         }
     }
     let asked = AdmitDirectory { path: path.into(), roots, taken };
@@ -153,7 +153,7 @@ async fn refuse_twice(app: &App, project: &ProjectId, name: &Name, place: &Place
         if &row.name == name {
             return Err(Error::conflict(ErrorCode::NameTaken, format!("this project already has a storage \"{name}\"")));
         }
-        if wanted == Wanted::NewBackups && storage::place_of(&row).is_ok_and(|known| known.is_same_as(place)) {
+        if wanted == Wanted::NewBackups && place::place_of(&row).is_ok_and(|known| known.is_same_as(place)) {
             let why = format!(
                 "storage {} already uses this location, so a second copy there would not add protection; choose another location",
                 row.name
@@ -262,7 +262,7 @@ pub async fn set_limits(app: &App, row: &StorageRow, change: impl FnOnce(Limits)
     let mut tx = app.store.begin_write().await?;
     let row = store::storages::get(&mut tx, &row.id).await?;
     let row = StorageRow { limits: change(row.limits), ..row };
-    fits(&storage::place_of(&row)?, &row.limits)?;
+    fits(&place::place_of(&row)?, &row.limits)?;
     store::storages::update(&mut tx, &row).await?;
     store::commit(tx).await?;
     app.write_queue.limit(&row);

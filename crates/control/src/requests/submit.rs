@@ -2,8 +2,12 @@
 
 use crate::{
     Actor, App,
-    ops::{back_up::BackUp, delete::cluster::DeleteCluster, submit, verify::Verify},
-    state::{clusters, members},
+    ops::{
+        backups::{back_up::BackUp, verify::Verify},
+        clusters::delete::cluster::DeleteCluster,
+        submit,
+    },
+    state::{clusters, nodes::multi_primary},
 };
 use mainstay_model::{Error, NodeId, OperationId, Result, cluster::Cluster};
 use mainstay_operations::{Lock, Operation, Status, Submit};
@@ -79,7 +83,7 @@ async fn write<O: Operation>(
     let operation = app.runner.submit_in(&mut tx, submit).await?;
     clusters::unchanged(&mut tx, cluster).await?;
     if let Some(node) = to {
-        members::send_to(&mut tx, &cluster.id, node).await?;
+        multi_primary::send_to(&mut tx, &cluster.id, node).await?;
     }
     mainstay_store::commit(tx).await?;
     app.runner.wake();

@@ -1,10 +1,17 @@
 //! Rows of backups and their copies.
 
-use crate::{
-    App,
-    plan::suspicious,
-    state::{group_backups, repositories},
-};
+pub mod archive_wal;
+pub mod copies;
+pub mod damage;
+pub mod group_backups;
+pub mod groups;
+pub mod new_backup;
+pub mod restore_tests;
+pub mod schedules;
+pub mod self_backup;
+pub mod wal_archive;
+
+use crate::{App, plan::backups::suspicious, state::storages::repositories};
 use mainstay_drivers::storage::{FoundBackup, RepositoryRef, SnapshotLabel};
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, OptionalExtension, Result, StorageId, Time,

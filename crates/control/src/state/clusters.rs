@@ -1,6 +1,14 @@
 //! Rows of clusters and nodes, and checks that most requests share.
 
-use crate::{App, app, plan::placement::Placement, state::placement};
+pub mod plans;
+pub mod pooling;
+pub mod routes;
+pub mod settings;
+pub mod slots;
+pub mod topology;
+pub mod unlogged;
+
+use crate::{App, app, plan::hosts::placement::Placement, state::hosts::placement};
 use mainstay_model::{
     ClusterId, ClusterName, Error, ErrorCode, HostId, NodeId, Result,
     cluster::{Cluster, ClusterStatus, Mode, Setup, SocketAddress, Wanted},
@@ -98,7 +106,7 @@ pub(crate) fn check_shards(app: &App, shards: u32) -> Result<()> {
             format!("a cluster can have 1 to {MAX_SHARDS} shards; for none, restore a backup with `--new NAME --shards 0`"),
         ));
     }
-    super::shards::check_endpoint_address(app.options.endpoint_address)
+    super::nodes::shards::check_endpoint_address(app.options.endpoint_address)
 }
 
 /// As [`place`] has them. The first node of the cluster, and of each shard, is the primary.
@@ -181,9 +189,9 @@ pub fn running(cluster: &Cluster) -> Result<()> {
 }
 
 /// The nodes of a cluster whose servers can be asked.
-pub(crate) async fn serving(app: &App, cluster: &Cluster) -> Result<crate::plan::topology::Topology> {
+pub(crate) async fn serving(app: &App, cluster: &Cluster) -> Result<crate::plan::clusters::topology::Topology> {
     running(cluster)?;
-    let topology = crate::plan::topology::Topology::load(app, &cluster.id).await?;
+    let topology = crate::plan::clusters::topology::Topology::load(app, &cluster.id).await?;
     match topology.primary_plan() {
         Ok(_) if cluster.phase != Some(ClusterStatus::Creating) => Ok(topology),
         _ => Err(Error::conflict(ErrorCode::ClusterCreating, format!("cluster {} is still being created", cluster.name))),

@@ -1,6 +1,17 @@
 //! Hosts: their rows, whether they answer, and what all of them are asked at once.
 
-use crate::{App, app::agents::Known, plan::topology::Topology};
+pub mod builds;
+pub(crate) mod disk_use;
+pub mod engines;
+pub(crate) mod firewalls;
+pub(crate) mod forget_host;
+pub mod host_tokens;
+pub mod placement;
+pub mod providers;
+pub mod ssh;
+pub mod tunnels;
+
+use crate::{App, app::agents::Known, plan::clusters::topology::Topology};
 use futures::future::join_all;
 use mainstay_model::{ClusterId, Error, HostId, Result, fleet::Host, node::Node, route::Traffic};
 use mainstay_rpc::verbs::{Describe, JoinNode, Measure, Measured};

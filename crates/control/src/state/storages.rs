@@ -1,6 +1,11 @@
 //! Finds backup storages and reads their rows.
 
-use crate::{App, plan::storage};
+pub mod repositories;
+pub mod traffic;
+pub mod undeletable;
+pub mod write_queue;
+
+use crate::{App, plan::storages::place};
 use mainstay_drivers::storage::{Place, StorageSpec};
 use mainstay_model::{Error, ErrorCode, Name, ProjectId, Result, StorageId, limits::Limits};
 use mainstay_store as store;
@@ -31,7 +36,7 @@ pub(crate) fn row(project: &ProjectId, name: &str, place: &Place, region: Option
 
 /// With decrypted credentials: for the agent, never to be stored.
 pub async fn spec(store: &Store, row: &StorageRow) -> Result<StorageSpec> {
-    let place = storage::place_of(row)?;
+    let place = place::place_of(row)?;
     let mut conn = store.read().await?;
     let secret = store::secrets::get(&mut conn, store.sealer(), row.id.as_str(), SECRET).await?;
     let holds_backups = store::backups::lie_in(&mut conn, &row.id).await? || !store::log::clusters_in(&mut conn, &row.id).await?.is_empty();
@@ -60,7 +65,7 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
 
 /// An error if the storage's encryption key was changed: its successor takes the backups. Also if it is read-only.
 pub fn takes_backups(row: &StorageRow) -> Result<()> {
-    if let Some(time) = storage::as_of(row) {
+    if let Some(time) = place::as_of(row) {
         let why =
             format!("storage {0} is read-only: it shows its bucket as of {time}; run `mainstay storage undelete {0}` first", row.name);
         return Err(Error::conflict(ErrorCode::StorageReadOnly, why).with_field("storage"));

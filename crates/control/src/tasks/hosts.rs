@@ -1,10 +1,16 @@
 //! Calls every other host, and gives those that answer what they have missed: fences, tunnels, a renewed certificate, their
 //! seat as a standby.
 
+pub mod disk_use;
+pub mod etcd;
+pub mod first_host;
+pub mod host_alerts;
+pub mod providers;
+
 use crate::{
     App,
     app::agents::Known,
-    state::{hosts, tunnels},
+    state::hosts::{self, tunnels},
 };
 use futures::future::join_all;
 use mainstay_model::{

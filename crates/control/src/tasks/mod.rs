@@ -1,52 +1,17 @@
 //! Background tasks. Each compares the wanted state with the actual one and corrects the difference, with an operation
 //! if that takes more than one step. All can safely run at any time.
 
-pub mod archive_wal;
-pub mod bring_back;
-pub mod check_storages;
-pub mod damage;
-pub mod deliver;
-pub mod disk_use;
-pub mod drill;
-pub mod etcd;
-pub mod expire;
-pub mod fail_over;
-pub mod first_host;
-pub mod health;
-pub mod heartbeat;
-pub mod history;
-pub mod host_alerts;
+pub mod backups;
+pub mod clusters;
 pub mod hosts;
-pub mod keep_running;
-pub mod leaders;
-pub mod limits;
-pub mod lock;
-pub mod maintenance;
-pub mod measure;
-pub mod observe;
-pub mod overdue;
-pub mod pooling;
-pub mod providers;
-pub mod prune;
-pub mod read_only;
-pub mod recovery_keys;
-pub mod refresh;
-pub mod replication_rights;
+pub mod monitoring;
+pub mod nodes;
+pub mod restores;
 pub mod resume_stuck;
-pub mod retry_copies;
-pub mod schedule;
-pub mod scrub;
-pub mod self_backup;
-pub mod settings;
-pub mod shards;
-pub mod slots;
+pub mod storages;
 pub mod supervisor;
-pub mod tested;
-pub mod tidy;
-pub mod undeletable;
-pub mod upgrade;
 
-use crate::{App, plan::metrics, requests::people};
+use crate::{App, plan::monitoring::metrics, requests::people};
 use futures::future::BoxFuture;
 use mainstay_model::{Error, Result};
 use std::{
@@ -83,13 +48,13 @@ pub fn start(app: &Arc<App>, overrides: Overrides, shutdown: &CancellationToken)
 /// The first ones also run when they are woken, so they have their own loops around [`supervisor::activate`].
 fn spawn_all(tasks: &mut Tasks<'_>) {
     let (app, shutdown) = (tasks.app, tasks.shutdown);
-    tasks.spawn(keep_running::NAME, keep_running::run(app.clone(), shutdown.clone()));
-    tasks.spawn(expire::NAME, expire::run(app.clone(), shutdown.clone()));
-    tasks.spawn(deliver::NAME, deliver::run(app.clone(), shutdown.clone()));
-    tokio::spawn(self_backup::run(app.clone(), tasks.is_enabled(self_backup::NAME), shutdown.clone()));
-    tasks.spawn(schedule::NAME, schedule::run(app.clone(), shutdown.clone()));
-    tasks.spawn(drill::NAME, drill::run(app.clone(), shutdown.clone()));
-    tasks.spawn(overdue::NAME, overdue::run(app.clone(), shutdown.clone()));
+    tasks.spawn(clusters::keep_running::NAME, clusters::keep_running::run(app.clone(), shutdown.clone()));
+    tasks.spawn(backups::expire::NAME, backups::expire::run(app.clone(), shutdown.clone()));
+    tasks.spawn(monitoring::deliver::NAME, monitoring::deliver::run(app.clone(), shutdown.clone()));
+    tokio::spawn(backups::self_backup::run(app.clone(), tasks.is_enabled(backups::self_backup::NAME), shutdown.clone()));
+    tasks.spawn(backups::schedule::NAME, backups::schedule::run(app.clone(), shutdown.clone()));
+    tasks.spawn(backups::restore_tests::NAME, backups::restore_tests::run(app.clone(), shutdown.clone()));
+    tasks.spawn(backups::overdue::NAME, backups::overdue::run(app.clone(), shutdown.clone()));
     for mut task in periodic(app) {
         task.period = tasks.overrides.periods.remove(task.name).unwrap_or(task.period);
         tasks.spawn(task.name, every(task, shutdown.clone(), app.clone()));
@@ -99,52 +64,56 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
 /// The tasks that only the time starts. Each call gives them a new state.
 pub fn periodic(app: &App) -> Vec<Periodic> {
     let mut tasks = PeriodicList::default();
-    tasks.with_state("fail_over", Duration::from_secs(1), |app, outages: &mut fail_over::Outages| Box::pin(fail_over::all(app, outages)));
+    tasks.with_state("fail_over", Duration::from_secs(1), |app, outages: &mut nodes::fail_over::Outages| {
+        Box::pin(nodes::fail_over::all(app, outages))
+    });
     tasks.every("hosts", Duration::from_secs(1), |app| async move { hosts::all(&app).await });
     tasks.every("leaders", Duration::from_secs(1), |app| async move { failover(&app).await });
-    tasks.with_state("unreachable_hosts", Duration::from_secs(1), |app, pending| Box::pin(host_alerts::unreachable(app, pending)));
-    tasks.with_state("disk_use", Duration::from_secs(1), |app, rounds| Box::pin(disk_use::all(app, rounds)));
-    tasks.every("watchers", Duration::from_secs(2), |app| async move { first_host::appoint_watchers(&app).await });
+    tasks.with_state("unreachable_hosts", Duration::from_secs(1), |app, pending| Box::pin(hosts::host_alerts::unreachable(app, pending)));
+    tasks.with_state("disk_use", Duration::from_secs(1), |app, rounds| Box::pin(hosts::disk_use::all(app, rounds)));
+    tasks.every("watchers", Duration::from_secs(2), |app| async move { hosts::first_host::appoint_watchers(&app).await });
     tasks.every("resume_stuck", Duration::from_secs(5), |app| async move { resume_stuck::all(&app).await });
-    tasks.every("unknown_nodes", Duration::from_secs(30), |app| async move { host_alerts::unknown_nodes(&app).await });
-    tasks.every("first_host_backups", Duration::from_secs(30), |app| async move { first_host::check_backups(&app).await });
-    tasks.every("traffic", Duration::from_secs(60), |app| async move { crate::state::traffic::save(&app).await });
-    tasks.every("heartbeat", Duration::from_secs(60), |app| async move { heartbeat::all(&app).await });
-    tasks.every("bring_back", Duration::from_secs(2), |app| async move { bring_back::all(&app).await });
-    tasks.with_state("shards", Duration::from_secs(2), |app, unspread| Box::pin(shards::all(app, unspread)));
-    tasks.every("pooling", Duration::from_secs(3), |app| async move { pooling::all(&app).await });
-    tasks.every("firewalls", Duration::from_secs(3), |app| async move { providers::firewalls(&app).await });
-    tasks.every("observe", Duration::from_secs(3), |app| async move { observe::all(&app).await });
-    tasks.every("read_only", Duration::from_secs(3), |app| async move { read_only::all(&app).await });
-    tasks.every("settings", Duration::from_secs(3), |app| async move { settings::all(&app).await });
-    tasks.with_state("health", Duration::from_secs(5), |app, memory| Box::pin(health::all(app, memory)));
-    tasks.every("damage", Duration::from_secs(5), |app| async move { damage::all(&app).await });
-    tasks.every("limits", Duration::from_secs(10), |app| async move { limits::all(&app).await });
-    tasks.every(archive_wal::NAME, Duration::from_secs(10), |app| async move { archive_wal::all(&app).await });
-    tasks.every("slots", Duration::from_secs(10), |app| async move { slots::all(&app).await });
-    tasks.every("replication_rights", Duration::from_secs(60), |app| async move { replication_rights::all(&app).await });
-    tasks.every("maintenance", Duration::from_secs(15), |app| async move { maintenance::all(&app).await });
-    tasks.every("lock_newest", Duration::from_secs(15), |app| async move { lock::newest(&app).await });
-    tasks.every("unused_machines", Duration::from_secs(60), |app| async move { providers::unused_machines(&app).await });
+    tasks.every("unknown_nodes", Duration::from_secs(30), |app| async move { hosts::host_alerts::unknown_nodes(&app).await });
+    tasks.every("first_host_backups", Duration::from_secs(30), |app| async move { hosts::first_host::check_backups(&app).await });
+    tasks.every("traffic", Duration::from_secs(60), |app| async move { crate::state::storages::traffic::save(&app).await });
+    tasks.every("heartbeat", Duration::from_secs(60), |app| async move { monitoring::heartbeat::all(&app).await });
+    tasks.every("bring_back", Duration::from_secs(2), |app| async move { nodes::rejoin::all(&app).await });
+    tasks.with_state("shards", Duration::from_secs(2), |app, unspread| Box::pin(nodes::shards::all(app, unspread)));
+    tasks.every("pooling", Duration::from_secs(3), |app| async move { clusters::pooling::all(&app).await });
+    tasks.every("firewalls", Duration::from_secs(3), |app| async move { hosts::providers::firewalls(&app).await });
+    tasks.every("observe", Duration::from_secs(3), |app| async move { monitoring::observe::all(&app).await });
+    tasks.every("read_only", Duration::from_secs(3), |app| async move { nodes::read_only::all(&app).await });
+    tasks.every("settings", Duration::from_secs(3), |app| async move { clusters::settings::all(&app).await });
+    tasks.with_state("health", Duration::from_secs(5), |app, memory| Box::pin(monitoring::health::all(app, memory)));
+    tasks.every("damage", Duration::from_secs(5), |app| async move { backups::damage::all(&app).await });
+    tasks.every("limits", Duration::from_secs(10), |app| async move { clusters::plan_limits::all(&app).await });
+    tasks.every(backups::archive_wal::NAME, Duration::from_secs(10), |app| async move { backups::archive_wal::all(&app).await });
+    tasks.every("slots", Duration::from_secs(10), |app| async move { clusters::slots::all(&app).await });
+    tasks.every("replication_rights", Duration::from_secs(60), |app| async move { clusters::replication_rights::all(&app).await });
+    tasks.every("maintenance", Duration::from_secs(15), |app| async move { clusters::maintenance::all(&app).await });
+    tasks.every("lock_newest", Duration::from_secs(15), |app| async move { backups::object_lock::newest(&app).await });
+    tasks.every("unused_machines", Duration::from_secs(60), |app| async move { hosts::providers::unused_machines(&app).await });
     tasks.every("task_alerts", Duration::from_secs(60), |app| async move { supervisor::settle_alerts(&app).await });
-    tasks.every("upgrade", Duration::from_secs(60), |app| async move { upgrade::all(&app).await });
-    tasks.every("refresh", Duration::from_secs(60), |app| async move { refresh::all(&app).await });
-    tasks.every("expire_wal", Duration::from_secs(600), |app| async move { archive_wal::expire(&app).await });
-    tasks.every("tidy", Duration::from_secs(600), |app| async move { tidy::all(&app).await });
-    tasks.every("disk_use_alerts", Duration::from_secs(600), |app| async move { disk_use::clear_alerts(&app).await });
-    tasks.every("tidy_upgrades", Duration::from_secs(600), |app| async move { tidy::upgrades(&app).await });
-    tasks.every("check_storages", Duration::from_secs(600), |app| async move { check_storages::all(&app).await });
-    tasks.every("lock", Duration::from_secs(600), |app| async move { lock::all(&app).await });
-    tasks.every("recovery_keys", Duration::from_secs(3600), |app| async move { recovery_keys::all(&app).await });
-    tasks.every("unknown_machines", Duration::from_secs(3600), |app| async move { providers::unknown_machines(&app).await });
-    tasks.every("undeletable", Duration::from_secs(3600), |app| async move { undeletable::all(&app).await });
-    tasks.every("prune", Duration::from_secs(3600), |app| async move { prune::all(&app).await });
-    tasks.every("scrub", Duration::from_secs(3600), |app| async move { scrub::all(&app).await });
-    tasks.every("forget_deliveries", Duration::from_secs(3600), |app| async move { deliver::forget(&app).await });
+    tasks.every("upgrade", Duration::from_secs(60), |app| async move { clusters::upgrade::all(&app).await });
+    tasks.every("refresh", Duration::from_secs(60), |app| async move { clusters::refresh_copies::all(&app).await });
+    tasks.every("expire_wal", Duration::from_secs(600), |app| async move { backups::archive_wal::expire(&app).await });
+    tasks.every("tidy", Duration::from_secs(600), |app| async move { restores::delete_replaced_data::all(&app).await });
+    tasks.every("disk_use_alerts", Duration::from_secs(600), |app| async move { hosts::disk_use::clear_alerts(&app).await });
+    tasks.every("tidy_upgrades", Duration::from_secs(600), |app| async move { restores::delete_replaced_data::upgrades(&app).await });
+    tasks.every("check_storages", Duration::from_secs(600), |app| async move { storages::check_storages::all(&app).await });
+    tasks.every("lock", Duration::from_secs(600), |app| async move { backups::object_lock::all(&app).await });
+    tasks.every("recovery_keys", Duration::from_secs(3600), |app| async move { restores::recovery_keys::all(&app).await });
+    tasks.every("unknown_machines", Duration::from_secs(3600), |app| async move { hosts::providers::unknown_machines(&app).await });
+    tasks.every("undeletable", Duration::from_secs(3600), |app| async move { storages::undeletable::all(&app).await });
+    tasks.every("prune", Duration::from_secs(3600), |app| async move { storages::prune::all(&app).await });
+    tasks.every("scrub", Duration::from_secs(3600), |app| async move { storages::scrub::all(&app).await });
+    tasks.every("forget_deliveries", Duration::from_secs(3600), |app| async move { monitoring::deliver::forget(&app).await });
     tasks.every("forget_people", Duration::from_secs(3600), |app| async move { people::forget(&app).await });
-    tasks.every("prune_history", Duration::from_secs(3600), |app| async move { history::prune(&app).await });
-    tasks.with_state("measure", Duration::from_secs(metrics::STEP_SECONDS.unsigned_abs()), |app, last| Box::pin(measure::all(app, last)));
-    tasks.every("retry_copies", retry_copies::period(app), |app| async move { retry_copies::all(&app).await });
+    tasks.every("prune_history", Duration::from_secs(3600), |app| async move { monitoring::history::prune(&app).await });
+    tasks.with_state("measure", Duration::from_secs(metrics::STEP_SECONDS.unsigned_abs()), |app, last| {
+        Box::pin(monitoring::measure::all(app, last))
+    });
+    tasks.every("retry_copies", backups::retry_copies::period(app), |app| async move { backups::retry_copies::all(&app).await });
     tasks.0
 }
 
@@ -203,8 +172,8 @@ impl Tasks<'_> {
 
 /// One after the other, so that nothing that was read in one life of etcd is taken for the next.
 async fn failover(app: &App) -> Result<()> {
-    let etcd = etcd::all(app).await;
-    leaders::all(app).await.and(etcd)
+    let etcd = hosts::etcd::all(app).await;
+    nodes::leaders::all(app).await.and(etcd)
 }
 
 async fn every(task: Periodic, shutdown: CancellationToken, app: Arc<App>) {

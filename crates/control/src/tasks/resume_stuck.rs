@@ -1,6 +1,6 @@
 //! Continues operations that are stuck because a host did not answer, once all hosts of their cluster do.
 
-use crate::{Actor, App, state::topology::census};
+use crate::{Actor, App, state::clusters::topology::census};
 use mainstay_model::{ClusterId, ErrorCode, Kind, Result};
 use mainstay_operations::{Filter, Status, View};
 

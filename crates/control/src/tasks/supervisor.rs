@@ -3,7 +3,7 @@
 use crate::{
     App,
     app::task_results::TaskResult,
-    state::{alerts, projects},
+    state::{monitoring::alerts, people::projects},
 };
 use futures::{FutureExt, future::BoxFuture};
 use mainstay_model::{

@@ -5,7 +5,8 @@ use crate::scene::Shop;
 use mainstay_control::{
     App,
     requests::{
-        backups, clusters, nodes, pitr,
+        backups::{self, pitr},
+        clusters, nodes,
         restores::{self, RestoreRequest},
     },
 };

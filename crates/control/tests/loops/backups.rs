@@ -5,15 +5,16 @@ use async_trait::async_trait;
 use mainstay_control::{
     App,
     ops::{
-        back_up,
-        delete::{
-            backup::DeleteBackup,
-            expired::{self, ExpireBackups},
+        backups::{
+            back_up,
+            delete_backup::DeleteBackup,
+            delete_expired::{self, ExpireBackups},
+            restore_test, verify,
         },
-        drill, submit, verify,
+        submit,
     },
     requests::backups,
-    state::new_backup::NewBackup,
+    state::backups::new_backup::NewBackup,
 };
 use mainstay_model::{
     Error, OperationId, Result,
@@ -88,7 +89,7 @@ pub struct Drill(pub Shop);
 #[async_trait(?Send)]
 impl Story for Drill {
     fn kind(&self) -> &'static str {
-        drill::Drill::KIND
+        restore_test::Drill::KIND
     }
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         self.0.open(world, desk).await.map(drop)
@@ -148,7 +149,7 @@ impl Story for Expire {
         let shop = cluster(app, "shop").await?;
         let backups = mainstay_store::backups::of_cluster(&mut *app.store.read().await?, &shop.id).await?;
         let going = backups.into_iter().filter(|b| b.status == BackupStatus::Deleting).map(|b| b.id).collect();
-        let state = expired::State { backups: going, ..expired::State::of(&shop.id) };
+        let state = delete_expired::State { backups: going, ..expired::State::of(&shop.id) };
         let key = submit::subject_of(&shop.project, "shop", &format!("retention/{}", shop.id));
         app.runner.submit(submit::submission::<ExpireBackups>(&state, Some(key), Lock::Exclusive, "test")?).await
     }

@@ -4,10 +4,10 @@ use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::{delete::purge::PurgeCluster, undelete_cluster::UndeleteCluster},
+    ops::{clusters::delete::purge::PurgeCluster, restores::undelete_cluster::UndeleteCluster},
     requests::{
         clusters::{self, Deletion},
-        recycle_bin,
+        restores::recycle_bin,
     },
 };
 use mainstay_model::{OperationId, Result, cluster::Cluster};

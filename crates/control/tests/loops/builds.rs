@@ -4,8 +4,8 @@ use crate::scene::{Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::{install_engine::InstallEngine, remove_engine::RemoveEngine},
-    requests::builds,
+    ops::hosts::{install_engine::InstallEngine, remove_engine::RemoveEngine},
+    requests::hosts::builds,
 };
 use mainstay_model::{OperationId, Result};
 use mainstay_operations::Operation;

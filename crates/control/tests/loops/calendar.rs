@@ -1,9 +1,12 @@
 //! A clock that a test turns, and one cluster whose backups are kept by it.
 use mainstay_control::{
     App,
-    requests::{self, backups, retention},
-    state::{self, new_backup::NewBackup},
-    tasks::{expire, overdue},
+    requests::{
+        self,
+        backups::{self, retention},
+    },
+    state::{self, backups::new_backup::NewBackup},
+    tasks::backups::{expire, overdue},
 };
 use mainstay_model::{
     BackupId, Time,

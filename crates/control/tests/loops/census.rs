@@ -1,6 +1,6 @@
 //! What background tasks have in memory is what the store has.
 
-use mainstay_control::state::topology::{Topology, census};
+use mainstay_control::state::clusters::topology::{Topology, census};
 use mainstay_model::{Secret, credentials::Accounts};
 use mainstay_store as store;
 use mainstay_testkit::world::World;

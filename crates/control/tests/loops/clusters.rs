@@ -4,7 +4,7 @@ use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::{
+    ops::clusters::{
         attach::AttachCluster,
         create_cluster::CreateCluster,
         delete::cluster::DeleteCluster,
@@ -14,7 +14,7 @@ use mainstay_control::{
         backups,
         clusters::{self, Deletion, attach, create},
     },
-    state::new_backup::NewBackup,
+    state::backups::new_backup::NewBackup,
 };
 use mainstay_model::{AllowEntry, OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;

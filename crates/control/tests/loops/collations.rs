@@ -2,7 +2,7 @@
 
 use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
-use mainstay_control::{App, ops::reindex, requests::clusters, tasks};
+use mainstay_control::{App, ops::clusters::reindex, requests::clusters, tasks};
 use mainstay_model::{OperationId, Result, alert::AlertKind, cluster::ClusterStatus};
 use mainstay_operations::Operation;
 use mainstay_store as store;
@@ -35,7 +35,7 @@ impl Story for Reindex {
 
 async fn status_and_alerts(desk: &Desk) -> (ClusterStatus, Vec<String>) {
     let app = &desk.app;
-    tasks::observe::all(app).await.unwrap();
+    tasks::monitoring::observe::all(app).await.unwrap();
     desk.run_task("health").await.unwrap();
     let open = store::alerts::all_open(&mut app.store.read().await.unwrap()).await.unwrap();
     let alerts = open.into_iter().filter(|a| a.condition.kind == AlertKind::CollationChanged).map(|a| a.condition.sentence);

@@ -3,10 +3,10 @@
 use crate::scene::Shop;
 use async_trait::async_trait;
 use mainstay_control::{
-    ops::start_stop::start::StartCluster,
+    ops::clusters::start_stop::start::StartCluster,
     requests::{self, clusters, nodes},
-    state::{self, new_backup::NewBackup, probe},
-    tasks::keep_running,
+    state::{self, backups::new_backup::NewBackup, monitoring::probe},
+    tasks::clusters::keep_running,
 };
 use mainstay_model::{Error, OperationId, backup::BackupStatus, cluster::Cluster, node::EngineState};
 use mainstay_operations::{Faults, Operation, Point, RunnerOptions, Status, Verdict, When};

@@ -4,13 +4,14 @@ use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::copy_backup::CopyBackup,
+    ops::backups::copy_backup::CopyBackup,
     requests::{
-        self, copies, groups,
+        self,
+        backups::{copy_to_storage, groups},
         storages::{self, NewStorage},
     },
-    state::{self, new_backup::NewBackup},
-    tasks::{lock, retry_copies},
+    state::{self, backups::new_backup::NewBackup},
+    tasks::backups::{object_lock, retry_copies},
 };
 use mainstay_drivers::storage::Place;
 use mainstay_model::{
@@ -71,7 +72,7 @@ impl Story for Copy {
         partial(world, desk, self.0).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        copies::add(app, &somebody(), &newest(app).await?, "second").await
+        copy_to_storage::add(app, &somebody(), &newest(app).await?, "second").await
     }
     /// It is the point of the backup, whatever was written since; and where it fails the backup is
     /// what it was.
@@ -112,7 +113,7 @@ impl Stand {
     }
     pub(crate) async fn copy(&self, backup: &Backup, storage: &str) -> Result<View> {
         let backup = self.look(backup).await;
-        Ok(self.end(&copies::add(self.app(), &somebody(), &backup, storage).await?).await)
+        Ok(self.end(&copy_to_storage::add(self.app(), &somebody(), &backup, storage).await?).await)
     }
     pub(crate) async fn is_sound(&self) {
         assert_eq!(self.world.faults(|_| false).await.unwrap(), Vec::<String>::new());
@@ -368,8 +369,8 @@ async fn old_backups_are_locked_as_the_newest_are() {
     store::commit(tx).await.unwrap();
     buried(&s, &old).await;
     let asked = async || s.look(&old).await.copies[0].lock.is_some();
-    lock::newest(s.app()).await.unwrap();
+    object_lock::newest(s.app()).await.unwrap();
     assert!(!asked().await);
-    lock::all(s.app()).await.unwrap();
+    object_lock::all(s.app()).await.unwrap();
     assert!(asked().await);
 }

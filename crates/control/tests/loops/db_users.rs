@@ -4,11 +4,11 @@ use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::{
+    ops::clusters::{
         set_database::SetDatabase,
         set_db_user::{Change, SetDbUser},
     },
-    requests::db_users,
+    requests::clusters::db_users,
 };
 use mainstay_model::{
     OperationId, Result,

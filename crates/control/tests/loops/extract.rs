@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use futures::TryStreamExt;
 use mainstay_control::{
     App,
-    ops::{extract, open_backup},
+    ops::restores::{extract, open_backup},
     requests::restores::{
         RestoreRequest,
         extract::{ExtractRequest, plan, run},

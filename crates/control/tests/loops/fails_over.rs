@@ -2,9 +2,13 @@
 
 use crate::{comes_up::DiesAt, scene::Shop};
 use mainstay_control::{
-    ops::promote::forced::ForcePromote,
-    requests::{clusters, disk_use, disks, nodes},
-    tasks::observe,
+    ops::nodes::promote::forced::ForcePromote,
+    requests::{
+        clusters,
+        hosts::{disk_use, disks},
+        nodes,
+    },
+    tasks::monitoring::observe,
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{NodeId, alert::AlertKind, cluster::Cluster};

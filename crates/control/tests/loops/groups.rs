@@ -4,9 +4,9 @@ use crate::scene::{Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::{back_up_group::BackUpGroup, restore_group::RestoreGroup},
-    requests::groups::{self, Into},
-    state::{group_backups, new_backup::NewBackup},
+    ops::{backups::back_up_group::BackUpGroup, restores::restore_group::RestoreGroup},
+    requests::backups::groups::{self, Into},
+    state::backups::{group_backups, new_backup::NewBackup},
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind, group::GroupBackupStatus};
 use mainstay_operations::Operation;

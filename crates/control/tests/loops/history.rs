@@ -2,9 +2,12 @@
 
 use crate::calendar::{DAY, Stand, stand};
 use mainstay_control::{
-    requests::{backups, clusters, groups},
-    state::{self, new_backup::NewBackup},
-    tasks::history::{self, KEPT_DAYS, KEPT_OPERATIONS},
+    requests::{
+        backups::{self, groups},
+        clusters,
+    },
+    state::{self, backups::new_backup::NewBackup},
+    tasks::monitoring::history::{self, KEPT_DAYS, KEPT_OPERATIONS},
 };
 use mainstay_model::{OperationId, OptionalExtension};
 use mainstay_operations::Status;
@@ -76,7 +79,7 @@ async fn a_group_backup_is_listed_as_long_as_it_has_a_part() {
 async fn records_of_a_deleted_cluster_changes_and_stored_answers_are_deleted() {
     let s = stand().await;
     s.drill(&s.desk.back_up(&s.shop).await.unwrap(), Status::Succeeded).await;
-    mainstay_control::tasks::tested::all(s.app()).await.unwrap();
+    mainstay_control::tasks::backups::store_test_results::all(s.app()).await.unwrap();
     let mut tx = s.app().store.begin_write().await.unwrap();
     store::idempotency::begin(&mut tx, "key", "ann", "hash", s.app().now()).await.unwrap();
     store::commit(tx).await.unwrap();

@@ -1,8 +1,8 @@
 //! What is locked where a storage can lock, for how long, and what of it is put off.
 use mainstay_control::{
     App, requests,
-    state::{self, new_backup::NewBackup},
-    tasks::{archive_wal, lock},
+    state::{self, backups::new_backup::NewBackup},
+    tasks::backups::{archive_wal, object_lock},
 };
 use mainstay_model::{
     BackupId, Time,
@@ -82,7 +82,7 @@ impl Stand {
     /// One look; how many locks were made, and how long that of `backup` is from now on, in hours.
     async fn look(&self, backup: &Backup) -> (u64, Option<i64>) {
         let before = self.world.outside.faults.visits("storage.lock");
-        lock::all(self.app()).await.unwrap();
+        object_lock::all(self.app()).await.unwrap();
         let now = self.clock.now();
         let fresh = state::backups::get(self.app(), &backup.id).await.unwrap();
         let hours = |l: &CopyLock| (l.wanted.seconds_since(now) / HOUR as f64).round() as i64;
@@ -133,7 +133,7 @@ async fn a_storage_that_does_not_lock_now_is_asked_again() {
     let s = Stand::new().await;
     let kept = s.back_up(NewBackup::default()).await;
     s.world.outside.faults.fail("storage.lock", 1, mainstay_model::Error::unavailable("away".into(), "it does not answer"));
-    lock::all(s.app()).await.unwrap();
+    object_lock::all(s.app()).await.unwrap();
     let seen = state::backups::get(s.app(), &kept.id).await.unwrap().copies[0].lock.clone().unwrap();
     assert!(seen.until.is_none() && seen.error.is_some(), "{seen:?}");
     assert_eq!(s.look(&kept).await.0, 0, "not at once");
@@ -185,14 +185,14 @@ async fn parts_of_the_log_are_locked_too() {
         };
         (hours(&grown.id), hours(&growing.id))
     };
-    lock::all(s.app()).await.unwrap();
+    object_lock::all(s.app()).await.unwrap();
     assert_eq!(locks().await, (Some(168), None));
     s.pass(2);
-    lock::all(s.app()).await.unwrap();
+    object_lock::all(s.app()).await.unwrap();
     assert_eq!(locks().await, (Some(166), Some(166)), "nothing takes the place of the other one any more");
     // The backup they go on from is kept without an end, and so are they.
     s.pass(150);
-    lock::all(s.app()).await.unwrap();
+    object_lock::all(s.app()).await.unwrap();
     assert_eq!(locks().await, (Some(72), Some(72)));
     // Locked ones are not asked to go.
     let deletes = s.world.outside.faults.visits("storage.delete");

@@ -4,15 +4,18 @@ use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::{restore_in_place::RestoreInPlace, restore_new::RestoreNew, set_pitr::SetLog},
+    ops::{
+        backups::set_pitr::SetLog,
+        restores::{restore_in_place::RestoreInPlace, restore_new::RestoreNew},
+    },
     requests::{
+        backups::pitr,
         clusters::{self, create},
-        pitr,
         restores::{self, RestoreRequest},
         storages::{self, NewStorage},
     },
-    state::repositories,
-    tasks::archive_wal,
+    state::storages::repositories,
+    tasks::backups::archive_wal,
 };
 use mainstay_drivers::storage::Place;
 use mainstay_model::{Error, OperationId, Result, Time, backup::BackupKind};

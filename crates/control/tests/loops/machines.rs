@@ -8,19 +8,24 @@ use async_trait::async_trait;
 use mainstay_control::{
     App,
     ops::{
-        add_host::AddHost,
-        add_node::{self, AddNode},
-        create_cluster::CreateCluster,
-        destroy_machine::DestroyMachine,
-        on_machines::{self, OnMachines},
-        upgrade_hosts::UpgradeHosts,
+        clusters::create_cluster::CreateCluster,
+        hosts::{
+            add_host::AddHost,
+            destroy_machine::DestroyMachine,
+            on_machines::{self, OnMachines},
+            upgrade_hosts::UpgradeHosts,
+        },
+        nodes::add_node::{self, AddNode},
     },
     plan,
     requests::{
         clusters::create,
-        hosts::{self, add, remove, upgrade},
-        machines::{self, Order, Ordered},
-        nodes, providers,
+        hosts::{
+            self, add,
+            machines::{self, Order, Ordered},
+            provider_accounts, remove, upgrade,
+        },
+        nodes,
     },
     state,
 };
@@ -33,7 +38,9 @@ use mainstay_testkit::{
 
 async fn open(world: &World, app: &App) -> Result<()> {
     world.allow_hosts(app).await?;
-    providers::add(app, "cloud", "hetzner", None, providers::Wish { token: Some(Secret::new("t")), ..Default::default() }).await.map(drop)
+    provider_accounts::add(app, "cloud", "hetzner", None, provider_accounts::Wish { token: Some(Secret::new("t")), ..Default::default() })
+        .await
+        .map(drop)
 }
 
 async fn order(app: &App, count: usize) -> Result<Ordered> {
@@ -46,13 +53,14 @@ async fn add_host(app: &App) -> Result<OperationId> {
 }
 
 async fn destroy(app: &App) -> Result<OperationId> {
-    let machine = state::providers::machines(app).await?.remove(0);
+    let machine = state::hosts::providers::machines(app).await?.remove(0);
     machines::destroy(app, &somebody(), &project(app).await?.id, &machine, Some(&machine.name)).await
 }
 
 /// Machines that run, their rows and their hosts. None was created twice.
 async fn has(world: &World, app: &App, allowed: &[usize]) -> Result<()> {
-    let (running, rows, hosts) = (world.cloud.running().len(), state::providers::machines(app).await?.len(), state::hosts::all(app).await?);
+    let (running, rows, hosts) =
+        (world.cloud.running().len(), state::hosts::providers::machines(app).await?.len(), state::hosts::all(app).await?);
     let ready = hosts.iter().filter(|host| host.ssh.is_some() && !host.drained).count();
     let created = world.cloud.account.lock().machines.len();
     let is_exact = allowed.contains(&running) && [rows, ready, hosts.len() - 1] == [running; 3] && allowed.iter().max() >= Some(&created);
@@ -132,7 +140,9 @@ impl Story for Rented {
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         match (self, succeeded) {
             (Rented::Upgrade, true) if !world.cloud.running()[0].facts.runs_program => wrong("it runs the old program"),
-            (Rented::Destroy, _) if world.cloud.running().len() + state::providers::machines(app).await?.len() > 0 => wrong("it is left"),
+            (Rented::Destroy, _) if world.cloud.running().len() + state::hosts::providers::machines(app).await?.len() > 0 => {
+                wrong("it is left")
+            }
             (Rented::Destroy, _) => Ok(()),
             (Rented::Upgrade, _) | (_, true) => has(world, app, &[1]).await,
             (_, false) if matches!(self, Rented::Host) && !world.cloud.running().is_empty() => wrong("a machine is left"),
@@ -191,7 +201,7 @@ async fn a_row_stays_unless_the_right_account_says_that_the_machine_is_gone() {
         }
         let view = ended(&app.runner, &destroy(app).await.unwrap()).await.unwrap();
         assert_eq!((view.status, view.error.unwrap().code), (Status::Stuck, code));
-        assert_eq!((world.outside.faults.visits("provider.destroy"), state::providers::machines(app).await.unwrap().len()), (0, 1));
+        assert_eq!((world.outside.faults.visits("provider.destroy"), state::hosts::providers::machines(app).await.unwrap().len()), (0, 1));
     }
 }
 
@@ -200,9 +210,9 @@ async fn the_firewall_opens_endpoints_only_to_their_allow_lists() {
     let (_world, desk) = opened().await;
     let (app, mut shop) = (&*desk.app, desk.deploy("shop", "memo", 0).await.unwrap());
     desk.done(&add_host(app).await.unwrap()).await.unwrap();
-    let (hosts, machines) = (state::hosts::all(app).await.unwrap(), state::providers::machines(app).await.unwrap());
+    let (hosts, machines) = (state::hosts::all(app).await.unwrap(), state::hosts::providers::machines(app).await.unwrap());
     let rules = |shop: &_| {
-        let all = plan::machines::firewall(&hosts, &machines, [shop].into_iter());
+        let all = plan::hosts::machines::firewall(&hosts, &machines, [shop].into_iter());
         all.iter().map(|rule| format!("{:?} {}", rule.ports, rule.sources.join(" "))).collect::<Vec<_>>()
     };
     let between = ["22..=22 203.0.113.1/32", "8421..=8424 203.0.113.1/32 203.0.113.10/32"];
@@ -221,11 +231,11 @@ async fn a_machine_without_nodes_is_told_after_an_hour_unless_it_is_drained() {
     let app = &*desk.app;
     desk.done(&add_host(app).await.unwrap()).await.unwrap();
     let alerts = async || {
-        mainstay_control::tasks::providers::unused_machines(app).await.unwrap();
+        mainstay_control::tasks::hosts::providers::unused_machines(app).await.unwrap();
         mainstay_store::alerts::all_open(&mut world.store().read().await.unwrap()).await.unwrap().len()
     };
     assert_eq!(alerts().await, 0);
-    let mut machine = state::providers::machines(app).await.unwrap().remove(0);
+    let mut machine = state::hosts::providers::machines(app).await.unwrap().remove(0);
     machine.created_at = machine.created_at.plus_days(-1);
     let mut tx = app.store.begin_write().await.unwrap();
     mainstay_store::machines::put(&mut tx, &machine).await.unwrap();

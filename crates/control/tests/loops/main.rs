@@ -44,7 +44,7 @@ mod turns;
 mod undelete_storage;
 mod upgrades;
 mod year;
-use mainstay_control::ops::{self, set_db_user::Change};
+use mainstay_control::ops::{self, clusters::set_db_user::Change};
 use mainstay_model::migration::MigrationMethod;
 
 use clusters::{Backups, Is};

@@ -6,17 +6,18 @@ use mainstay_control::{
     App,
     requests::{
         self,
-        assertions::{self, Wish},
+        backups::{
+            assertions::{self, Wish},
+            restore_tests, retention,
+            schedules::{self, SetSchedule},
+        },
         clusters::{self, Deletion},
-        drills,
         nodes::{self, Promotion},
         restores::{self, RestoreRequest},
-        retention,
-        schedules::{self, SetSchedule},
         storages::{self, NewStorage},
     },
-    state::{self, new_backup::NewBackup, probe},
-    tasks::keep_running,
+    state::{self, backups::new_backup::NewBackup, monitoring::probe},
+    tasks::clusters::keep_running,
 };
 use mainstay_drivers::{runtime::InstanceId, storage::Place};
 use mainstay_model::{
@@ -247,7 +248,7 @@ async fn what_users_assert_is_asked_of_each_drill() {
     let drilled = async || {
         let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
         let (end, found) = (s.end(&id).await, s.look(&s.backup).await);
-        let record = drills::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
+        let record = restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
         let asked = |checks: &[Check]| -> Vec<(String, bool)> {
             checks.iter().filter(|c| c.name.starts_with("assertion:")).map(|c| (c.name.clone(), c.ok)).collect()
         };
@@ -269,7 +270,7 @@ async fn what_users_assert_is_asked_of_each_drill() {
     let (end, found) = (s.end(&id).await, s.look(&s.backup).await);
     s.world.outside.faults.clear();
     assert_eq!((end.status, found.is_good()), (Status::Failed, true), "{end:?}");
-    let record = drills::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
+    let record = restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
     assert_eq!(record.result, DrillResult::NotDone);
 
     // Neither holds, and both are told.
@@ -285,7 +286,7 @@ async fn what_users_assert_is_asked_of_each_drill() {
     set(&[("understood", "?", "not empty")]).await;
     let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
     let (end, found) = (s.end(&id).await, s.look(&s.backup).await);
-    let record = drills::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
+    let record = restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
     assert_eq!((end.status, found.is_good(), record.result), (Status::Failed, true, DrillResult::NotDone));
     assert!(
         record.reason.unwrap().contains("assertion:understood could not run")
@@ -318,7 +319,7 @@ async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
     // It counts no more, without a drill of its own, until one passes.
     let refused = s.look(&s.backup).await;
     assert!(!refused.is_restorable() && refused.error.unwrap().contains("row_counts"));
-    let record = drills::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
+    let record = restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
     assert_eq!((record.result, record.backup), (DrillResult::Failed, s.backup.id.clone()));
 
     // Nothing but a count is wrong, so the user can have the data.
@@ -399,7 +400,7 @@ async fn backups_are_read_from_where_the_cluster_says() {
     assert_eq!(names(&s.desk.back_up(&s.cluster).await.unwrap()), "shop-2");
 }
 
-fn id_of(topology: &state::topology::Topology, name: &str) -> mainstay_model::NodeId {
+fn id_of(topology: &state::clusters::topology::Topology, name: &str) -> mainstay_model::NodeId {
     nodes::find(topology, name).unwrap().id.clone()
 }
 

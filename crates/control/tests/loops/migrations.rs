@@ -4,8 +4,8 @@ use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::migrate::Migrate,
-    requests::migrations::{self, MigrationRequest, NewSource},
+    ops::clusters::migrate::Migrate,
+    requests::clusters::migrations::{self, MigrationRequest, NewSource},
 };
 use mainstay_model::{
     Error, ErrorCode, OperationId, Result, Secret,

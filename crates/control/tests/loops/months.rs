@@ -4,9 +4,18 @@
 
 use crate::calendar::{DAY, Dice, HOUR, Stand, stand};
 use mainstay_control::{
-    requests::{self, clusters, groups, recycle_bin, retention},
-    state::{self, group_backups, new_backup::NewBackup, repositories},
-    tasks::undeletable,
+    requests::{
+        self,
+        backups::{groups, retention},
+        clusters,
+        restores::recycle_bin,
+    },
+    state::{
+        self,
+        backups::{group_backups, new_backup::NewBackup},
+        storages::repositories,
+    },
+    tasks::storages::undeletable,
 };
 use mainstay_model::{
     Error,

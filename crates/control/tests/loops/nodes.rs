@@ -5,12 +5,14 @@ use async_trait::async_trait;
 use mainstay_control::{
     App,
     ops::{
-        add_node::AddNode,
-        move_node,
-        promote::{self, forced},
-        remove_node::RemoveNode,
-        resync, resync_node,
-        start_stop::restart_node::RestartNode,
+        clusters::start_stop::restart_node::RestartNode,
+        nodes::{
+            add_node::AddNode,
+            move_node,
+            promote::{self, forced},
+            remove_node::RemoveNode,
+            resync, resync_node,
+        },
         submit,
     },
     requests::nodes,

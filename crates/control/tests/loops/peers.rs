@@ -10,8 +10,8 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    requests::{clusters, nodes, pitr},
-    tasks::{keep_running, observe},
+    requests::{backups::pitr, clusters, nodes},
+    tasks::{clusters::keep_running, monitoring::observe},
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{Error, ErrorCode, NodeId, OperationId, Result, backup::BackupKind, cluster::Cluster, node::NodeRole};

@@ -2,9 +2,9 @@
 
 use crate::calendar::{DAY, HOUR, Stand, stand};
 use mainstay_control::{
-    requests::{self, retention},
+    requests::{self, backups::retention},
     state,
-    tasks::{drill, scrub},
+    tasks::{backups::restore_tests, storages::scrub},
 };
 use mainstay_model::{
     BackupId,
@@ -33,7 +33,7 @@ async fn a_failed_drill_is_told_replaced_at_once_and_freezes_until_one_passes() 
     assert!(alerts.contains(&AlertKind::DrillFailed), "{alerts:?}");
 
     for _ in 0..2 {
-        drill::replace_failed(s.app()).await.unwrap();
+        restore_tests::replace_failed(s.app()).await.unwrap();
         s.calm().await;
     }
     let all = s.all().await;
@@ -118,7 +118,7 @@ async fn a_failed_drill_casts_doubt_on_what_was_built_on_it() {
     let expected = [(BackupStatus::Failed, Proof::None), (kept, Proof::Suspicious), (kept, Proof::Drilled)];
     assert_eq!(proofs().await, expected, "one that passed its own drill stands");
 
-    drill::replace_failed(s.app()).await.unwrap();
+    restore_tests::replace_failed(s.app()).await.unwrap();
     s.calm().await;
     let all = s.all().await;
     let new = all.last().unwrap();

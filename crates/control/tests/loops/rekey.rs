@@ -4,13 +4,17 @@ use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::rekey_storage::RekeyStorage,
+    ops::storages::rekey_storage::RekeyStorage,
     requests::{
-        self, copies, projects,
-        recovery::{self, From},
-        restores::{self, RestoreRequest},
+        self,
+        backups::copy_to_storage,
+        people::projects,
+        restores::{
+            self, RestoreRequest,
+            recovery::{self, From},
+        },
     },
-    state::{self, new_backup::NewBackup},
+    state::{self, backups::new_backup::NewBackup},
 };
 use mainstay_model::{
     Kind, OperationId, Result,
@@ -127,7 +131,7 @@ async fn nothing_new_goes_to_the_old_repositories_and_they_go_when_they_are_empt
     let into = NewBackup { storages: vec!["local-edition-1".into()], ..NewBackup::default() };
     let e = requests::backups::create(s.app(), &somebody(), &s.shop, into).await.unwrap_err();
     assert!(e.code == "storage_rekeyed" && e.message.contains("new backups go to local"), "{e:?}");
-    assert_eq!(copies::add(s.app(), &somebody(), &new, "local-edition-1").await.unwrap_err().code, "storage_rekeyed");
+    assert_eq!(copy_to_storage::add(s.app(), &somebody(), &new, "local-edition-1").await.unwrap_err().code, "storage_rekeyed");
     let old = named(s.app(), "local-edition-1").await.unwrap();
     assert_eq!(requests::storages::rekey(s.app(), &somebody(), &old).await.unwrap_err().code, "storage_rekeyed");
     assert_eq!(requests::storages::remove(s.app(), &old).await.unwrap_err().code, "storage_in_use");

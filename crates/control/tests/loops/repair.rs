@@ -7,10 +7,10 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::repair_storage::RepairStorage,
+    ops::storages::repair_storage::RepairStorage,
     requests::{self, storages},
     state,
-    tasks::damage,
+    tasks::backups::damage,
 };
 use mainstay_model::{Kind, OperationId, Result, backup::BackupStatus};
 use mainstay_operations::{Operation, Status};

@@ -4,8 +4,8 @@ use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App, ops,
-    plan::resize::SizeWish,
-    requests::{clusters, resize},
+    plan::clusters::resize::SizeWish,
+    requests::clusters::{self, resize},
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
@@ -22,7 +22,7 @@ pub struct Resize(pub Shop);
 #[async_trait(?Send)]
 impl Story for Resize {
     fn kind(&self) -> &'static str {
-        ops::resize::Resize::KIND
+        ops::clusters::resize::Resize::KIND
     }
     /// With a setting that waits for a restart, so that the resize has one.
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {

@@ -8,10 +8,13 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::{recover_cluster::RecoverCluster, restore_in_place::RestoreInPlace, restore_new::RestoreNew, undo_restore::UndoRestore},
+    ops::restores::{
+        recover_cluster::RecoverCluster, restore_in_place::RestoreInPlace, restore_new::RestoreNew, undo_restore::UndoRestore,
+    },
     requests::{
-        backups, clusters, projects, recovery, recycle_bin,
-        restores::{self, RestoreRequest},
+        backups, clusters,
+        people::projects,
+        restores::{self, RestoreRequest, recovery, recycle_bin},
     },
     state::storages,
 };

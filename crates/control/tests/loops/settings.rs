@@ -8,8 +8,11 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::{configure, move_endpoint, rotate, set_allow_list, set_recovery_keys::SetRecoveryKeys},
-    requests::{self, clusters, projects},
+    ops::{
+        clusters::{configure, move_endpoint, rotate_password, set_allow_list},
+        restores::set_recovery_keys::SetRecoveryKeys,
+    },
+    requests::{self, clusters, people::projects},
     state::{self, backups},
 };
 use mainstay_drivers::storage::RepositoryKeys;
@@ -116,7 +119,7 @@ pub struct PoolingOff(pub Shop);
 #[async_trait(?Send)]
 impl Story for PoolingOff {
     fn kind(&self) -> &'static str {
-        mainstay_control::ops::set_pooling::SetPooling::KIND
+        mainstay_control::ops::clusters::set_pooling::SetPooling::KIND
     }
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         use mainstay_model::{
@@ -131,7 +134,7 @@ impl Story for PoolingOff {
         desk.done(&clusters::set_allow_list(&desk.app, &somebody(), &cluster, vec![entry("127.0.0.0/8")]).await?).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        mainstay_control::requests::pooling::set(app, &somebody(), &cluster(app, "shop").await?, None, None).await
+        mainstay_control::requests::clusters::pooling::set(app, &somebody(), &cluster(app, "shop").await?, None, None).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = cluster(app, "shop").await?;
@@ -147,7 +150,7 @@ pub struct Rotate(pub Shop, pub Arc<Mutex<String>>);
 #[async_trait(?Send)]
 impl Story for Rotate {
     fn kind(&self) -> &'static str {
-        rotate::Rotate::KIND
+        rotate_password::Rotate::KIND
     }
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         self.0.open(world, desk).await?;
@@ -193,7 +196,7 @@ impl Story for Keys {
     }
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         self.0.open(world, desk).await?;
-        let (_, operation) = requests::recovery_keys::add(&desk.app, &somebody(), &project(&desk.app).await?, "safe").await?;
+        let (_, operation) = requests::restores::recovery_keys::add(&desk.app, &somebody(), &project(&desk.app).await?, "safe").await?;
         desk.done(&operation).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
@@ -202,16 +205,16 @@ impl Story for Keys {
         let mut tx = app.store.begin_write().await?;
         mainstay_store::kv::put(&mut tx, "test/old-key", old.reveal()).await?;
         mainstay_store::commit(tx).await?;
-        Ok(requests::recovery_keys::rotate(app, &somebody(), &project).await?.1)
+        Ok(requests::restores::recovery_keys::rotate(app, &somebody(), &project).await?.1)
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let project = project(app).await?.id;
         let old = mainstay_store::kv::get(&mut *app.store.read().await?, "test/old-key").await?.unwrap_or_default();
         let mut all = vec![];
-        for key in state::recovery_keys::all(app, &project).await? {
+        for key in state::restores::recovery_keys::all(app, &project).await? {
             all.push(opens(app, &key).await?);
         }
-        let (view, old) = (requests::recovery_keys::view(app, &project).await?, opens(app, &Secret::new(old)).await?);
+        let (view, old) = (requests::restores::recovery_keys::view(app, &project).await?, opens(app, &Secret::new(old)).await?);
         let wrongly = match succeeded {
             true => all != [true, true] || old || !view.in_place,
             // What was done of it stays done; that it is not everywhere is known.

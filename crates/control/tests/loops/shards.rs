@@ -8,15 +8,14 @@ use async_trait::async_trait;
 use mainstay_control::{
     App,
     ops::{
-        create_cluster::CreateCluster,
-        restore_new::RestoreNew,
-        shards::{convert::ConvertToShards, promote::PromoteInShard, reshard::Reshard},
+        clusters::create_cluster::CreateCluster,
+        nodes::shards::{convert::ConvertToShards, promote::PromoteInShard, reshard::Reshard},
+        restores::restore_new::RestoreNew,
     },
     requests::{
         clusters::create::{self, NewCluster},
-        nodes,
+        nodes::{self, shard_count},
         restores::{self, RestoreRequest},
-        shards,
     },
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind};
@@ -99,7 +98,7 @@ impl Story for Set {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = cluster(app, "shop").await?;
-        shards::set(app, &somebody(), &shop, shards::plan(app, &shop, self.2).await?, Some("shop")).await
+        shard_count::set(app, &somebody(), &shop, shard_count::plan(app, &shop, self.2).await?, Some("shop")).await
     }
     fn leaves(&self) -> Option<BackupKind> {
         Some(BackupKind::PreRestore)

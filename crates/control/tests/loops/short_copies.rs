@@ -8,12 +8,16 @@ use async_trait::async_trait;
 use mainstay_control::{
     App,
     ops::{
-        delete::expired::{self, ExpireBackups},
+        backups::delete_expired::{self, ExpireBackups},
         submit,
     },
-    requests::{self, copies, retention, schedules, storages},
-    state::{self, new_backup::NewBackup},
-    tasks::{expire, retry_copies},
+    requests::{
+        self,
+        backups::{copy_to_storage, retention, schedules},
+        storages,
+    },
+    state::{self, backups::new_backup::NewBackup},
+    tasks::backups::{expire, retry_copies},
 };
 use mainstay_drivers::storage::Place;
 use mainstay_model::{
@@ -85,7 +89,7 @@ impl Story for Expire {
         let shop = cluster(app, "shop").await?;
         let backups = store::backups::of_cluster(&mut *app.store.read().await?, &shop.id).await?;
         let copies = backups.iter().map(|b| (b.id.clone(), here(b).storage.clone())).collect();
-        let state = expired::State { copies, ..expired::State::of(&shop.id) };
+        let state = delete_expired::State { copies, ..expired::State::of(&shop.id) };
         let key = submit::subject_of(&shop.project, "shop", &format!("retention/{}", shop.id));
         app.runner.submit(submit::submission::<ExpireBackups>(&state, Some(key), Lock::Exclusive, "test")?).await
     }
@@ -188,7 +192,7 @@ async fn a_week_here_and_the_rest_elsewhere() {
     assert!(said[0].copies[&here(&all[0]).storage].contains("expired in this storage"), "{said:?}");
 
     // A user who copies it there again gets a copy that is kept as long as the backup.
-    let id = copies::add(s.app(), &somebody(), &all[0], "local").await.unwrap();
+    let id = copy_to_storage::add(s.app(), &somebody(), &all[0], "local").await.unwrap();
     let _ = ended(&s.app().runner, &id).await.unwrap();
     let again = s.fresh(&all[0]).await;
     assert!(here(&again).is_good() && here(&again).expires_at.is_none() && again.status == BackupStatus::Completed, "{again:?}");
@@ -206,7 +210,7 @@ async fn what_was_announced_is_brought_back_by_hand_by_a_pin_and_where_the_other
     }
     s.days(3).await;
     assert_eq!(s.statuses().await[..3], [BackupStatus::Deleting; 3]);
-    let refused = copies::add(s.app(), &somebody(), &s.fresh(&made[0]).await, "local").await.unwrap_err();
+    let refused = copy_to_storage::add(s.app(), &somebody(), &s.fresh(&made[0]).await, "local").await.unwrap_err();
     assert_eq!(refused.code, "copy_deleting");
     let back = retention::undelete(s.app(), &made[0]).await.unwrap();
     assert!(here(&back).is_good() && here(&back).expires_at.is_none() && !back.pinned, "{back:?}");
@@ -258,7 +262,7 @@ async fn a_copy_that_failed_and_is_made_good_for_lapses_as_it_would_have() {
     let partial = s.back_up().await;
     s.world.outside.faults.switch("storage.gone.local", false);
     assert_eq!(partial.status, BackupStatus::Partial);
-    let id = copies::add(s.app(), &somebody(), &partial, "local").await.unwrap();
+    let id = copy_to_storage::add(s.app(), &somebody(), &partial, "local").await.unwrap();
     let _ = ended(&s.app().runner, &id).await.unwrap();
     let whole = s.fresh(&partial).await;
     assert_eq!((whole.status, here(&whole).expires_at), (BackupStatus::Completed, Some(whole.created_at.plus_days(7))));

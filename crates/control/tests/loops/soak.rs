@@ -13,7 +13,7 @@ use mainstay_control::{
         nodes,
         restores::{self, RestoreRequest},
     },
-    state::new_backup::NewBackup,
+    state::backups::new_backup::NewBackup,
 };
 use mainstay_model::{
     AllowEntry, ClusterId, Error, Kind, OperationId, Result, Time,

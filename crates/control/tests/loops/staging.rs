@@ -4,12 +4,14 @@ use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::restore_in_place::RestoreInPlace,
-    plan::notes,
+    ops::restores::restore_in_place::RestoreInPlace,
+    plan::clusters::version_notes,
     requests::{
         backups,
-        staging::{self, NewCopy},
-        upgrades,
+        clusters::{
+            test_copies::{self, NewCopy},
+            upgrades,
+        },
     },
     tasks,
 };
@@ -23,7 +25,7 @@ use mainstay_testkit::{
 
 async fn copy(desk: &Desk, shop: &Cluster, name: &str, script: &str) -> Result<Cluster> {
     let new = NewCopy { name: name.into(), script: Some(script.into()), refresh: Some("daily".into()), ..NewCopy::default() };
-    let (_, operation) = staging::create(&desk.app, &somebody(), shop, &new).await?;
+    let (_, operation) = test_copies::create(&desk.app, &somebody(), shop, &new).await?;
     desk.done(&operation).await?;
     cluster(&desk.app, name).await
 }
@@ -51,13 +53,13 @@ async fn a_copy_is_changed_before_anybody_connects_and_with_each_refresh() {
     world.write(&shop, "b").unwrap();
     desk.back_up(&shop).await.unwrap();
     world.write(&made, "of a tester").unwrap();
-    desk.done(&staging::refresh(&desk.app, &somebody(), &made).await.unwrap()).await.unwrap();
+    desk.done(&test_copies::refresh(&desk.app, &somebody(), &made).await.unwrap()).await.unwrap();
     assert_eq!(rows(&world, &desk.app, "staging").await, ["a", "b", "masked"]);
     let refreshed = cluster(&desk.app, "staging").await.unwrap();
     assert_eq!((&refreshed.read_write, &refreshed.allow_list), (&made.read_write, &made.allow_list));
 
-    assert_eq!(staging::refresh(&desk.app, &somebody(), &shop).await.unwrap_err().code, "no_copy");
-    let off = staging::set_refresh(&desk.app, &made, "off").await.unwrap().setup.copy.unwrap();
+    assert_eq!(test_copies::refresh(&desk.app, &somebody(), &shop).await.unwrap_err().code, "no_copy");
+    let off = test_copies::set_refresh(&desk.app, &made, "off").await.unwrap().setup.copy.unwrap();
     assert_eq!((off.refresh, off.next_at), (None, None));
     desk.close().await;
 }
@@ -76,9 +78,9 @@ async fn a_copy_that_cannot_be_refreshed_says_why() {
     store::clusters::update(&mut tx, &made).await.unwrap();
     store::commit(tx).await.unwrap();
 
-    tasks::refresh::all(&desk.app).await.unwrap();
+    tasks::clusters::refresh_copies::all(&desk.app).await.unwrap();
     let stale = cluster(&desk.app, "staging").await.unwrap();
-    let notes = notes::notes(&stale, &[], desk.app.now());
+    let notes = version_notes::notes(&stale, &[], desk.app.now());
     assert!(notes.iter().any(|note| note.contains("was not replaced")), "{notes:?}");
     desk.close().await;
 }
@@ -103,7 +105,7 @@ impl Story for RefreshUpgraded {
         desk.done(&backups::drill(&desk.app, &somebody(), first).await?).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        staging::refresh(app, &somebody(), &cluster(app, "staging").await?).await
+        test_copies::refresh(app, &somebody(), &cluster(app, "staging").await?).await
     }
     fn gives_up(&self, world: &World, ack: &Ack) -> bool {
         !world.is_live(ack)

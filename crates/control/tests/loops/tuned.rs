@@ -5,9 +5,9 @@ use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::set_extension::SetExtension,
-    requests::{clusters, extensions},
-    tasks::{observe, settings},
+    ops::clusters::set_extension::SetExtension,
+    requests::clusters::{self, extensions},
+    tasks::{clusters::settings, monitoring::observe},
 };
 use mainstay_drivers::runtime::{InstanceId, Runtime, StopMode};
 use mainstay_model::{Error, OperationId, Result, alert::AlertKind, cluster::Cluster, engine::PRELOAD, node::Node};

@@ -3,7 +3,7 @@
 use mainstay_control::{
     App,
     requests::{self, backups},
-    state::{self, new_backup::NewBackup},
+    state::{self, backups::new_backup::NewBackup},
 };
 use mainstay_model::{OperationId, backup::BackupStatus, cluster::Cluster, limits::Limits};
 use mainstay_operations::{RunnerOptions, Status};

@@ -4,7 +4,7 @@ use crate::scene::{Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::undelete_storage::UndeleteStorage,
+    ops::storages::undelete_storage::UndeleteStorage,
     requests::storages::{self, NewStorage, deleted},
     state,
 };

@@ -4,9 +4,9 @@ use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::upgrade::{major::UpgradeCluster, minor::UpdateCluster, rehearse::RehearseUpgrade, undo::UndoUpgrade},
-    plan::notes,
-    requests::upgrades,
+    ops::clusters::upgrade::{major::UpgradeCluster, minor::UpdateCluster, rehearse::RehearseUpgrade, undo::UndoUpgrade},
+    plan::clusters::version_notes,
+    requests::clusters::upgrades,
 };
 use mainstay_model::{Error, ErrorCode, OperationId, Result, backup::BackupKind};
 use mainstay_operations::{Operation, Status};
@@ -143,7 +143,7 @@ impl Story for Update {
         store::commit(tx).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let notes = notes::notes(&cluster(app, "shop").await?, &[OLD.into(), NEW.into()], app.now());
+        let notes = version_notes::notes(&cluster(app, "shop").await?, &[OLD.into(), NEW.into()], app.now());
         assert!(notes.len() == 1 && notes[0].ends_with("mainstay cluster upgrade shop"), "{notes:?}");
         upgrade(app, None).await
     }

@@ -6,11 +6,11 @@
 use crate::calendar::{Dice, HOUR, Hand};
 use mainstay_control::{
     App,
-    requests::{
+    requests::backups::{
         retention,
         schedules::{self, SetSchedule},
     },
-    tasks::{expire, schedule},
+    tasks::backups::{expire, schedule},
 };
 use mainstay_model::{
     BackupId, ClusterId, Error, Time,

@@ -2,9 +2,9 @@
 
 use super::*;
 use mainstay_control::{
-    requests::{self, schedules},
+    requests::{self, backups::schedules},
     state,
-    tasks::{observe, overdue},
+    tasks::{backups::overdue, monitoring::observe},
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{
@@ -17,7 +17,7 @@ use mainstay_store::{self as store, Paging, alerts::AlertFilter};
 use mainstay_testkit::{World, world::somebody};
 
 async fn all(app: &App, open: Option<bool>) -> Vec<Alert> {
-    requests::alerts::list(app, &AlertFilter { open, ..AlertFilter::default() }, &Paging::default()).await.unwrap().items
+    requests::monitoring::alerts::list(app, &AlertFilter { open, ..AlertFilter::default() }, &Paging::default()).await.unwrap().items
 }
 
 fn condition(cluster: &Cluster, sentence: &str) -> Condition {
@@ -42,26 +42,26 @@ async fn a_condition_is_one_alert_however_often_it_is_seen() {
     let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
     let kinds = [AlertKind::StorageUnwell];
     for sentence in ["it is full", "it is full", "it is away"] {
-        state::alerts::settle(&desk.app, &kinds, &[condition(&cluster, sentence)]).await.unwrap();
+        state::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, sentence)]).await.unwrap();
     }
     let open = all(&desk.app, Some(true)).await;
     assert_eq!((open.len(), open[0].condition.sentence.as_str()), (1, "it is away"));
     // Told under its own switch, once.
     assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::StorageUnwell]);
-    let seen = requests::alerts::acknowledge(&desk.app, &somebody(), &open[0]).await.unwrap();
+    let seen = requests::monitoring::alerts::acknowledge(&desk.app, &somebody(), &open[0]).await.unwrap();
     assert_eq!(seen.acknowledged_by.as_deref(), Some("token:test"));
-    assert_eq!(requests::alerts::acknowledge(&desk.app, &somebody(), &open[0]).await.unwrap(), seen);
-    state::alerts::settle(&desk.app, &kinds, &[condition(&cluster, "it is away")]).await.unwrap();
+    assert_eq!(requests::monitoring::alerts::acknowledge(&desk.app, &somebody(), &open[0]).await.unwrap(), seen);
+    state::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, "it is away")]).await.unwrap();
     assert_eq!(all(&desk.app, Some(true)).await, [seen]);
     // Others' kinds are left alone.
-    state::alerts::settle(&desk.app, &[AlertKind::RunMissed], &[]).await.unwrap();
+    state::monitoring::alerts::settle(&desk.app, &[AlertKind::RunMissed], &[]).await.unwrap();
     assert_eq!(all(&desk.app, Some(true)).await.len(), 1);
     for _ in 0..2 {
-        state::alerts::settle(&desk.app, &kinds, &[]).await.unwrap();
+        state::monitoring::alerts::settle(&desk.app, &kinds, &[]).await.unwrap();
     }
     assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::StorageUnwell, NoticeKind::AlertCleared]);
     assert_eq!((all(&desk.app, Some(true)).await.len(), all(&desk.app, Some(false)).await.len()), (0, 1));
-    state::alerts::settle(&desk.app, &kinds, &[condition(&cluster, "again")]).await.unwrap();
+    state::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, "again")]).await.unwrap();
     assert_eq!(all(&desk.app, None).await.len(), 2);
     desk.close().await;
 }

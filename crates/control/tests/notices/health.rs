@@ -2,8 +2,8 @@
 
 use super::*;
 use mainstay_control::{
-    requests::{activity, clusters, disks, nodes},
-    state::probe,
+    requests::{clusters, hosts::disks, monitoring::activity, nodes},
+    state::monitoring::probe,
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{

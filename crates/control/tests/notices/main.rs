@@ -8,7 +8,7 @@ mod outbox;
 mod tasks;
 use mainstay_control::{
     App,
-    requests::notifiers::{self, NewNotifier},
+    requests::monitoring::notifiers::{self, NewNotifier},
 };
 use mainstay_drivers::notifier::{Channel, Webhook};
 use mainstay_model::{

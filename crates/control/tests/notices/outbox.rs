@@ -2,9 +2,9 @@
 
 use super::*;
 use mainstay_control::{
-    requests::{self, nodes, notifiers::Changes, restores},
-    state::{self, new_backup},
-    tasks::deliver,
+    requests::{self, monitoring::notifiers::Changes, nodes, restores},
+    state::{self, backups::new_backup},
+    tasks::monitoring::deliver,
 };
 use mainstay_model::{ErrorCode, Kind, backup::BackupStatus};
 use mainstay_store as store;

@@ -2,9 +2,9 @@
 
 use crate::plan::at;
 use mainstay_control::{
-    plan::drill::{Rules, candidate, due, no_room, turn},
-    requests::reconcile::{self, Origin},
-    tasks::drill,
+    plan::backups::test_schedule::{Rules, candidate, due, no_room, turn},
+    requests::restores::reconcile::{self, Origin},
+    tasks::backups::restore_tests,
 };
 use mainstay_drivers::storage::{Described, FoundBackup, Place, Snapshot};
 use mainstay_model::{
@@ -54,7 +54,7 @@ impl Scene {
     /// What the task begins.
     async fn once(&self) -> Option<View> {
         let before = self.drills().await;
-        drill::once(&self.desk.app).await.unwrap();
+        restore_tests::once(&self.desk.app).await.unwrap();
         let id = self.drills().await.into_iter().find(|id| !before.contains(id))?;
         Some(ended(&self.desk.app.runner, &id).await.unwrap())
     }

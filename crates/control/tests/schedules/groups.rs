@@ -6,9 +6,9 @@ use crate::{
 };
 use mainstay_control::{
     Actor,
-    ops::{start_stop::start, submit},
-    requests::{groups, schedules},
-    state::{group_backups, new_backup::NewBackup},
+    ops::{clusters::start_stop::start, submit},
+    requests::backups::{groups, schedules},
+    state::backups::{group_backups, new_backup::NewBackup},
 };
 use mainstay_model::{
     GroupId, Name, StorageId,

@@ -3,13 +3,12 @@
 use crate::world::wish;
 use mainstay_control::{
     requests::{
+        backups::{groups, schedules},
         clusters::{self, Deletion, create},
-        groups,
         restores::{self, RestoreRequest},
-        schedules,
         storages::{self, NewStorage},
     },
-    tasks::schedule,
+    tasks::backups::schedule,
 };
 use mainstay_drivers::storage::Place;
 use mainstay_model::{

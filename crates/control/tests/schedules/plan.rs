@@ -1,5 +1,5 @@
 //! The planner: tables for what clocks do in known places, and what holds anywhere.
-use mainstay_control::plan::schedule::{self, Decision, Rules, afresh, decide, jitter, slots, upcoming};
+use mainstay_control::plan::backups::schedule::{self, Decision, Rules, afresh, decide, jitter, slots, upcoming};
 use mainstay_model::{
     ClusterId, ClusterName, Name, ProjectId, ScheduleId, StorageId, Time,
     retention::Retention,

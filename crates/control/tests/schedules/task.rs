@@ -6,12 +6,12 @@ use crate::{
 };
 use mainstay_control::{
     App,
-    ops::{start_stop::start, submit},
+    ops::{clusters::start_stop::start, submit},
     requests::{
+        backups::schedules::{self, SetSchedule, Times},
         clusters,
-        schedules::{self, SetSchedule, Times},
     },
-    tasks::schedule,
+    tasks::backups::schedule,
 };
 use mainstay_model::{
     Time,

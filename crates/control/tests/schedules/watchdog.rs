@@ -4,7 +4,7 @@ use crate::{
     plan::{at, timing},
     world::{World, wish},
 };
-use mainstay_control::{requests::schedules, tasks::overdue};
+use mainstay_control::{requests::backups::schedules, tasks::backups::overdue};
 use mainstay_model::{
     Time,
     alert::AlertKind,

@@ -2,9 +2,9 @@
 //! operations: tests say how backups end.
 use mainstay_control::{
     App, Options, Parts,
-    requests::{self, schedules},
-    state::{projects, storages},
-    tasks::schedule,
+    requests::{self, backups::schedules},
+    state::{people::projects, storages},
+    tasks::backups::schedule,
 };
 use mainstay_model::{
     Time,

@@ -5,7 +5,7 @@ use crate::{
     plan::{at, schedule as planned, timing},
     world::{World, wish},
 };
-use mainstay_control::{plan::schedule::slots, requests::schedules, state::storages, tasks::schedule};
+use mainstay_control::{plan::backups::schedule::slots, requests::backups::schedules, state::storages, tasks::backups::schedule};
 use mainstay_model::{
     Time,
     backup::BackupStatus,

@@ -5,8 +5,8 @@ use crate::{
     scene::{Place, Scene},
 };
 use mainstay_control::{
-    plan::pitr,
-    state::damage::{self, Which},
+    plan::backups::pitr,
+    state::backups::damage::{self, Which},
 };
 use mainstay_drivers::{
     progress::Progress,

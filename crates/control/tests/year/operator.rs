@@ -2,11 +2,12 @@
 
 use crate::{DAY, scene::Scene};
 use mainstay_control::{
-    plan::pitr::consistent_at,
+    plan::backups::pitr::consistent_at,
     requests::{
-        backups, clusters, pitr,
+        backups::{self, pitr, retention},
+        clusters,
         restores::{self, RestoreRequest},
-        retention, storages,
+        storages,
     },
     state,
 };
@@ -43,7 +44,7 @@ pub async fn attend(scene: &Scene) {
     }
     for alert in open_alerts(scene).await.iter().filter(|alert| alert.condition.kind == AlertKind::StorageUnwell) {
         let row = state::storages::resolve(app, &scene.shop.project, &alert.condition.object_name).await.unwrap();
-        let has_damage = storages::check(app, &row).await.unwrap().rows.iter().any(|check| check.name == state::damage::ROW);
+        let has_damage = storages::check(app, &row).await.unwrap().rows.iter().any(|check| check.name == state::backups::damage::ROW);
         if has_damage && alert.raised_at.plus_days(1) <= now() {
             repair(scene, &row).await;
         }

@@ -4,14 +4,16 @@ use crate::{DAY, HOUR, STEP_HOURS, data::Data, s3};
 use mainstay_control::{
     App,
     requests::{
+        backups::{pitr, schedules::SetSchedule},
         clusters::create::{self, NewCluster},
-        notifiers::{self, NewNotifier},
-        pitr,
-        schedules::SetSchedule,
+        monitoring::notifiers::{self, NewNotifier},
         storages::{self, NewStorage},
     },
-    state::{self, repositories},
-    tasks::{self, Periodic, archive_wal, drill, expire, overdue, schedule, self_backup},
+    state::{self, storages::repositories},
+    tasks::{
+        self, Periodic,
+        backups::{archive_wal, expire, overdue, restore_tests, schedule, self_backup},
+    },
 };
 use mainstay_drivers::{
     notifier::{Channel, Webhook},
@@ -259,7 +261,7 @@ impl Scene {
         }
         self.settle().await;
         if hour % 12 == 6 {
-            results.push(("drill", drill::all(&app).await));
+            results.push(("drill", restore_tests::all(&app).await));
             self.settle().await;
             results.extend([("overdue", overdue::all(&app).await), ("deliver", self.desk.deliver().await)]);
         }
@@ -268,7 +270,7 @@ impl Scene {
                 .push(("self_backup", self_backup::check(&app, app.options.control_plane_copies.as_ref().unwrap(), &mut None, true).await));
         }
         // It runs within seconds of whatever has found damage.
-        results.push(("damage", tasks::damage::all(&app).await));
+        results.push(("damage", tasks::backups::damage::all(&app).await));
         results.retain(|(_, result)| result.is_err());
         assert!(results.is_empty() || self.has_outage(), "tasks failed without an outage: {results:?}");
         self.world.outside.faults.forget_visits();

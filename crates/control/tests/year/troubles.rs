@@ -4,7 +4,7 @@ use crate::{
     DAY, HOUR, audit, files,
     scene::{Flip, S3, Scene},
 };
-use mainstay_control::tasks::{archive_wal, expire, schedule};
+use mainstay_control::tasks::backups::{archive_wal, expire, schedule};
 use mainstay_model::Time;
 use mainstay_testkit::{now, set_now, soaks};
 use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};

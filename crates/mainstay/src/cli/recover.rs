@@ -18,7 +18,7 @@ use mainstay_api_types::{
     routes,
 };
 use mainstay_control::{
-    plan::deletions::{self, Incident},
+    plan::storages::deletions::{self, Incident},
     requests::storages::{self, deleted},
 };
 use mainstay_drivers::storage::StorageSpec;

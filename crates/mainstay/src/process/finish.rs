@@ -6,7 +6,7 @@
 //! waits any more. A Mainstay that is started meanwhile asks it to go and takes over.
 
 use super::{data_dir, shutdown_on_signals, up};
-use mainstay_control::tasks::keep_running;
+use mainstay_control::tasks::clusters::keep_running;
 use mainstay_drivers::runtime::{InstanceId, InstanceSpec, InstanceState, Runtime, Signal};
 use mainstay_gateway::Client;
 use mainstay_model::{Error, Result};

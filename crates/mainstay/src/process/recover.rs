@@ -8,8 +8,8 @@ use super::{data_dir, orphans, up};
 use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY, recovery};
 use mainstay_builds::{ARCH, Installs};
 use mainstay_control::{
-    plan::deletions::{self, Incident},
-    requests::reconcile::{self, Origin, found::Settled},
+    plan::storages::deletions::{self, Incident},
+    requests::restores::reconcile::{self, Origin, found::Settled},
 };
 use mainstay_drivers::{
     install::Distribution,

@@ -14,8 +14,12 @@ use mainstay_agent::{Agent, BorrowedStorages, Gateway, ensure_gateway};
 use mainstay_builds::Catalogue;
 use mainstay_control::{
     App, Options, Parts,
-    plan::{certificate::Certificate, plans_file},
-    requests::{clusters, hosts, people, set_back, tokens},
+    plan::{clusters::plans_file, monitoring::certificate::Certificate},
+    requests::{
+        clusters, hosts,
+        people::{self, tokens},
+        restores::stale_database,
+    },
     tasks,
 };
 use mainstay_drivers::{runtime::Runtime, storage::Storages};
@@ -168,7 +172,7 @@ async fn serve_as(
     let store = open_store(&data_dir, leading.as_ref()).await?;
     let certificate = tls.as_ref().map(|t| Certificate { until: t.until, file: config.tls.as_ref().map(|(file, _)| file.clone()) });
     let app = open_app(&config, &data_dir, listener.local_addr()?, certificate, store.clone(), agent.socket.clone(), seat).await?;
-    if let Err(e) = set_back::check(&app).await {
+    if let Err(e) = stale_database::check(&app).await {
         tracing::warn!(inside = e.inside, "could not check whether the database of Mainstay was set back to an older state: {e}");
     }
     network::open(app.clone(), agent.agent.clone(), data_dir.clone(), shutdown.clone()).await?;

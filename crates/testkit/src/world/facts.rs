@@ -2,7 +2,7 @@
 
 use super::{Ack, World, snapshot::Rows};
 use crate::fake_runtime::Process;
-use mainstay_control::state::{
+use mainstay_control::state::clusters::{
     routes::{self, Lead},
     topology::Topology,
 };

@@ -2,13 +2,12 @@
 
 use crate::{
     Actor, App,
-    ops::{attach, submit},
+    ops::{clusters::attach, submit},
     plan,
-    requests::schedules,
+    requests::backups::schedules,
     state::{
-        clusters::{self, Deployment},
-        engines,
-        topology::Topology,
+        clusters::{self, Deployment, topology::Topology},
+        hosts::engines,
     },
 };
 use mainstay_drivers::{
@@ -56,7 +55,7 @@ pub async fn examine(app: &App, project: &Project, wish: &Attachment) -> Result<
         }
     };
     let cluster = &mut topology.cluster;
-    cluster.settings.extend(plan::settings::read(&entry, &wish.settings)?);
+    cluster.settings.extend(plan::clusters::settings::read(&entry, &wish.settings)?);
     cluster.settings.retain(|_, value| !value.is_empty());
     cluster.read_write = judge_addresses(app, &entry, &cluster.settings).await?;
     if let Some((user, password)) = wish.login.clone() {

@@ -3,19 +3,19 @@
 use crate::{
     Actor, App,
     ops::{
-        create_cluster::{self, CreateCluster},
-        on_machines::{self, OnMachines},
+        clusters::create_cluster::{self, CreateCluster},
+        hosts::on_machines::{self, OnMachines},
         submit,
     },
-    plan::{self, members, placement::Placement, sizes},
+    plan::{self, clusters::sizes, hosts::placement::Placement, nodes::multi_primary},
     requests::{
         self,
-        machines::{self, Order, Ordered},
-        pitr, schedules,
+        backups::{pitr, schedules},
+        hosts::machines::{self, Order, Ordered},
     },
     state::{
-        clusters::{self, Deployment, MAX_REPLICAS},
-        engines, plans,
+        clusters::{self, Deployment, MAX_REPLICAS, plans},
+        hosts::engines,
     },
 };
 use mainstay_model::{
@@ -111,7 +111,7 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
         return Err(Error::invalid("locale", format!("{} sorts by bytes and does not support a locale", entry.title)));
     }
     new.locale.as_deref().map(locale::parse).transpose()?;
-    let set = plan::settings::read(&entry, &new.settings)?;
+    let set = plan::clusters::settings::read(&entry, &new.settings)?;
     if store::clusters::by_name(&mut *app.store.read().await?, &project.id, name.as_str()).await.is_ok() {
         return Err(Error::conflict(ErrorCode::NameTaken, format!("project {} already has a cluster named {name}", project.name)));
     }
@@ -124,7 +124,7 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
         version,
         mode,
         replicas,
-        shards: (mode == Mode::Sharded).then(|| new.shards.unwrap_or(plan::shards::LEAST_FOR_FAILOVER as u32)),
+        shards: (mode == Mode::Sharded).then(|| new.shards.unwrap_or(plan::nodes::shards::LEAST_FOR_FAILOVER as u32)),
         port: entry.default_port,
         plan,
         hosts: vec![],
@@ -136,10 +136,10 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
     };
     warnings.extend(installs(app, new, mode, download).await?);
     if mode == Mode::MultiPrimary {
-        warnings.extend(members::too_few(replicas + 1));
+        warnings.extend(multi_primary::too_few(replicas + 1));
         warnings.extend(entry.multi_primary_notes.clone());
     }
-    warnings.extend(deployment.shards.into_iter().flat_map(|shards| plan::shards::warnings(shards as usize, replicas as usize)));
+    warnings.extend(deployment.shards.into_iter().flat_map(|shards| plan::nodes::shards::warnings(shards as usize, replicas as usize)));
     warnings.extend(entry.backup_note.into_iter().chain(experimental));
     deployment.warnings = warnings;
     Ok((deployment, ordered))
@@ -154,7 +154,7 @@ async fn on_hosts(
     set: &BTreeMap<String, String>,
 ) -> Result<Vec<String>> {
     let Placement { mut warnings, hosts, .. } = hosts(app, project, deployment, new).await?;
-    requests::settings::check(app, (&deployment.engine, &deployment.version), &hosts, set, set).await?;
+    requests::clusters::settings::check(app, (&deployment.engine, &deployment.version), &hosts, set, set).await?;
     deployment.hosts = hosts;
     if app.agent.is_alone() {
         let host = app.description().await?.host;
@@ -221,7 +221,7 @@ pub async fn submit_planned(
         cluster.settings.insert(fitting.name.clone(), fitting.value);
         cluster.setup.reasons.insert(fitting.name, fitting.reason);
     }
-    cluster.settings.extend(plan::settings::read(&engines::get(app, &deployment.engine).await?, &new.settings)?);
+    cluster.settings.extend(plan::clusters::settings::read(&engines::get(app, &deployment.engine).await?, &new.settings)?);
     cluster.log = wal_archive(app, &cluster, &new).await?;
     cluster.allow_list = new.allow_list;
     let (shards, count) = (deployment.shards, deployment.replicas + 1);
@@ -283,7 +283,7 @@ pub async fn plan_backups(app: &App, project: &Project, deployment: &Deployment,
 /// What suits the plan or the machine, for settings of a new cluster that were not chosen.
 pub async fn for_new(app: &App, deployment: &Deployment, new: &NewCluster) -> Result<Vec<RecommendedSetting>> {
     let Deployment { engine, version, plan, hosts, .. } = deployment;
-    let mut all = requests::settings::recommended(app, (engine, version, plan.as_ref()), hosts, true).await?;
+    let mut all = requests::clusters::settings::recommended(app, (engine, version, plan.as_ref()), hosts, true).await?;
     all.retain(|r| !new.settings.contains_key(&r.name));
     Ok(all)
 }

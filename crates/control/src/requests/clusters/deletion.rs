@@ -2,7 +2,7 @@
 
 use crate::{
     Actor, App, app,
-    ops::delete::{cluster, final_backup},
+    ops::clusters::delete::{cluster, final_backup},
     requests::submit::submit,
     state::{
         backups,

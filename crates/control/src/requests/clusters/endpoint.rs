@@ -2,7 +2,7 @@
 
 use crate::{
     Actor, App,
-    ops::move_endpoint,
+    ops::clusters::move_endpoint,
     requests::submit::submit,
     state::clusters::{alive, managed},
 };
@@ -32,7 +32,7 @@ pub async fn move_endpoint(app: &App, by: &Actor, cluster: &Cluster) -> Result<O
 pub fn may_move_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
     alive(cluster).and_then(|()| managed(cluster))?;
     if cluster.is_sharded() {
-        crate::state::shards::check_endpoint_address(app.options.endpoint_address)?;
+        crate::state::nodes::shards::check_endpoint_address(app.options.endpoint_address)?;
     }
     match is_in_place(app, cluster) {
         false if !cluster.setup.node_endpoints.is_empty() && cluster.wanted == Wanted::Running => Err(Error::conflict(

@@ -2,8 +2,8 @@
 
 use crate::{
     App,
-    requests::impact,
-    state::{hosts, routes},
+    requests::clusters::impact,
+    state::{clusters::routes, hosts},
 };
 use mainstay_model::{
     Result,
@@ -39,7 +39,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
     let mut accounts = store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &cluster.id).await?;
     let (mut disabled, mut is_pooled) = (None, true);
     if let Some(name) = name {
-        let Account { user, password } = crate::requests::db_users::find(cluster, &accounts, name)?.clone();
+        let Account { user, password } = crate::requests::clusters::db_users::find(cluster, &accounts, name)?.clone();
         is_pooled = !user.replicates();
         disabled = user.disabled.then(|| format!("this user is disabled; to enable it: mainstay db-user enable {} {name}", cluster.name));
         accounts.user = Credentials { user: user.name, password, database: user.databases.into_iter().next().or(accounts.user.database) };

@@ -3,12 +3,14 @@
 use crate::{
     Actor, App,
     ops::{
-        add_host::{self, AddHost},
+        hosts::{
+            add_host::{self, AddHost},
+            upgrade_hosts::check_identity,
+        },
         submit::{subject_of, submission},
-        upgrade_hosts::check_identity,
     },
     plan,
-    state::{hosts, providers, ssh},
+    state::hosts::{self, providers, ssh},
 };
 use mainstay_drivers::ssh::{MachineFacts, Remote, SignIn};
 use mainstay_model::{
@@ -108,13 +110,14 @@ pub async fn plan(app: &App, wish: Wish, access: Access) -> Result<Planned> {
     let (reached, all) = (reach(app, &access).await?, hosts::all(app).await?);
     let (here, there) = reached.remote.addresses();
     refuse_used(&all, &reached.facts, (here, there), given)?;
-    plan::machines::check(&reached.facts, plan::machines::ARCH)?;
+    plan::hosts::machines::check(&reached.facts, plan::hosts::machines::ARCH)?;
     let known = all.first().and_then(|first| first.address);
     if known.is_none() && (fleet::reachable("ssh", here).is_err() || fleet::is_public(there) && !fleet::is_public(here)) {
         let why = "Mainstay does not know where that machine reaches it; start it once with `mainstay up --host-address IP`";
         return Err(Error::conflict(ErrorCode::NoHostAddress, why));
     }
-    let (address, installs_etcd) = (given.or(plan::machines::announced(known.unwrap_or(here), there)), installs_etcd(app, wish.no_etcd));
+    let (address, installs_etcd) =
+        (given.or(plan::hosts::machines::announced(known.unwrap_or(here), there)), installs_etcd(app, wish.no_etcd));
     let mut summary = vec![format!("Mainstay is installed on {} as a service, and joins as host {name}", access.login)];
     summary.extend(
         (!reached.has_own_key).then(|| "Mainstay's SSH key is added there; the key or password that you gave is not stored".into()),

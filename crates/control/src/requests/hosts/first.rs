@@ -63,7 +63,7 @@ async fn move_endpoints(tx: &mut Tx, first: &Host) -> Result<()> {
             .chain(pooled)
             .chain(cluster.setup.node_endpoints.values_mut())
         {
-            *address = crate::state::routes::address_on(address, first);
+            *address = crate::state::clusters::routes::address_on(address, first);
         }
         store::clusters::update(tx, &cluster).await?;
     }

@@ -3,8 +3,12 @@
 use crate::{
     App,
     state::{
-        host_tokens::{self, Invitation, Kept, hash, keep, tokens},
-        hosts, leaders, projects,
+        hosts::{
+            self,
+            host_tokens::{self, Invitation, Kept, hash, keep, tokens},
+        },
+        nodes::leaders,
+        people::projects,
     },
 };
 use mainstay_model::{
@@ -33,7 +37,7 @@ pub(super) fn refuse_taken(all: &[Host], name: &str, own: Option<&HostId>) -> Re
 
 /// A refused request does not use the token up.
 pub async fn join(app: &App, asked: Join, from: IpAddr) -> Result<Joined> {
-    crate::requests::coordination::admit(app, asked.protocol).await?;
+    crate::requests::hosts::coordination::admit(app, asked.protocol).await?;
     let (first, project) = (hosts::first(app).await?, projects::resolve(app, projects::DEFAULT).await?.id);
     let mut tx = app.store.begin_write().await?;
     let mut tokens = tokens(&mut tx, app.now()).await?;

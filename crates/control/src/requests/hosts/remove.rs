@@ -4,7 +4,10 @@ use super::{HostView, drain_to, show};
 use crate::{
     Actor, App, app,
     requests::nodes,
-    state::{forget_host::forget, leaders, placement},
+    state::{
+        hosts::{forget_host::forget, placement},
+        nodes::leaders,
+    },
 };
 use mainstay_model::{
     Error, ErrorCode, OperationId, Result,

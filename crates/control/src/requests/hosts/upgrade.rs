@@ -4,11 +4,11 @@ use super::resolve;
 use crate::{
     Actor, App,
     ops::{
+        hosts::upgrade_hosts::{self, UpgradeHosts},
         submit::{subject_of, submission},
-        upgrade_hosts::{self, UpgradeHosts},
     },
     plan,
-    state::{hosts, topology::nodes_on},
+    state::{clusters::topology::nodes_on, hosts},
 };
 use futures::future::try_join_all;
 use mainstay_model::{Error, ErrorCode, OperationId, ProjectId, Result, fleet::Host};
@@ -49,7 +49,7 @@ async fn is_outdated(app: &App, host: &Host) -> Result<bool> {
         return Err(Error::conflict(ErrorCode::VersionMismatch, why));
     }
     let (_, facts) = upgrade_hosts::connect(app, host).await?;
-    plan::machines::check(&facts, plan::machines::ARCH).map_err(|e| e.context(&host.name))?;
+    plan::hosts::machines::check(&facts, plan::hosts::machines::ARCH).map_err(|e| e.context(&host.name))?;
     Ok(!facts.runs_program)
 }
 

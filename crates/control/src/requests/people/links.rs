@@ -2,11 +2,8 @@
 
 use crate::{
     Actor, App,
-    requests::{
-        people::{passwords, sessions, wrong},
-        tokens,
-    },
-    state::projects,
+    requests::people::{passwords, sessions, tokens, wrong},
+    state::people::projects,
 };
 use mainstay_model::{
     Error, ErrorCode, Kind, LinkId, Result, Role, Secret, UserId,

@@ -3,10 +3,7 @@
 use crate::{
     Actor, App,
     app::Person,
-    requests::{
-        people::{passwords, wrong},
-        tokens,
-    },
+    requests::people::{passwords, tokens, wrong},
 };
 use mainstay_model::{
     Error, ErrorCode, Kind, Result, Role, Secret, SessionId, Time, UserId,

@@ -2,7 +2,7 @@
 
 use crate::{
     Actor, App, app,
-    ops::extract,
+    ops::restores::extract,
     requests::{
         self,
         restores::{
@@ -11,7 +11,10 @@ use crate::{
         },
         submit::submit,
     },
-    state::{clusters::running, engines, hosts, topology::Topology},
+    state::{
+        clusters::{running, topology::Topology},
+        hosts::{self, engines},
+    },
 };
 use mainstay_drivers::{extract::Part, storage::SNAPSHOT};
 use mainstay_model::{Error, ErrorCode, NodeId, OperationId, ProjectId, Result, Time, cluster::Cluster};
@@ -55,7 +58,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
     let to = request.source.to.as_deref().ok_or_else(|| Error::invalid("to", "choose the cluster that gets the copy"))?;
     let target = requests::clusters::resolve(app, project, to).await.map_err(|e| e.with_field("to"))?;
     running(&target)?;
-    crate::state::shards::refuse(&target, "single keys cannot be restored into it", "restore them into a cluster without shards")?;
+    crate::state::nodes::shards::refuse(&target, "single keys cannot be restored into it", "restore them into a cluster without shards")?;
     let Source { backup, replay } = source::find(app, project, &request.source).await?;
     check_engine_for_rows(&backup, &target.engine, &target.version)?;
     supported(app, &backup.engine).await?;

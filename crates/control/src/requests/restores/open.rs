@@ -2,13 +2,13 @@
 
 use crate::{
     Actor, App,
-    ops::{open_backup, submit},
+    ops::{restores::open_backup, submit},
     requests::restores::{
         extract::supported,
         planning::refuse_without_space,
         source::{self, RestoreRequest, Source},
     },
-    state::topology::Topology,
+    state::clusters::topology::Topology,
 };
 use futures::StreamExt;
 use mainstay_drivers::{engine::NodePlan, storage::SNAPSHOT};

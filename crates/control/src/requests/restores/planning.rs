@@ -2,20 +2,24 @@
 
 use crate::{
     App,
-    ops::{
+    ops::restores::{
+        group_barrier::{GATHER, MEET},
         restore_in_place, restore_new,
-        together::{GATHER, MEET},
     },
     plan::{
-        builds::lost_extensions,
-        damage,
-        restore::{self, Action, RestorePlan},
+        backups::damage,
+        hosts::builds::lost_extensions,
+        restores::restore::{self, Action, RestorePlan},
     },
     requests::{
         self,
         restores::source::{self, RestoreRequest, Source},
     },
-    state::{self, engines, hosts, topology::Topology},
+    state::{
+        self,
+        clusters::topology::Topology,
+        hosts::{self, engines},
+    },
 };
 use mainstay_drivers::{storage::SNAPSHOT, upgrade::order};
 use mainstay_model::{
@@ -152,7 +156,7 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     let mut plan = base(&source, &copy, target.name.as_str(), action, restore_in_place::RestoreInPlace::STEPS);
     plan.loses.push(format!("all changes to {} since {} are lost", target.name, plan.recovery_point));
     plan.loses.extend(source.emptied());
-    plan.loses.extend(state::slots::lost_with_data(app, &target.id).await?);
+    plan.loses.extend(state::clusters::slots::lost_with_data(app, &target.id).await?);
     let contents = backup.facts.as_ref().and_then(|facts| facts.contents.as_ref());
     plan.loses.extend(contents.map(|contents| format!("only what the backup has remains: {contents}")));
     plan.warnings.extend(restore::other_build(&backup.engine_version, upgrade.as_ref().map_or(&target.version, |to| &to.version)));
@@ -174,8 +178,8 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
         plan.warnings.push("the safety backup does not have what is written while the restore runs; only the kept data has it".into());
     }
     let accounts = store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &target.id).await?;
-    let returning = state::db_users::returning(app, backup, plan.until, &accounts).await?;
-    plan.warnings.extend(crate::plan::db_users::returning(target.name.as_str(), &returning));
+    let returning = state::restores::db_users::returning(app, backup, plan.until, &accounts).await?;
+    plan.warnings.extend(crate::plan::restores::db_users::returning(target.name.as_str(), &returning));
     let names = AccountNames { user: accounts.user.user, database: accounts.user.database };
     plan.warnings.extend(engine_warnings(app, backup, names, &target.settings, target.setup.shards.len().max(1) as u32).await?);
     let basis = format!("{:?}/{is_stopped}/{:?}", target.primary, topology.nodes.iter().map(|n| &n.id).collect::<Vec<_>>());
@@ -206,7 +210,7 @@ async fn newer_release(app: &App, topology: &Topology, backup: &Backup) -> Resul
     if version == cluster.version {
         return Ok(None);
     }
-    state::builds::require(app, &version, &[topology.primary()?.host.clone()]).await?;
+    state::hosts::builds::require(app, &version, &[topology.primary()?.host.clone()]).await?;
     let found = app.agent.look(&PlanUpgrade { plan: topology.primary_plan()?, version: Some(version) }).await?;
     Ok(Some(Release { version: found.version, settings: found.settings }))
 }
@@ -238,7 +242,7 @@ async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, ne
     plan.warnings.extend(engine_warnings(app, &source.backup, names, &settings, shards.unwrap_or(1)).await?);
     if let Some(shards) = shards {
         plan.warnings.push(format!("{} gets {}, each with one node", plan.target, mainstay_model::text::count(shards, "shard")));
-        plan.warnings.extend(crate::plan::shards::warnings(shards as usize, 0));
+        plan.warnings.extend(crate::plan::nodes::shards::warnings(shards as usize, 0));
     }
     let basis = origin.as_ref().map(|c| format!("{:?}/{:?}", c.settings, c.allow_list));
     let (hash, until) =

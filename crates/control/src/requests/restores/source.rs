@@ -2,9 +2,9 @@
 
 use crate::{
     App,
-    plan::damage,
-    requests::{self, pitr},
-    state::{self, storages, wal_archive},
+    plan::backups::damage,
+    requests::{self, backups::pitr},
+    state::{self, backups::wal_archive, storages},
 };
 use mainstay_drivers::storage::SNAPSHOT;
 use mainstay_model::{
@@ -81,7 +81,7 @@ pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreReques
         });
     }
     if let Some(backup) = &named {
-        state::engines::refuse_attached(app, backup).await?;
+        state::hosts::engines::refuse_attached(app, backup).await?;
     }
     let Some(until) = &request.until else {
         let backup =

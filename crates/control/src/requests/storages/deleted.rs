@@ -2,9 +2,12 @@
 
 use crate::{
     Actor, App,
-    ops::{submit, undelete_storage},
-    plan::{deletions, storage},
-    state::{repositories, self_backup, storages},
+    ops::{storages::undelete_storage, submit},
+    plan::storages::{deletions, place},
+    state::{
+        backups::self_backup,
+        storages::{self, repositories},
+    },
 };
 use mainstay_drivers::{storage::Place, versions::Expected};
 use mainstay_model::{
@@ -30,7 +33,7 @@ pub fn past_time(text: &str, now: Time) -> Result<Time> {
 
 /// The row of the storage's check; `None` if it keeps no versions.
 pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> {
-    if !matches!(storage::place_of(row)?, Place::S3(place) if place.as_of.is_none()) {
+    if !matches!(place::place_of(row)?, Place::S3(place) if place.as_of.is_none()) {
         return Ok(None);
     }
     let storage = storages::spec(&app.store, row).await?;
@@ -83,7 +86,7 @@ async fn expected(app: &App, row: &StorageRow) -> Result<Vec<Expected>> {
 
 /// The time that [`undelete`] would use, or why it would refuse.
 pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> Result<Time> {
-    let place = storage::place_of(row)?;
+    let place = place::place_of(row)?;
     let asked = as_of.map(|text| past_time(text, app.now())).transpose()?;
     let missing = || Error::invalid("as_of", format!("a time is required; `mainstay storage check {}` suggests one", row.name));
     place.clone().at(Some(app.now())).map_err(|e| e.with_field("storage"))?;
@@ -94,7 +97,7 @@ pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> 
     // Two storages in the same place would delete each other's backups.
     let is_same = |other: &Place| other.as_of().is_none() && other.is_same_as(&place);
     let rows = storages::list(app, &row.project).await?;
-    match rows.iter().find(|other| other.edition == row.edition && storage::place_of(other).is_ok_and(|other| is_same(&other))) {
+    match rows.iter().find(|other| other.edition == row.edition && place::place_of(other).is_ok_and(|other| is_same(&other))) {
         None => Ok(time),
         Some(other) => {
             let run = format!("mainstay storage undelete {} {}", other.name, deletions::flag(time));

@@ -6,7 +6,7 @@
 
 use crate::{
     Actor, App,
-    ops::{rekey_storage, submit},
+    ops::{storages::rekey_storage, submit},
 };
 use mainstay_model::{OperationId, Result, StorageId, text::count};
 use mainstay_operations::Lock;

@@ -3,7 +3,7 @@
 use crate::{
     Actor, App,
     ops::{
-        repair_storage::{RepairStorage, State},
+        storages::repair_storage::{RepairStorage, State},
         submit,
     },
 };

@@ -1,0 +1,359 @@
+//! Back up: choose a node, read its data once into all storages, record what was verified.
+//!
+//! All copies are of the same point in time. If a storage does not respond, its copy is made later from a good copy,
+//! not from the node, whose data has changed since.
+//!
+//! The backup's row is written together with the operation. It ends as completed if every copy was verified, as partial
+//! if some were, else as failed.
+
+pub(crate) use crate::state::backups::settle;
+
+use crate::{
+    App,
+    app::{act, act_on},
+    ops::{
+        backups::{delete_snapshots::delete_unfinished, source_node},
+        nodes::shard_steps,
+    },
+    plan::{
+        backups::{base_backup, damage, preflight, suspicious},
+        nodes::candidate,
+    },
+    state::{
+        backups::{self, schedules},
+        clusters::{topology::Topology, unlogged},
+        monitoring::probe,
+        nodes::shards,
+        storages::{repositories, write_queue},
+    },
+};
+use mainstay_drivers::{
+    engine::NodePlan,
+    storage::{Depth, Stored},
+};
+use mainstay_model::{
+    BackupId, ClusterId, Error, ErrorCode, NodeId, Result, StorageId,
+    backup::{Backup, BackupKind, BackupStatus, Copy, Proof, ReadFrom},
+    node::{EngineState, Position},
+    output,
+};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::{BuildOn, Cancel, Capture, CopySnapshot, GroupBarrier, LagLimits, WaitFor};
+use mainstay_store as store;
+use mainstay_store::{Paging, restores::RestoreFilter};
+use serde::{Deserialize, Serialize};
+
+/// How long a replica may take to reach the primary's position. After it, the backup reads from the primary.
+const REPLICA_CATCH_UP_MS: u64 = 5_000;
+/// How often a storage that does not respond is tried before the backup goes on without it.
+const TRIES: u32 = 3;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub backup: BackupId,
+    pub from: ReadFrom,
+    pub source: Option<NodeId>,
+    /// Set for the backup of a group: all members are captured at the same point in time.
+    #[serde(default, rename = "party")]
+    pub barrier: Option<GroupBarrier>,
+    /// Whether all data is stored again, without reference to an earlier backup.
+    #[serde(default)]
+    pub full: bool,
+    /// How often the capture was tried.
+    #[serde(default)]
+    pub tries: u32,
+    /// Set after a replica fell too far behind while it was read.
+    #[serde(default)]
+    pub from_primary: bool,
+    /// The result of each storage, good ones first.
+    pub results: Vec<(StorageId, Result<Stored, Error>)>,
+}
+
+impl State {
+    pub fn new(cluster: &ClusterId, backup: &BackupId, from: ReadFrom) -> State {
+        State {
+            cluster: cluster.clone(),
+            backup: backup.clone(),
+            from,
+            source: None,
+            barrier: None,
+            full: false,
+            tries: 0,
+            from_primary: false,
+            results: vec![],
+        }
+    }
+}
+
+impl State {
+    /// If the replica fell too far behind, the next attempt reads from the primary.
+    fn look_elsewhere(&mut self, e: &Error, topology: &Topology) {
+        if e.code == ErrorCode::SourceBehind {
+            self.from_primary = true;
+            self.source = topology.primary().ok().map(|p| p.id.clone());
+        }
+    }
+}
+
+steps! {
+    ChooseSource = effect("choose_source", "Choose an up-to-date node to read from", no_undo("only looks")),
+    Capture = effect("capture", "Read the data once, write it to every storage, and verify it", undo),
+    Record = db("record", "Record the backup", no_undo("its row says how it ended")),
+}
+
+pub struct BackUp;
+
+impl Operation for BackUp {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "back_up";
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::ChooseSource => {
+                preflight::clock_is_sane(cx.world.now(), last_good(cx, s).await?.as_ref())?;
+                choose_source(cx, s).await
+            }
+            Effect::Capture => capture(cx, s).await,
+        }
+    }
+
+    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(cx, tx, s).await
+    }
+
+    async fn undo(&self, UndoEffect::Capture: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        undo_capture(cx, s).await
+    }
+
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        cx.world.dirty.nudge(&s.cluster);
+        let Some(why) = end.failure() else { return Ok(()) };
+        let mut backup = store::backups::get(tx, &s.backup).await?;
+        (backup.status, backup.error, backup.finished_at) = (BackupStatus::Failed, Some(why.clone()), Some(cx.world.now()));
+        for copy in &mut backup.copies {
+            (copy.status, copy.snapshot) = (BackupStatus::Failed, None);
+            copy.error.get_or_insert(why.clone());
+        }
+        store::backups::update(tx, &backup).await?;
+        release_schedule(cx, tx, &backup).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfBackup { backup: s.backup.clone() }
+    }
+}
+
+async fn last_good(cx: &Cx<App>, s: &State) -> Result<Option<Backup>> {
+    store::backups::last_good(&mut *cx.world.store.read().await?, &s.cluster).await
+}
+
+async fn choose_source(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    if topology.cluster.is_sharded() {
+        return shard_steps::readable(cx, &topology).await.map(|()| s.source = topology.cluster.primary.clone());
+    }
+    let seen = source_node::wait_for_primary(cx, &topology).await?;
+    let primary = topology.primary()?.clone();
+    s.source = Some(primary.id.clone());
+    let may_replace = !seen.serves() && s.from == ReadFrom::Replica && s.barrier.is_none();
+    if let Some(replica) = source_node::best_replica(&cx.world, &topology).filter(|_| may_replace) {
+        s.source = Some(replica);
+        return Ok(());
+    }
+    if seen.missing {
+        // Only a restore can help, and it must not wait for this backup.
+        return Err(Error::conflict(ErrorCode::NoData, format!("{} {}", primary.name, seen.detail.unwrap_or_default())));
+    }
+    let Some(position) = seen.position.clone().filter(|_| s.from == ReadFrom::Replica && !s.from_primary) else {
+        return Ok(());
+    };
+    let fit = topology.replicas().filter(|n| n.phase.is_none() && candidate::may_capture(&cx.world.observed(&n.id), &seen));
+    for replica in fit {
+        if reaches(cx, &topology, replica, &position).await {
+            s.source = Some(replica.id.clone());
+            return Ok(());
+        }
+    }
+    Ok(())
+}
+
+/// Whether the replica reaches the primary's current position. The backup must contain everything that was written
+/// before it was requested.
+async fn reaches(cx: &Cx<App>, topology: &Topology, replica: &mainstay_model::node::Node, position: &Position) -> bool {
+    let Ok(plan) = topology.plan(replica) else { return false };
+    act(cx, WaitFor { plan, position: position.clone(), timeout_ms: REPLICA_CATCH_UP_MS }).await.is_ok()
+}
+
+async fn capture(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.world, &s.backup).await?;
+    s.results.retain(|(_, r)| r.is_ok());
+    let missing = |c: &&Copy| !s.results.iter().any(|(storage, _)| *storage == c.storage);
+    let missing: Vec<StorageId> = backup.copies.iter().filter(missing).map(|c| c.storage.clone()).collect();
+    let by_itself = backup.kind == BackupKind::Scheduled;
+    let turn = write_queue::take(cx, by_itself, s.barrier.as_ref().map(|p| p.id.as_str()), &missing).await?;
+    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    probe::look(&cx.world, &topology).await?;
+    let is_up = s.source.as_ref().is_some_and(|source| cx.world.observed(source).serves());
+    if turn.waited || !is_up || topology.cluster.is_sharded() {
+        // The node chosen before the wait may no longer be suitable.
+        choose_source(cx, s).await?;
+        topology = Topology::load(&cx.world, &s.cluster).await?;
+        topology.cluster = shards::as_seen(&cx.world, topology.cluster);
+    }
+    let source = s.source.clone().unwrap_or(topology.primary()?.id.clone());
+    let plan = topology.plan_of(&source)?;
+    s.tries += 1;
+    let good = s.results.iter().find_map(|(storage, r)| Some((storage.clone(), r.as_ref().ok()?.snapshot.clone())));
+    let results = match good {
+        None => read_once(cx, s, &topology, plan, &backup, &missing).await.inspect_err(|e| s.look_elsewhere(e, &topology))?,
+        Some((storage, snapshot)) => copy_from(cx, &backup, &storage, &snapshot, &missing).await?,
+    };
+    s.results.extend(missing.into_iter().zip(results));
+    verdict(s)
+}
+
+async fn read_once(
+    cx: &Cx<App>,
+    s: &State,
+    topology: &Topology,
+    plan: NodePlan,
+    backup: &Backup,
+    storages: &[StorageId],
+) -> Result<Vec<Result<Stored>>> {
+    let mut repositories = vec![];
+    for storage in storages {
+        repositories.push(repositories::repository(&cx.world, &topology.cluster, storage).await?);
+    }
+    let made = store::backups::of_cluster(&mut *cx.world.store.read().await?, &s.cluster).await?;
+    let expected = storages.iter().map(|storage| preflight::expected(&made, storage)).collect();
+    let shards = shard_steps::sources(topology)?;
+    let giving_way = if shards.is_empty() { giving_way(cx, topology, &plan)? } else { None };
+    let base = if s.full { None } else { base_backup::choose(&made, storages, &plan.name) };
+    let base = base.map(|c| BuildOn { backup: c.backup, snapshots: c.snapshots });
+    let (label, barrier) = (backups::label(backup), s.barrier.clone());
+    let is_replica = plan.id != topology.primary()?.id && shards.is_empty();
+    let verb = Capture { plan, repositories, label, barrier, base, giving_way, expected, shards };
+    let mut results =
+        or_cancelled(cx, async { if verb.shards.is_empty() { act(cx, verb).await } else { act_on(cx, None, verb).await } }).await?;
+    // Unlogged tables are always empty on a replica: only the primary knows whether they have rows.
+    let unlogged = if is_replica { unlogged::unlogged(&cx.world, topology).await } else { vec![] };
+    if !unlogged.is_empty() {
+        results.iter_mut().flatten().for_each(|stored| stored.facts.unlogged.clone_from(&unlogged));
+    }
+    Ok(results)
+}
+
+/// How far the node may fall behind while it is read. `None` for a primary, or if the primary is down.
+fn giving_way(cx: &Cx<App>, topology: &Topology, plan: &NodePlan) -> Result<Option<LagLimits>> {
+    let (primary, options) = (topology.primary()?, &cx.world.options);
+    if plan.id == primary.id || cx.world.observed(&primary.id).state != EngineState::Ready {
+        return Ok(None);
+    }
+    Ok(Some(LagLimits {
+        primary: topology.plan(primary)?,
+        lag_bytes: options.backup_lag_bytes,
+        lag_seconds: options.backup_lag_seconds,
+        wait_seconds: options.backup_pause_seconds,
+    }))
+}
+
+async fn copy_from(cx: &Cx<App>, backup: &Backup, good: &StorageId, snapshot: &str, storages: &[StorageId]) -> Result<Vec<Result<Stored>>> {
+    let (from, mut results) = (repositories::repository_of(&cx.world, backup, good).await?, vec![]);
+    for storage in storages {
+        let to = repositories::repository_of(&cx.world, backup, storage).await?;
+        let verb = CopySnapshot { from: from.clone(), snapshot: snapshot.into(), to, backup: backup.id.clone() };
+        results.push(or_cancelled(cx, async { Ok(act(cx, verb).await) }).await?);
+    }
+    Ok(results)
+}
+
+async fn or_cancelled<T>(cx: &Cx<App>, work: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::select! {
+        done = work => done,
+        () = cx.cancelled() => Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
+    }
+}
+
+/// Whether the capture is over or must be repeated. A storage that does not respond is tried again, up to `TRIES`
+/// times; then the backup goes on without it if another storage has a copy. A storage that was silent for a minute is
+/// not tried again.
+fn verdict(s: &State) -> Result<()> {
+    let passes = |e: &Error| e.is_transient() && e.code != ErrorCode::StorageSilent;
+    let errors: Vec<&Error> = s.results.iter().filter_map(|(_, r)| r.as_ref().err()).collect();
+    let none = errors.len() == s.results.len();
+    match errors.iter().find(|e| passes(e)).or(errors.first()) {
+        Some(e) if e.code == ErrorCode::StorageSilent && none => Err(Error::failed(ErrorCode::StorageSilent, e.message.clone())),
+        Some(e) if e.code == ErrorCode::StorageStuck && none && s.tries >= TRIES => {
+            Err(Error::failed(ErrorCode::StorageStuck, format!("{}, {TRIES} times", e.message)))
+        }
+        Some(e) if none || passes(e) && s.tries < TRIES => Err((*e).clone()),
+        _ => Ok(()),
+    }
+}
+
+/// Stops the backup and deletes what it has published.
+async fn undo_capture(cx: &Cx<App>, s: &State) -> Result<()> {
+    for host in cx.world.agent.answering() {
+        act_on(cx, host.as_ref(), Cancel { operation: cx.operation.to_string() }).await?;
+    }
+    let backup = backups::get(&cx.world, &s.backup).await?;
+    for copy in &backup.copies {
+        let stored = s.results.iter().any(|(storage, result)| *storage == copy.storage && result.is_ok());
+        delete_unfinished(cx, &backup, &copy.storage, stored).await?;
+    }
+    Ok(())
+}
+
+async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+    let mut backup = store::backups::get(tx, &s.backup).await?;
+    let restored = RestoreFilter { target: Some(s.cluster.clone()), ..RestoreFilter::default() };
+    let restores = store::restores::list(tx, &restored, &Paging::default()).await?.items;
+    let last_good = store::backups::last_good(tx, &s.cluster).await?;
+    let previous = backups::compared_with(tx, last_good, &restores).await?;
+    for (storage, result) in &s.results {
+        if let Some(copy) = backup.copies.iter_mut().find(|c| &c.storage == storage) {
+            record_copy(copy, result);
+        }
+    }
+    if let Some(stored) = s.results.iter().find_map(|(_, r)| r.as_ref().ok()) {
+        backup.data_bytes = Some(stored.data_bytes);
+        backup.engine_version = stored.facts.pinned_version();
+        backup.checks.clone_from(&stored.checks);
+        let doubt = suspicious::suspicious(stored.data_bytes, &stored.facts, previous.as_ref());
+        let damage = damage::damaged(&stored.facts);
+        backup.proof = if doubt.is_some() || damage.is_some() { Proof::Suspicious } else { Proof::Verified };
+        if let Some(damage) = damage {
+            backup.checks.push(mainstay_model::backup::Check::new(damage::PAGES, false, damage));
+        } else if let Some(why) = doubt {
+            // Only a restore test can confirm or clear the suspicion, so one is started now.
+            cx.world.signals.drill_ended.notify_one();
+            backup.checks.push(mainstay_model::backup::Check::new(suspicious::PLAUSIBLE, false, why));
+        }
+        backup.facts = Some(stored.facts.clone());
+    }
+    settle(&mut backup);
+    backup.finished_at = Some(cx.world.now());
+    store::backups::update(tx, &backup).await?;
+    release_schedule(cx, tx, &backup).await
+}
+
+/// Lets a scheduled run start that waits for this backup. Runs of a group's schedule wait for all members.
+async fn release_schedule(cx: &Cx<App>, tx: &mut Tx, backup: &Backup) -> Result<()> {
+    schedules::release_next_run(&cx.world, tx, backup.schedule.as_ref().filter(|_| backup.part_of.is_none())).await
+}
+
+pub(crate) fn record_copy(copy: &mut Copy, result: &Result<Stored, Error>) {
+    match result {
+        Ok(stored) => {
+            (copy.status, copy.snapshot) = (BackupStatus::Completed, Some(stored.snapshot.clone()));
+            (copy.added_bytes, copy.verified_at, copy.error) = (Some(stored.added_bytes), Some(stored.verified_at), None);
+        }
+        Err(e) => (copy.status, copy.error) = (BackupStatus::Failed, Some(e.message.clone())),
+    }
+}
+
+/// How thoroughly a verification reads a snapshot.
+pub const DEPTH: Depth = Depth::Data;

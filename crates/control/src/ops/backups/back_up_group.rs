@@ -1,0 +1,175 @@
+//! Back up a group: one backup of each member, all at the same point in time.
+//!
+//! Each member's backup is an operation with its own cluster lock. All are submitted in one transaction, so either all
+//! start or none. The agent synchronizes them. This operation waits for all, and cancels the others if one fails.
+
+use crate::{
+    App,
+    ops::{backups::child_backup, restores::group_barrier},
+    state::backups::{
+        copies, group_backups,
+        groups::{self, HOLD_MS},
+        schedules,
+    },
+};
+use futures::future::{select_all, try_join_all};
+use mainstay_model::{
+    Error, ErrorCode, GroupBackupId, Result, StorageId,
+    backup::{Backup, BackupKind},
+    cluster::Cluster,
+    group::{GroupBackup, GroupBackupStatus, Part},
+    output,
+};
+use mainstay_operations::{Cx, End, Operation, Status, Tx, View, steps};
+use mainstay_rpc::verbs::GroupBarrier;
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+pub(crate) async fn begin_parts(app: &App, tx: &mut Tx, whole: &mut GroupBackup, rows: Vec<(Cluster, Backup)>, by: &str) -> Result<()> {
+    let id = format!("{}/{}", whole.id, whole.round);
+    let members = rows.iter().map(|(cluster, _)| cluster.setup.shards.len().max(1)).sum();
+    let barrier = GroupBarrier { id, members, gather_ms: app.options.group_gather_ms, hold_ms: HOLD_MS };
+    whole.parts.clear();
+    for (cluster, mut backup) in rows {
+        backup.part_of = Some(whole.id.clone());
+        let operation = child_backup::begin_in_group(app, tx, &cluster, &backup, by, barrier.clone()).await?;
+        whole.parts.push(Part { cluster: cluster.id, cluster_name: cluster.name.to_string(), backup: backup.id, operation });
+    }
+    Ok(())
+}
+
+/// Starts again with all members after they could not be synchronized. Finished backups of the previous round stay, as
+/// normal backups of their clusters.
+pub(crate) async fn begin_anew(app: &App, whole: &GroupBackup, by: &str) -> Result<GroupBackup> {
+    let group = store::groups::get(&mut *app.store.read().await?, &whole.group).await?;
+    let mut rows = groups::rows(app, &group, whole).await?;
+    let by_storage = whole.copy_retention.iter().filter_map(|(id, days)| Some((StorageId::parse(id)?, *days))).collect();
+    for (_, backup) in rows.iter_mut().filter(|_| whole.schedule.is_some()) {
+        (backup.kind, backup.schedule) = (BackupKind::Scheduled, whole.schedule.clone());
+        backup.retention.clone_from(&whole.retention);
+        copies::lapse(backup, &by_storage);
+    }
+    let mut whole = GroupBackup { round: whole.round + 1, ..whole.clone() };
+    let mut tx = app.store.begin_write().await?;
+    begin_parts(app, &mut tx, &mut whole, rows, by).await?;
+    store::groups::update_backup(&mut tx, &whole).await?;
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok(whole)
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub backup: GroupBackupId,
+}
+
+steps! {
+    Parts = effect("parts", "Back up all members at the same point in time", undo),
+    Record = db("record", "Record the group backup", no_undo("its row says how it ended")),
+}
+
+pub struct BackUpGroup;
+
+/// How often the members are started.
+const ROUNDS: u32 = 3;
+/// Errors of a member that only failed because the others did not arrive.
+const MISSED: [ErrorCode; 3] = [ErrorCode::GroupIncomplete, ErrorCode::GroupBroken, ErrorCode::HoldLost];
+
+impl Operation for BackUpGroup {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "back_up_group";
+
+    async fn effect(&self, Effect::Parts: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        parts(cx, s).await
+    }
+
+    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(cx, tx, s).await
+    }
+
+    async fn undo(&self, UndoEffect::Parts: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        end_all(cx, &load(cx, s).await?).await
+    }
+
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match end.failure() {
+            Some(why) => settle(cx, tx, s, Some(why)).await,
+            None => Ok(()),
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfGroupBackup { group_backup: s.backup.clone() }
+    }
+}
+
+async fn load(cx: &Cx<App>, s: &State) -> Result<GroupBackup> {
+    store::groups::backup(&mut *cx.world.store.read().await?, &s.backup).await
+}
+
+/// Waits for all members, and starts again if they could not be synchronized, for example because Mainstay was
+/// restarted in between.
+async fn parts(cx: &Cx<App>, s: &State) -> Result<()> {
+    let mut whole = load(cx, s).await?;
+    loop {
+        let members: Vec<_> = whole.parts.iter().map(|part| part.operation.clone()).collect();
+        let Err(e) = group_barrier::waiting(cx, &members, together(cx, &whole)).await else { return Ok(()) };
+        end_all(cx, &whole).await?;
+        if !MISSED.contains(&e.code) || whole.round + 1 >= ROUNDS {
+            return Err(Error::failed(ErrorCode::PartFailed, e.message));
+        }
+        whole = begin_anew(&cx.world, &whole, cx.operation.as_str()).await?;
+    }
+}
+
+/// Fails with the first member that fails, as the others can only wait for it.
+async fn together(cx: &Cx<App>, whole: &GroupBackup) -> Result<()> {
+    let mut left: Vec<_> = whole.parts.iter().map(|part| Box::pin(outcome(cx, part))).collect();
+    while !left.is_empty() {
+        let (ended, _, rest) = tokio::select! {
+            ended = select_all(left) => ended,
+            () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
+        };
+        ended?;
+        left = rest;
+    }
+    Ok(())
+}
+
+async fn outcome(cx: &Cx<App>, part: &Part) -> Result<()> {
+    let view = cx.world.runner.wait(&part.operation).await?;
+    if view.status == Status::Succeeded {
+        return Ok(());
+    }
+    let code = view.error.as_ref().map_or(ErrorCode::PartFailed, |e| e.code.clone());
+    Err(Error::failed(code, format!("the backup of {} {}: {}", part.cluster_name, word(&view), view.sentence)))
+}
+
+fn word(view: &View) -> &'static str {
+    match view.status {
+        Status::Stuck => "is stuck",
+        Status::Cancelled => "was cancelled",
+        _ => "failed",
+    }
+}
+
+/// Cancels all members and waits until they have ended.
+async fn end_all(cx: &Cx<App>, whole: &GroupBackup) -> Result<()> {
+    try_join_all(whole.parts.iter().map(|part| group_barrier::end(cx, &part.operation))).await.map(drop)
+}
+
+async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+    settle(cx, tx, s, None).await
+}
+
+/// Records the result: completed only if every member is.
+async fn settle(cx: &Cx<App>, tx: &mut Tx, s: &State, why: Option<String>) -> Result<()> {
+    let mut whole = store::groups::backup(tx, &s.backup).await?;
+    (whole.status, whole.finished_at) = (GroupBackupStatus::Failed, Some(cx.world.now()));
+    (whole.met, whole.error) = (why.is_none(), why);
+    let whole = group_backups::with_status(tx, whole).await?.whole;
+    store::groups::update_backup(tx, &whole).await?;
+    schedules::release_next_run(&cx.world, tx, whole.schedule.as_ref()).await
+}

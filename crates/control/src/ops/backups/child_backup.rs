@@ -1,0 +1,193 @@
+//! Backups that Mainstay makes for an operation, a group or the WAL archive.
+
+use crate::{
+    App,
+    ops::{backups::back_up, submit},
+    state::{
+        backups::{DEFAULT_RETENTION_DAYS, copies, copies_in, get, row},
+        storages,
+    },
+};
+use mainstay_model::{
+    BackupId, ClusterId, Error, ErrorCode, OperationId, Result, StorageId,
+    backup::{Backup, BackupKind, BackupStatus, ReadFrom},
+    cluster::Cluster,
+    log::Keeping,
+};
+use mainstay_operations::{Cx, Lock, Tx};
+use mainstay_rpc::verbs::{CheckStorage, GroupBarrier};
+use mainstay_store as store;
+use mainstay_store::storages::StorageRow;
+
+/// The description of such a backup.
+pub(crate) const BEGINS_WINDOW: &str = "base backup for point-in-time recovery";
+
+/// Starts the base backup that point-in-time recovery needs, into the storages of the WAL archive.
+pub(crate) async fn begin_for_log(app: &App, tx: &mut Tx, cluster: &Cluster, keeping: &Keeping) -> Result<BackupId> {
+    let copies = copies_in(tx, &keeping.storages).await?;
+    let days = keeping.keep_days.max(DEFAULT_RETENTION_DAYS);
+    let backup = row(app, cluster, BackupKind::Scheduled, BEGINS_WINDOW.into(), Some(days), copies);
+    begin(app, tx, cluster, &backup, "mainstay").await?;
+    Ok(backup.id)
+}
+
+/// Starts a backup of a node that has taken over without the control plane.
+pub(crate) async fn begin_after_failover(app: &App, tx: &mut Tx, cluster: &Cluster, storages: &[StorageId]) -> Result<()> {
+    let copies = copies_in(tx, storages).await?;
+    let backup = row(app, cluster, BackupKind::Promotion, "after a failover".into(), Some(DEFAULT_RETENTION_DAYS), copies);
+    write(app, tx, cluster, &backup, "mainstay", back_up::State::new(&cluster.id, &backup.id, ReadFrom::Primary)).await.map(drop)
+}
+
+/// A backup that another operation makes.
+#[derive(Clone)]
+pub(crate) struct Child {
+    pub kind: BackupKind,
+    pub description: String,
+    pub days: Option<i64>,
+    pub storages: Vec<StorageId>,
+}
+
+/// Makes a backup as part of another operation. It uses the first storage that works: those of the cluster's schedules,
+/// then `local`. A repeated step with the same `key` continues the same backup. An error unless the backup completes.
+pub(crate) async fn child(
+    cx: &Cx<App>,
+    cluster: &ClusterId,
+    key: &str,
+    kind: BackupKind,
+    description: String,
+    days: Option<i64>,
+    from: ReadFrom,
+) -> Result<BackupId> {
+    let places = copies::first_places(&cx.world, cluster).await?;
+    let child = |storage: &StorageRow| Child { kind, description: description.clone(), days, storages: vec![storage.id.clone()] };
+    let own_key = |n: usize, row: &StorageRow| if n == 0 { key.to_string() } else { format!("{key}/{}", row.id) };
+    // A backup that was started before this step was interrupted is continued first.
+    let (mut begun, mut fresh) = (vec![], vec![]);
+    for (n, row) in places.iter().enumerate() {
+        let key = own_key(n, row);
+        if is_begun(cx, &key).await? { begun.push((key, row)) } else { fresh.push((key, row)) }
+    }
+    let choice = if begun.is_empty() { places.len() } else { 1 };
+    let mut failed: Vec<Error> = vec![];
+    for (key, row) in begun.into_iter().chain(fresh) {
+        let made = match answers(cx, row, choice).await {
+            Ok(()) => child_into(cx, cluster, &key, child(row), from).await,
+            Err(e) => Err(e),
+        };
+        match made {
+            Err(e) if !cx.is_cancelled() => failed.push(e.context(format!("storage {}", row.name))),
+            made => return made,
+        }
+    }
+    let all: Vec<String> = failed.iter().map(|e| e.message.clone()).collect();
+    let last = failed.pop().unwrap_or_else(|| Error::conflict(ErrorCode::NoStorage, "no storage is available for the backup"));
+    Err(Error { message: format!("the backup failed: {}", all.join("; ")), ..last })
+}
+
+/// After the cluster's data was replaced by other data, which no earlier backup has. The cluster serves already, so a storage
+/// that fails now is a warning.
+pub(crate) async fn of_new_data(cx: &Cx<App>, cluster: &ClusterId, why: String, warnings: &mut Vec<String>) -> Option<BackupId> {
+    let days = Some(cx.world.options.final_backup_days);
+    match child(cx, cluster, "new-data", BackupKind::Scheduled, why, days, ReadFrom::Primary).await {
+        Ok(backup) => Some(backup),
+        Err(e) => {
+            warnings.push(format!("back up the cluster now: {}", e.message));
+            None
+        }
+    }
+}
+
+/// Checks the storage first if there are others to choose from.
+async fn answers(cx: &Cx<App>, row: &StorageRow, choice: usize) -> Result<()> {
+    if choice < 2 {
+        return Ok(());
+    }
+    let storage = storages::spec(&cx.world.store, row).await?;
+    let report = cx.world.agent.look(&CheckStorage { storage }).await?;
+    match report.rows.iter().find(|r| r.failed()) {
+        None => Ok(()),
+        Some(bad) => {
+            Err(Error::unavailable(ErrorCode::StorageUnwell, format!("the storage failed the check \"{}\": {}", bad.name, bad.detail)))
+        }
+    }
+}
+
+async fn is_begun(cx: &Cx<App>, key: &str) -> Result<bool> {
+    let mut conn = cx.world.store.read().await?;
+    let kept = store::kv::get(&mut conn, &owner(cx, key)).await?;
+    match kept.as_deref().and_then(BackupId::parse) {
+        Some(id) => Ok(store::backups::get(&mut conn, &id).await?.status != BackupStatus::Failed),
+        None => Ok(false),
+    }
+}
+
+/// Makes a backup into all these storages as part of another operation.
+pub(crate) async fn child_into(cx: &Cx<App>, cluster: &ClusterId, key: &str, new: Child, from: ReadFrom) -> Result<BackupId> {
+    let id = reserve_child(cx, cluster, key, new).await?;
+    let state = back_up::State::new(cluster, &id, from);
+    submit::child::<back_up::BackUp>(cx, key, &state).await?;
+    let backup = get(&cx.world, &id).await?;
+    match backup.status {
+        BackupStatus::Completed => Ok(id),
+        _ => Err(Error::failed(ErrorCode::BackupFailed, backup.error.unwrap_or_else(|| "the backup did not complete".into()))),
+    }
+}
+
+/// The start of the keys under which operations note their backups. The operation's ID follows.
+pub(crate) const KEY_PREFIX: &str = "child/";
+
+fn owner(cx: &Cx<App>, key: &str) -> String {
+    format!("{KEY_PREFIX}{}/{key}", cx.operation)
+}
+
+/// Creates the backup's row, or finds it when the step is repeated. A failed backup gets a new row.
+async fn reserve_child(cx: &Cx<App>, cluster: &ClusterId, key: &str, new: Child) -> Result<BackupId> {
+    let app = &cx.world;
+    let owner = owner(cx, key);
+    let mut tx = app.store.begin_write().await?;
+    if let Some(id) = store::kv::get(&mut tx, &owner).await?.as_deref().and_then(BackupId::parse)
+        && store::backups::get(&mut tx, &id).await?.status != BackupStatus::Failed
+    {
+        return Ok(id);
+    }
+    let cluster = store::clusters::get(&mut tx, cluster).await?;
+    let copies = copies_in(&mut tx, &new.storages).await?;
+    let backup = row(app, &cluster, new.kind, new.description, new.days, copies);
+    store::backups::insert(&mut tx, &backup).await?;
+    store::kv::put(&mut tx, &owner, backup.id.as_str()).await?;
+    store::commit(tx).await?;
+    Ok(backup.id)
+}
+
+/// Writes the backup's row and submits its operation in the caller's transaction. The caller wakes the runner after the
+/// commit.
+pub(crate) async fn begin(app: &App, tx: &mut Tx, cluster: &Cluster, backup: &Backup, by: &str) -> Result<OperationId> {
+    let from = store::retention::policy(tx, &cluster.id).await?.from;
+    write(app, tx, cluster, backup, by, back_up::State::new(&cluster.id, &backup.id, from)).await
+}
+
+/// The same for a member of a group. It reads from the primary, as the writes are stopped there.
+pub(crate) async fn begin_in_group(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &Cluster,
+    backup: &Backup,
+    by: &str,
+    barrier: GroupBarrier,
+) -> Result<OperationId> {
+    let state = back_up::State::new(&cluster.id, &backup.id, ReadFrom::Primary);
+    write(app, tx, cluster, backup, by, back_up::State { barrier: Some(barrier), ..state }).await
+}
+
+pub(crate) async fn write(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &Cluster,
+    backup: &Backup,
+    by: &str,
+    state: back_up::State,
+) -> Result<OperationId> {
+    let submit = submit::submission::<back_up::BackUp>(&state, Some(submit::subject(cluster)), Lock::Shared, by)?;
+    store::backups::insert(tx, backup).await?;
+    app.runner.submit_in(tx, submit).await
+}

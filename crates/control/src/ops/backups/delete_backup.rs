@@ -1,0 +1,86 @@
+//! Delete one backup: from every storage first, from the list last. The deletion of its cluster may take it away meanwhile.
+
+use crate::{
+    App,
+    ops::backups::delete_snapshots,
+    state::{
+        backups,
+        storages::undeletable::{self, Refusals},
+    },
+};
+use mainstay_model::{
+    BackupId, OptionalExtension, Result,
+    backup::{BackupStatus, Deleting},
+    output,
+};
+use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub backup: BackupId,
+    pub status_before: BackupStatus,
+    /// The deletion that retention had already announced, if any.
+    #[serde(default)]
+    pub deleting_before: Option<Deleting>,
+    /// Storages that refused the deletion, and why.
+    #[serde(default)]
+    pub stays: Refusals,
+}
+
+const FORWARD: &str = "past the point of no return";
+
+steps! {
+    Mark = db("mark", "Mark the backup as being deleted", undo),
+    Remove = effect("remove", "Delete the backup from every storage and free the space", no_undo(FORWARD)).no_return(),
+    Forget = db("forget", "Remove the backup from the list", no_undo(FORWARD)),
+}
+
+pub struct DeleteBackup;
+
+impl Operation for DeleteBackup {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "delete_backup";
+
+    async fn effect(&self, Effect::Remove: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        remove(cx, s).await
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::Mark => {
+                backups::unread(tx, &s.backup).await?;
+                let before = store::backups::get(tx, &s.backup).await?;
+                (s.status_before, s.deleting_before) = (before.status, before.deleting);
+                set_status(tx, s, BackupStatus::Deleting, None).await
+            }
+            Db::Forget => {
+                let Some(backup) = store::backups::get(tx, &s.backup).await.optional()? else { return Ok(()) };
+                undeletable::forget(tx, &backup, &s.stays, cx.world.now()).await
+            }
+        }
+    }
+
+    async fn undo_db(&self, UndoDb::Mark: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        set_status(tx, s, s.status_before, s.deleting_before.clone()).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::BackupDeleted { backup: s.backup.clone(), stays: s.stays.clone() }
+    }
+}
+
+async fn set_status(tx: &mut Tx, s: &State, status: BackupStatus, deleting: Option<Deleting>) -> Result<()> {
+    let Some(mut backup) = store::backups::get(tx, &s.backup).await.optional()? else { return Ok(()) };
+    (backup.status, backup.deleting) = (status, deleting);
+    store::backups::update(tx, &backup).await
+}
+
+async fn remove(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let Some(backup) = backups::get(&cx.world, &s.backup).await.optional()? else { return Ok(()) };
+    let copies: Vec<_> = backup.copies.iter().map(|copy| (&backup, copy)).collect();
+    delete_snapshots::delete_copies(cx, &copies, &mut s.stays).await
+}

@@ -1,0 +1,165 @@
+//! Delete the backups that retention announced, unless a user cancelled it: from every storage first, from the list
+//! last. Only backups in Mainstay's list are deleted, never what a storage happens to contain.
+//!
+//! Also deletes single copies that expire before their backup does. Such a backup keeps another good copy.
+
+use crate::{
+    App,
+    ops::backups::{back_up::settle, delete_snapshots},
+    state::{
+        backups,
+        storages::undeletable::{self, Refusals},
+    },
+};
+use mainstay_drivers::storage::SNAPSHOT;
+use mainstay_model::{
+    BackupId, ClusterId, OptionalExtension, Result, StorageId, Time,
+    backup::{BackupStatus, Copy, Deleting},
+    output,
+};
+use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub backups: Vec<BackupId>,
+    /// Single copies of backups that stay.
+    #[serde(default)]
+    pub copies: Vec<(BackupId, StorageId)>,
+    /// The backups that were selected, with their announcement for an undo.
+    #[serde(default)]
+    pub taken: Vec<(BackupId, Deleting)>,
+    #[serde(default)]
+    pub copies_taken: Vec<(BackupId, StorageId, Time)>,
+    /// Storages that refused the deletion, and why.
+    #[serde(default)]
+    pub stays: Refusals,
+}
+
+impl State {
+    pub fn of(cluster: &ClusterId) -> State {
+        State { cluster: cluster.clone(), backups: vec![], copies: vec![], taken: vec![], copies_taken: vec![], stays: Refusals::new() }
+    }
+}
+
+const FORWARD: &str = "past the point of no return";
+
+steps! {
+    Take = db("take", "Select the backups to delete permanently", undo),
+    Remove = effect("remove", "Delete them from every storage and free the space", no_undo(FORWARD)).no_return(),
+    Forget = db("forget", "Remove the backups from the list", no_undo(FORWARD)),
+}
+
+pub struct ExpireBackups;
+
+impl Operation for ExpireBackups {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "expire_backups";
+
+    async fn effect(&self, Effect::Remove: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        remove(cx, s).await
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::Take => take(cx, tx, s).await,
+            Db::Forget => forget(cx, tx, s).await,
+        }
+    }
+
+    async fn undo_db(&self, UndoDb::Take: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        undo_take(tx, s).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        let backups = s.taken.iter().map(|(id, _)| id.clone()).collect();
+        let copies = s.copies_taken.iter().map(|(id, storage, _)| (id.clone(), storage.clone())).collect();
+        output::BackupsExpired { backups, copies, stays: s.stays.clone() }
+    }
+}
+
+/// Selects the backups to delete. From here on a user can no longer cancel it; those cancelled before are left alone.
+async fn take(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    s.taken.clear();
+    for id in &s.backups {
+        let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
+        let free = !backup.pinned && backup.locked_until(cx.world.now()).is_none();
+        let due = free && backup.status == BackupStatus::Deleting;
+        let Some(deleting) = backup.deleting.take().filter(|d| due && d.until <= cx.world.now()) else { continue };
+        store::backups::update(tx, &backup).await?;
+        s.taken.push((backup.id, deleting));
+    }
+    take_copies(cx, tx, s).await
+}
+
+/// Selects single copies to delete: only if another good copy stays, and the backup is neither in use nor pinned.
+async fn take_copies(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    s.copies_taken.clear();
+    let (now, in_use) = (cx.world.now(), store::restores::in_use(tx).await?);
+    for (id, storage) in &s.copies {
+        let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
+        let read = in_use.contains(id) || backup.copies.iter().any(|c| c.status == BackupStatus::Running);
+        let other_good = |c: &Copy| c.storage != *storage && c.is_good() && c.kind != SNAPSHOT;
+        if read || backup.pinned || !backup.is_good() || !backup.copies.iter().any(other_good) {
+            continue;
+        }
+        let free = |c: &Copy| c.lock.as_ref().and_then(|l| l.until).is_none_or(|t| t <= now);
+        let Some(copy) = backup.copies.iter_mut().find(|c| c.storage == *storage && free(c)) else { continue };
+        let Some(until) = copy.deleting_until.take_if(|t| *t <= now) else { continue };
+        s.copies_taken.push((backup.id.clone(), storage.clone(), until));
+        store::backups::update(tx, &backup).await?;
+    }
+    Ok(())
+}
+
+async fn undo_take(tx: &mut Tx, s: &State) -> Result<()> {
+    for (id, deleting) in &s.taken {
+        if let Some(mut backup) = store::backups::get(tx, id).await.optional()? {
+            backup.deleting = Some(deleting.clone());
+            store::backups::update(tx, &backup).await?;
+        }
+    }
+    for (id, storage, until) in &s.copies_taken {
+        let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
+        for copy in backup.copies.iter_mut().filter(|c| c.storage == *storage && c.status == BackupStatus::Deleting) {
+            copy.deleting_until = Some(*until);
+        }
+        store::backups::update(tx, &backup).await?;
+    }
+    Ok(())
+}
+
+async fn remove(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let mut whole = vec![];
+    for (id, _) in &s.taken {
+        whole.push(backups::get(&cx.world, id).await?);
+    }
+    let mut single = vec![];
+    for (id, storage, _) in &s.copies_taken {
+        // A user may have deleted the backup since, with all its copies.
+        single.extend(backups::get(&cx.world, id).await.optional()?.map(|backup| (backup, storage)));
+    }
+    let all = whole.iter().flat_map(|b| b.copies.iter().map(move |c| (b, c)));
+    let one = single.iter().flat_map(|(b, storage)| b.copies.iter().filter(move |c| c.storage == **storage).map(move |c| (b, c)));
+    let copies: Vec<_> = all.chain(one).collect();
+    delete_snapshots::delete_copies(cx, &copies, &mut s.stays).await
+}
+
+async fn forget(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+    for (id, _) in &s.taken {
+        if let Some(backup) = store::backups::get(tx, id).await.optional()? {
+            undeletable::forget(tx, &backup, &s.stays, cx.world.now()).await?;
+        }
+    }
+    for (id, storage, _) in &s.copies_taken {
+        let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
+        undeletable::forget_copy(tx, &mut backup, storage, &s.stays, cx.world.now()).await?;
+        settle(&mut backup);
+        backups::update(tx, &backup).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! Deletes snapshots from storages, for all operations that delete backups.
+//!
+//! A storage may refuse deletions. The backup is removed from the list all the same; [`Refusals`] records what remains
+//! where, so that it is deleted later.
+
+use crate::{
+    App,
+    app::act,
+    state::{
+        backups,
+        storages::{
+            repositories,
+            undeletable::{self, Refusals},
+        },
+    },
+};
+use mainstay_drivers::storage::RepositoryRef;
+use mainstay_model::{
+    BackupId, ClusterId, Kind, Result, StorageId,
+    backup::{Backup, Copy},
+};
+use mainstay_operations::Cx;
+use mainstay_rpc::verbs::{DeleteSnapshots, ListSnapshots, RemoveRepository};
+use mainstay_store as store;
+use std::collections::BTreeMap;
+
+/// Deletes these copies of backups of one cluster: all of a storage together, so that it frees the space only once.
+pub(crate) async fn delete_copies(cx: &Cx<App>, copies: &[(&Backup, &Copy)], refusals: &mut Refusals) -> Result<()> {
+    let mut by_storage: BTreeMap<&StorageId, (&Backup, Vec<String>)> = BTreeMap::new();
+    for &(backup, copy) in copies {
+        if let Some(snapshot) = &copy.snapshot {
+            by_storage.entry(&copy.storage).or_insert((backup, vec![])).1.push(snapshot.clone());
+        }
+    }
+    for (storage, (backup, snapshots)) in by_storage {
+        let repository = repositories::repository_of_there(&cx.world, backup, storage).await?;
+        delete(cx, storage, repository, snapshots, refusals).await?;
+    }
+    Ok(())
+}
+
+/// Deletes all backups of the cluster and its WAL archive from every storage, except the backup `kept`.
+pub(crate) async fn delete_all_but(cx: &Cx<App>, cluster: &ClusterId, kept: &BackupId, refusals: &mut Refusals) -> Result<()> {
+    let (row, backups, parts) = {
+        let mut conn = cx.world.store.read().await?;
+        let backups = store::backups::of_cluster(&mut conn, cluster).await?;
+        (store::clusters::get(&mut conn, cluster).await?, backups, store::log::parts(&mut conn, cluster).await?)
+    };
+    let mut by_storage: BTreeMap<StorageId, Vec<String>> = BTreeMap::new();
+    for copy in backups.into_iter().filter(|b| &b.id != kept).flat_map(|b| b.copies) {
+        by_storage.entry(copy.storage).or_default().extend(copy.snapshot);
+    }
+    for part in parts {
+        by_storage.entry(part.storage).or_default().push(part.snapshot);
+    }
+    by_storage.retain(|_, snapshots| !snapshots.is_empty());
+    for (storage, snapshots) in by_storage {
+        let repository = repositories::repository_there(&cx.world, &row, &storage).await?;
+        delete(cx, &storage, repository, snapshots, refusals).await?;
+    }
+    Ok(())
+}
+
+/// Deletes the cluster's whole repository from every storage. Storages that were removed from Mainstay keep theirs:
+/// Mainstay has no login there any more.
+pub(crate) async fn delete_repositories(cx: &Cx<App>, cluster: &ClusterId, refusals: &mut Refusals) -> Result<()> {
+    let row = store::clusters::get(&mut *cx.world.store.read().await?, cluster).await?;
+    for storage in backups::storages_used(&cx.world, cluster).await? {
+        let Some(repository) = repositories::repository_there(&cx.world, &row, &storage).await? else { continue };
+        undeletable::note(refusals, &storage, act(cx, RemoveRepository { repository }).await?);
+    }
+    Ok(())
+}
+
+async fn delete(
+    cx: &Cx<App>,
+    storage: &StorageId,
+    repository: Option<RepositoryRef>,
+    snapshots: Vec<String>,
+    refusals: &mut Refusals,
+) -> Result<()> {
+    if let Some(repository) = repository {
+        undeletable::note(refusals, storage, act(cx, DeleteSnapshots { repository, snapshots, prune: true }).await?);
+    }
+    Ok(())
+}
+
+/// Deletes what an unfinished backup has already published in a storage. A storage that cannot be listed is skipped,
+/// unless it has confirmed the backup (`stored`).
+pub(crate) async fn delete_unfinished(cx: &Cx<App>, backup: &Backup, storage: &StorageId, stored: bool) -> Result<()> {
+    let repository = repositories::repository_of(&cx.world, backup, storage).await?;
+    let published = match act(cx, ListSnapshots { repository: repository.clone() }).await {
+        Ok(all) => all.into_iter().filter(|p| p.label.backup == backup.id).map(|p| p.id).collect::<Vec<_>>(),
+        Err(e) if stored && e.kind != Kind::NotFound => return Err(e),
+        Err(_) => return Ok(()),
+    };
+    if published.is_empty() {
+        return Ok(());
+    }
+    let deleted = act(cx, DeleteSnapshots { repository, snapshots: published.clone(), prune: false }).await?;
+    undeletable::note_published(&cx.world, backup, storage, &published, deleted).await
+}

@@ -1,0 +1,123 @@
+//! Archives the last WAL of data that is about to be replaced, so that its recovery window ends when clients were paused. The
+//! regular archiving runs only every few seconds, and not at all while a cluster is restored or upgraded.
+
+use crate::{
+    App,
+    ops::nodes::node_steps,
+    state::{backups::archive_wal, clusters::topology::Topology, storages::repositories},
+};
+use mainstay_drivers::storage::{LOG, SnapshotLabel};
+use mainstay_model::{
+    BackupId, Error, ErrorCode, Result, StorageId, Time,
+    log::{Line, Part},
+    node::Position,
+};
+use mainstay_operations::Cx;
+use mainstay_rpc::verbs::StoreLog;
+use mainstay_store as store;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// Clients wait meanwhile.
+const LIMIT: Duration = Duration::from_secs(10);
+
+/// Stops all nodes of a cluster whose clients are paused. A failure to archive stops nothing: the replaced data is kept anyway.
+pub(crate) async fn archive_and_stop(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+    if let Err(e) = archive(&cx.world, topology, Instant::now() + LIMIT).await {
+        tracing::warn!(inside = e.inside, "the recovery window of {} ends before the data was replaced: {e}", topology.cluster.name);
+    }
+    node_steps::stop_nodes(cx, topology.replicas_first()).await
+}
+
+async fn archive(app: &App, topology: &Topology, deadline: Instant) -> Result<()> {
+    let cluster = &topology.cluster;
+    let Some(keeping) = &cluster.log else { return Ok(()) };
+    let archive = store::log::archive(&mut *app.store.read().await?, &cluster.id).await?;
+    let Some(archive) = archive.filter(|archive| archive.line.is_some()) else { return Ok(()) };
+    let (line, kept) = timeout_at(deadline, archive_wal::keep(app, cluster)).await.map_err(|_| too_late())??;
+    let behind = || Error::unavailable(ErrorCode::LogMissing, "WAL archiving is behind or not connected");
+    let until = kept.at.filter(|_| kept.broken.is_none()).ok_or_else(behind)?;
+    let works = |storage: &&StorageId| archive.places.get(*storage).is_none_or(|place| place.trouble.is_none());
+    let end = End { app, topology, line: &line, position: &kept.position, until };
+    let stored = keeping.storages.iter().filter(works).map(|storage| end.store_alone(storage, deadline));
+    futures::future::join_all(stored).await.into_iter().collect()
+}
+
+fn too_late() -> Error {
+    Error::timed_out(format!("the last WAL was not archived within {} s", LIMIT.as_secs()))
+}
+
+/// Where the WAL of the replaced data ends.
+struct End<'a> {
+    app: &'a App,
+    topology: &'a Topology,
+    line: &'a Line,
+    position: &'a Position,
+    until: Time,
+}
+
+/// Gives the storage back to the regular archiving, also if the step is cancelled.
+struct Turn<'a>(&'a End<'a>, &'a StorageId);
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.0.app.storing_logs.end(&self.0.topology.cluster.id, self.1);
+    }
+}
+
+impl End<'_> {
+    /// After the upload that may still be running.
+    async fn store_alone(&self, storage: &StorageId, deadline: Instant) -> Result<()> {
+        let storing = async {
+            while !self.app.storing_logs.begin(&self.topology.cluster.id, storage) {
+                sleep(Duration::from_millis(20)).await;
+            }
+            let _turn = Turn(self, storage);
+            self.store(storage).await
+        };
+        timeout_at(deadline, storing).await.map_err(|_| too_late())?
+    }
+
+    async fn store(&self, storage: &StorageId) -> Result<()> {
+        let parts = store::log::parts(&mut *self.app.store.read().await?, &self.topology.cluster.id).await?;
+        let last = parts.into_iter().filter(|part| part.storage == *storage && part.line == self.line.id).max_by_key(|part| part.to);
+        let (part, end) = match last {
+            Some(last) if last.to >= self.position.bytes => (Part { until: self.until.max(last.until), ..last }, None),
+            last => self.upload(storage, last.map_or(0, |last| last.to)).await.map(|(part, end)| (part, Some(end)))?,
+        };
+        let mut tx = self.app.store.begin_write().await?;
+        store::log::put_part(&mut tx, &part).await?;
+        // If the operation is undone, archiving goes on from here.
+        if let (Some(end), Some(mut archive)) = (end, store::log::archive(&mut tx, &part.cluster).await?) {
+            archive.stored = Some(end);
+            store::log::put_archive(&mut tx, &part.cluster, &archive).await?;
+        }
+        store::commit(tx).await
+    }
+
+    async fn upload(&self, storage: &StorageId, from: u64) -> Result<(Part, Position)> {
+        let cluster = &self.topology.cluster;
+        let id = BackupId::new();
+        let label = SnapshotLabel {
+            backup: id.clone(),
+            cluster: cluster.id.clone(),
+            cluster_name: cluster.name.to_string(),
+            kind: LOG.into(),
+            description: format!("WAL archive, line {}", self.line.id),
+            created_at: self.app.now(),
+        };
+        let verb = StoreLog {
+            plan: self.topology.primary_plan()?,
+            line: self.line.id.clone(),
+            repository: repositories::repository(self.app, cluster, storage).await?,
+            label,
+            from,
+            to: self.position.clone(),
+            until: self.until,
+            garbage: vec![],
+        };
+        let stored = self.app.agent.on(self.topology.primary()?.host.as_ref()).look(&verb).await?;
+        let end = stored.to.clone();
+        Ok((archive_wal::part(self.app, cluster, self.line, storage, &id, stored), end))
+    }
+}

@@ -1,0 +1,287 @@
+//! Restore test (called drill in the API): restore a backup into a temporary instance without network access, start the
+//! engine, compare the data with what was recorded, and delete the instance.
+//!
+//! The result is one of three: *passed*; *damaged*, if the engine or the storage found damage, which fails the backup;
+//! or *not checked*, which changes nothing and is retried.
+
+use crate::{
+    App,
+    app::act,
+    ops::backups::back_up,
+    plan::backups::{base_backup, test_schedule},
+    state::{
+        backups::{self, damage, restore_tests, wal_archive},
+        clusters::topology::Topology,
+    },
+};
+use mainstay_drivers::engine::NodePlan;
+use mainstay_model::{
+    BackupId, Error, ErrorCode, Kind, NodeId, OptionalExtension, Result, StorageId, Time,
+    assertion::{self, Assertion},
+    backup::{Backup, BackupStatus, Check, Drill as Outcome, PLAUSIBLE, Proof},
+    drill::{DrillRecord, DrillResult},
+    output,
+    shard::ShardFacts,
+};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::{Drill as Asked, DropBeside, PrepareNode, RemoveNode, RestoreBeside};
+use mainstay_store as store;
+use mainstay_store::Paging;
+use serde::{Deserialize, Serialize};
+use std::net::{IpAddr, Ipv4Addr};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub backup: BackupId,
+    /// The temporary node.
+    pub node: NodeId,
+    pub seconds: Option<f64>,
+    pub checks: Vec<Check>,
+    /// The point in time to restore to.
+    #[serde(default)]
+    pub until: Option<Time>,
+    /// The storage to read from. Each storage gets its turn.
+    #[serde(default)]
+    pub storage: Option<(StorageId, String)>,
+}
+
+steps! {
+    Restore = effect("restore", "Restore into a temporary instance and check the data", undo),
+    Remove = effect("remove", "Delete the temporary instance", no_undo("there is nothing to bring back")),
+    Record = db("record", "Record the result", no_undo("what was found stays found")),
+}
+
+pub struct Drill;
+
+impl Operation for Drill {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "drill";
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Restore => restore(cx, s).await,
+            Effect::Remove => act(cx, RemoveNode { node: s.node.clone() }).await.map(drop),
+        }
+    }
+
+    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(cx, tx, s).await
+    }
+
+    async fn undo(&self, UndoEffect::Restore: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        act(cx, RemoveNode { node: s.node.clone() }).await.map(drop)
+    }
+
+    /// If the data was damaged, the backup fails: [`crate::tasks::backups::restore_tests`] then makes a new one, and retention deletes
+    /// nothing until a restore test passes. If the test could not run, for example without free space, the backup stays
+    /// as it was.
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        cx.world.signals.drill_ended.notify_one();
+        remember(cx, tx, s, &end).await?;
+        let (End::Failed(e) | End::Stuck(e)) = end else { return Ok(()) };
+        // With a point in time, the WAL archive may be damaged instead of the backup.
+        if e.kind != Kind::Integrity || s.until.is_some() {
+            return Ok(());
+        }
+        let mut backup = store::backups::get(tx, &s.backup).await?;
+        put_checks(&mut backup, s);
+        let backup = condemn(cx, tx, backup, s.seconds, format!("the restore test failed: {}", e.message)).await?;
+        blame_damaged_copy(tx, backup).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::RestoreTested { backup: s.backup.clone(), seconds: s.seconds }
+    }
+}
+
+/// Marks the backup as failed until a restore test of it, or a restore from another copy, passes.
+async fn condemn(cx: &Cx<App>, tx: &mut Tx, mut backup: Backup, seconds: Option<f64>, why: String) -> Result<Backup> {
+    backup.drill = Some(Outcome { at: cx.world.now(), ok: false, seconds: seconds.unwrap_or(0.0) });
+    backup.error = Some(why);
+    back_up::settle(&mut backup);
+    backups::update(tx, &backup).await?;
+    doubt(tx, &backup).await?;
+    Ok(backup)
+}
+
+/// A restore that failed because the backup is damaged.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refused {
+    storage: StorageId,
+    why: String,
+}
+
+impl Refused {
+    /// With a point in time, the WAL archive may be damaged instead of the backup: then `None`.
+    pub(crate) fn by<T>(done: &Result<T>, storage: &StorageId, until: Option<Time>) -> Option<Refused> {
+        let damaged = done.as_ref().err().filter(|e| e.kind == Kind::Integrity && until.is_none())?;
+        Some(Refused { storage: storage.clone(), why: damaged.message.clone() })
+    }
+}
+
+/// Such a restore counts like a failed restore test.
+pub(crate) async fn refused(cx: &Cx<App>, tx: &mut Tx, id: &BackupId, refused: &Refused) -> Result<()> {
+    let Some(backup) = store::backups::get(tx, id).await.optional()? else { return Ok(()) };
+    let backup = condemn(cx, tx, backup, None, format!("the restore was refused: {}", refused.why)).await?;
+    let copy = backup.copies.iter().find(|c| c.storage == refused.storage);
+    let storage = copy.map(|c| (c.storage.clone(), c.storage_name.clone()));
+    let record = restore_tests::record(&cx.world, &backup, DrillResult::Failed, None, Some(refused.why.clone()));
+    store::drills::insert(tx, &DrillRecord { storage, ..record }).await?;
+    cx.world.signals.drill_ended.notify_one();
+    blame_damaged_copy(tx, backup).await
+}
+
+/// The damage of the copy that was read may have been recorded before the failure was. Another copy then keeps the backup usable.
+async fn blame_damaged_copy(tx: &mut Tx, mut backup: Backup) -> Result<()> {
+    if !backup.copies.iter().any(|copy| copy.is_good()) {
+        return Ok(());
+    }
+    for copy in backup.copies.clone().iter().filter(|copy| copy.is_damaged()) {
+        damage::acquit(tx, &mut backup, &copy.storage).await?;
+    }
+    backups::update(tx, &backup).await
+}
+
+/// A restore from this storage passed all checks. If the backup had failed before, the damage is in the copies that were read then.
+pub(crate) async fn restored(tx: &mut Tx, id: &BackupId, storage: &StorageId) -> Result<()> {
+    let Some(mut backup) = store::backups::get(tx, id).await.optional()?.filter(Backup::may_have_sound_copy) else { return Ok(()) };
+    fail_other_copies(tx, &mut backup, storage).await?;
+    backup.drill = None;
+    backup.proof = if backup.checks.iter().any(|c| c.name == PLAUSIBLE && c.failed()) { Proof::Suspicious } else { Proof::Verified };
+    back_up::settle(&mut backup);
+    backups::update(tx, &backup).await
+}
+
+/// Marks the copies as damaged that failed since the backup last passed a test, except the one in the `sound` storage. A test with
+/// a failed check says nothing about its copy: an assertion may have been wrong.
+async fn fail_other_copies(tx: &mut Tx, backup: &mut Backup, sound: &StorageId) -> Result<()> {
+    let history = store::drills::list(tx, &backup.cluster, &Paging::new(Some(500), None)?).await?.items;
+    let since_passed = history.into_iter().filter(|test| test.backup == backup.id).take_while(|test| test.result != DrillResult::Passed);
+    for test in since_passed.filter(|test| test.result == DrillResult::Failed && !test.checks.iter().any(Check::failed)) {
+        let Some((storage, _)) = test.storage.filter(|(storage, _)| storage != sound) else { continue };
+        if let Some(copy) = backup.copies.iter_mut().find(|copy| copy.storage == storage && copy.is_good()) {
+            (copy.status, copy.verified_at, copy.error) = (BackupStatus::Failed, None, test.reason);
+        }
+    }
+    Ok(())
+}
+
+/// Backups that reuse data of the failed one may be damaged too. They are suspicious until a restore test of them
+/// passes.
+async fn doubt(tx: &mut Tx, failed: &Backup) -> Result<()> {
+    let all = store::backups::of_cluster(tx, &failed.cluster).await?;
+    let built = base_backup::built_on(&all, &failed.id);
+    for mut backup in all.into_iter().filter(|b| b.proof == Proof::Verified && built.contains(&b.id)) {
+        backup.proof = Proof::Suspicious;
+        backup.checks.push(Check::new("base", false, format!("based on backup {}, which failed its restore test", failed.id)));
+        store::backups::update(tx, &backup).await?;
+    }
+    Ok(())
+}
+
+async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.world, &s.backup).await?;
+    let history = store::drills::list(&mut *cx.world.store.read().await?, &backup.cluster, &Paging::default()).await?.items;
+    if s.storage.is_none() {
+        s.storage = test_schedule::turn(&backup, &history).map(|copy| (copy.storage.clone(), copy.storage_name.clone()));
+    }
+    let storage = s.storage.as_ref().map(|(id, _)| id);
+    let (repository, snapshot) = backups::good_copy(&cx.world, &backup, storage).await?;
+    let began = cx.world.now();
+    let plan = temporary_node(&Topology::load(&cx.world, &backup.cluster).await?, &s.node, &backup.engine_version, "drill");
+    let assertions = store::assertions::of_cluster(&mut *cx.world.store.read().await?, &backup.cluster).await?;
+    act(cx, PrepareNode { plan: plan.clone() }).await?;
+    let (drill, label) = (Some(Asked { assertions: assertions.clone() }), "drill".to_string());
+    let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
+    let verb = RestoreBeside { plan, repository, snapshot, label, drill, replay, accept_differences: false, slots: None };
+    s.checks = match backup.facts.as_ref().map_or(&[][..], |facts| &facts.shards) {
+        [] => act(cx, verb).await.map(|done| [done.checks, done.proof].concat())?,
+        shards => restore_shards(cx, verb, shards, &assertions).await?,
+    };
+    s.seconds = Some(cx.world.now().seconds_since(began));
+    first_failure(&s.checks)
+}
+
+/// One after the other, as all together may not fit into the memory of one host.
+async fn restore_shards(cx: &Cx<App>, verb: RestoreBeside, shards: &[ShardFacts], assertions: &[Assertion]) -> Result<Vec<Check>> {
+    let mut results = vec![];
+    for shard in shards.iter().filter(|shard| !shard.slots().is_empty()) {
+        let label = format!("{}-{}", verb.label, shard.number);
+        let done = act(cx, RestoreBeside { label: label.clone(), slots: Some(shard.slots()), ..verb.clone() }).await?;
+        act(cx, DropBeside { node: verb.plan.id.clone(), label }).await?;
+        results.push((shard.number, [done.checks, done.proof].concat(), done.answers));
+    }
+    Ok(test_schedule::of_shards(results, assertions))
+}
+
+/// Fails with the first failed check. Also fails if an assertion could not run, as then nothing is proven.
+pub(crate) fn first_failure(checks: &[Check]) -> Result<()> {
+    mainstay_model::backup::first_failure(checks)?;
+    match checks.iter().find(|c| c.name.starts_with(assertion::CHECK) && !c.ok) {
+        None => Ok(()),
+        Some(open) => {
+            let why = open.detail.trim_start_matches("not checked: ");
+            Err(Error::failed(ErrorCode::NotChecked, format!("no damage was found, but the check {} could not run: {why}", open.name)))
+        }
+    }
+}
+
+/// A node with the cluster's settings and accounts, and without an address to connect to. `version` is the one that made the
+/// backup, which may be older than the cluster's.
+pub(crate) fn temporary_node(topology: &Topology, node: &NodeId, version: &str, suffix: &str) -> NodePlan {
+    let cluster = &topology.cluster;
+    NodePlan {
+        id: node.clone(),
+        name: format!("{}-{suffix}", cluster.name),
+        cluster: cluster.id.clone(),
+        cluster_name: cluster.name.clone(),
+        engine: cluster.engine.clone(),
+        version: version.into(),
+        address: IpAddr::V4(Ipv4Addr::LOCALHOST),
+        port: 1,
+        settings: cluster.settings.clone(),
+        accounts: topology.accounts.clone(),
+        keeps_log: false,
+        server_defaults: cluster.setup.server_defaults,
+        locale: cluster.setup.locale.clone(),
+        peers: None,
+        shard: None,
+        far: Default::default(),
+        endpoint: None,
+    }
+}
+
+async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+    let mut backup = store::backups::get(tx, &s.backup).await?;
+    if let Some((storage, _)) = s.storage.as_ref().filter(|_| backup.may_have_sound_copy()) {
+        fail_other_copies(tx, &mut backup, storage).await?;
+    }
+    backup.drill = Some(Outcome { at: cx.world.now(), ok: true, seconds: s.seconds.unwrap_or(0.0) });
+    backup.proof = Proof::Drilled;
+    put_checks(&mut backup, s);
+    back_up::settle(&mut backup);
+    backups::update(tx, &backup).await
+}
+
+/// Results of assertions that were removed since the last test are dropped.
+fn put_checks(backup: &mut Backup, s: &State) {
+    let is_of_assertions = |c: &Check| c.name.starts_with(assertion::CHECK) || c.name == assertion::SKIPPED;
+    backup.checks.retain(|c| !is_of_assertions(c) && !s.checks.iter().any(|n| n.name == c.name));
+    backup.checks.extend(s.checks.iter().cloned());
+}
+
+/// Adds the result to the history.
+async fn remember(cx: &Cx<App>, tx: &mut Tx, s: &State, end: &End<'_>) -> Result<()> {
+    let result = match end {
+        End::Succeeded => DrillResult::Passed,
+        End::Failed(e) if e.kind == Kind::Integrity => DrillResult::Failed,
+        End::Failed(_) | End::Cancelled | End::Abandoned => DrillResult::NotDone,
+        End::Stuck(_) => return Ok(()),
+    };
+    let Some(backup) = store::backups::get(tx, &s.backup).await.optional()? else { return Ok(()) };
+    let seconds = s.seconds.filter(|_| result == DrillResult::Passed);
+    let record = restore_tests::record(&cx.world, &backup, result, seconds, end.failure());
+    store::drills::insert(tx, &DrillRecord { checks: s.checks.clone(), storage: s.storage.clone(), ..record }).await
+}

@@ -1,0 +1,110 @@
+//! Enable or disable point-in-time recovery: save the setting, start WAL archiving, and make a base backup. The base
+//! backup shows at once whether it works.
+
+use crate::{
+    App,
+    ops::backups::child_backup,
+    state::{
+        backups::{self, archive_wal, wal_archive},
+        clusters::topology::Topology,
+    },
+};
+use mainstay_model::{
+    BackupId, ClusterId, Result,
+    backup::{BackupKind, ReadFrom},
+    log::{Archive, Keeping},
+    output,
+};
+use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    /// `None` disables it.
+    pub keeping: Option<Keeping>,
+    pub before: Option<Keeping>,
+    /// Whether it was disabled before.
+    pub began: bool,
+    pub base: Option<BackupId>,
+}
+
+steps! {
+    Record = db("record", "Save the settings", undo),
+    Apply = effect("apply", "Start or stop WAL archiving", undo),
+    Base = effect("base", "Make the base backup", no_undo("a good backup stays")),
+}
+
+pub struct SetLog;
+
+impl Operation for SetLog {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "set_log";
+    const LOCK: Lock = Lock::Joining;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Apply => apply(cx, s, s.keeping.is_some()).await,
+            Effect::Base => base(cx, s).await,
+        }
+    }
+
+    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        s.before = record(cx, tx, s, s.keeping.clone()).await?;
+        s.began = s.before.is_none() && s.keeping.is_some();
+        Ok(())
+    }
+
+    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        apply(cx, s, s.before.is_some()).await
+    }
+
+    async fn undo_db(&self, UndoDb::Record: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(cx, tx, s, s.before.clone()).await.map(drop)
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::PitrSet { cluster: s.cluster.clone(), backup: s.base.clone() }
+    }
+}
+
+/// Saves the setting and returns the previous one. If archiving is disabled, the task `archive_wal` removes the
+/// archive.
+async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State, keeping: Option<Keeping>) -> Result<Option<Keeping>> {
+    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    if keeping.is_some() {
+        let mut archive = store::log::archive(tx, &s.cluster).await?.unwrap_or_default();
+        if cluster.log.is_none() {
+            archive = Archive { line: Some(wal_archive::new_line(cx.world.now())), breaks: archive.breaks, ..Archive::default() };
+        }
+        store::log::put_archive(tx, &s.cluster, &archive).await?;
+    }
+    let before = std::mem::replace(&mut cluster.log, keeping);
+    store::clusters::update(tx, &cluster).await?;
+    Ok(before)
+}
+
+async fn apply(cx: &Cx<App>, s: &State, on: bool) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    if on {
+        return archive_wal::keep(&cx.world, &topology.cluster).await.map(drop);
+    }
+    if s.keeping.is_none() && s.before.is_none() {
+        return Ok(());
+    }
+    archive_wal::release(&cx.world, &s.cluster, topology.plans()?).await
+}
+
+/// Makes the base backup if point-in-time recovery was just enabled. Storages that are added later get theirs from the
+/// task `archive_wal`.
+async fn base(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let Some(keeping) = s.keeping.as_ref().filter(|_| s.began) else { return Ok(()) };
+    let (description, days) = (child_backup::BEGINS_WINDOW.to_string(), Some(keeping.keep_days.max(backups::DEFAULT_RETENTION_DAYS)));
+    let new = child_backup::Child { kind: BackupKind::Scheduled, description, days, storages: keeping.storages.clone() };
+    s.base = Some(child_backup::child_into(cx, &s.cluster, "base", new, ReadFrom::Primary).await?);
+    Ok(())
+}

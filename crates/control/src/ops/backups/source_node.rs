@@ -1,0 +1,53 @@
+//! Chooses the node for a backup while the primary is down.
+//!
+//! After a power failure, an interrupted backup waits until its cluster runs again. If the primary does not start, the
+//! backup reads from the best replica.
+
+use crate::{
+    App,
+    state::{clusters::topology::Topology, monitoring::probe},
+};
+use mainstay_model::{
+    NodeId, Result,
+    cluster::Wanted,
+    node::{EngineState, Observed},
+};
+use mainstay_operations::Cx;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long to wait until a stopped primary is started.
+const UNTIL_STARTED: Duration = Duration::from_secs(20);
+/// How long a starting primary may show no progress.
+const UNTIL_READY: Duration = Duration::from_secs(300);
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// Waits until the primary runs, or until waiting is no longer worth it. Returns its latest state.
+pub async fn wait_for_primary(cx: &Cx<App>, topology: &Topology) -> Result<Observed> {
+    let primary = topology.primary()?;
+    let (mut last, mut since) = (None, Instant::now());
+    loop {
+        probe::look(&cx.world, topology).await?;
+        let seen = cx.world.observed(&primary.id);
+        if seen.serves() || seen.missing || topology.cluster.wanted != Wanted::Running || cx.is_cancelled() {
+            return Ok(seen);
+        }
+        let sign = Some((seen.state, seen.detail.clone()));
+        if sign != last {
+            (last, since) = (sign, Instant::now());
+        }
+        let patience = if seen.state == EngineState::Starting { UNTIL_READY } else { UNTIL_STARTED };
+        if since.elapsed() > patience {
+            return Ok(seen);
+        }
+        cx.progress(None, &format!("waiting until {} is running ({} s)", primary.name, since.elapsed().as_secs()));
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// The running replica with the most data.
+pub fn best_replica(app: &App, topology: &Topology) -> Option<NodeId> {
+    let running = topology.replicas().filter(|n| n.phase.is_none()).map(|n| (n, app.observed(&n.id)));
+    let running = running.filter(|(_, seen)| seen.state == EngineState::Ready);
+    running.max_by_key(|(_, seen)| seen.position.as_ref().map(|p| p.bytes)).map(|(node, _)| node.id.clone())
+}

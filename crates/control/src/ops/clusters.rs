@@ -1,0 +1,19 @@
+//! Operations on clusters: their life, settings, versions, databases and users.
+
+pub mod addresses;
+pub mod attach;
+pub mod configure;
+pub mod create_cluster;
+pub mod delete;
+pub mod migrate;
+pub mod move_endpoint;
+pub mod reindex;
+pub mod resize;
+pub mod rotate_password;
+pub mod set_allow_list;
+pub mod set_database;
+pub mod set_db_user;
+pub mod set_extension;
+pub mod set_pooling;
+pub mod start_stop;
+pub mod upgrade;

@@ -1,0 +1,64 @@
+//! Attach a cluster that runs without Mainstay, or change where it is. The rows are written together with the operation.
+
+use crate::{
+    App,
+    app::act,
+    ops::clusters::create_cluster,
+    state::{clusters::topology::Topology, monitoring::probe},
+};
+use mainstay_model::{ClusterId, NodeId, Result, output};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::{BootstrapNode, RemoveNode};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    pub is_new: bool,
+}
+
+impl State {
+    fn as_created(&self) -> create_cluster::State {
+        create_cluster::State { cluster: self.cluster.clone(), default_port: 0, placing: Default::default(), with_read_only: false }
+    }
+}
+
+steps! {
+    Register = effect("register", "Register the cluster with this host", undo),
+    Ready = db("ready", "Mark the cluster as attached", no_undo("removed when the operation ends")),
+}
+
+pub struct AttachCluster;
+
+impl Operation for AttachCluster {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "attach_cluster";
+
+    async fn effect(&self, Effect::Register: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        act(cx, BootstrapNode { plan: topology.primary_plan()? }).await?;
+        probe::look(&cx.world, &topology).await.map(drop)
+    }
+
+    async fn db(&self, Db::Ready: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        create_cluster::ready(tx, &s.as_created()).await
+    }
+
+    async fn undo(&self, UndoEffect::Register: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        if s.is_new { act(cx, RemoveNode { node: s.node.clone() }).await.map(drop) } else { Ok(()) }
+    }
+
+    async fn finished(&self, end: End<'_>, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match end {
+            End::Failed(_) | End::Cancelled | End::Abandoned if s.is_new => create_cluster::forget(tx, &s.as_created()).await,
+            _ => Ok(()),
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
+    }
+}

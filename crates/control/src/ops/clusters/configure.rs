@@ -1,0 +1,147 @@
+//! Change settings: save them, then apply them to every node, by a reload if that is enough.
+
+use crate::{
+    App,
+    app::act,
+    state::{
+        clusters::{settings, topology::Topology},
+        monitoring::alerts,
+    },
+};
+use mainstay_drivers::engine::Configured;
+use mainstay_model::{
+    ClusterId, Result,
+    alert::{AlertKind, Condition},
+    cluster::{Cluster, Setup},
+    engine::RefusedTuning,
+    output,
+};
+use mainstay_operations::{Cx, End, GivesWay, Lock, Operation, Tx, steps};
+use mainstay_rpc::verbs::ConfigureNode;
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub settings: BTreeMap<String, String>,
+    pub before: BTreeMap<String, String>,
+    pub restart_needed: bool,
+    /// Whether settings that are not set use the server's own defaults instead of Mainstay's; `None` keeps this as it
+    /// is.
+    #[serde(default)]
+    pub server_defaults: Option<bool>,
+    /// Why Mainstay chose these values; `None` keeps the reasons as they are.
+    #[serde(default)]
+    pub reasons: Option<BTreeMap<String, String>>,
+    #[serde(default)]
+    pub before_setup: Option<Setup>,
+    /// Settings that the servers refused to start with, if this operation returns to the previous ones.
+    #[serde(default)]
+    pub refused: Option<RefusedTuning>,
+}
+
+impl State {
+    /// Applies the cluster's current settings to its nodes again.
+    pub fn of(cluster: &Cluster) -> State {
+        State {
+            cluster: cluster.id.clone(),
+            settings: cluster.settings.clone(),
+            before: BTreeMap::new(),
+            restart_needed: false,
+            server_defaults: None,
+            reasons: None,
+            before_setup: None,
+            refused: None,
+        }
+    }
+}
+
+steps! {
+    Record = db("record", "Save the settings", undo),
+    Apply = effect("apply", "Apply them to every node", undo),
+}
+
+pub struct Configure;
+
+impl Operation for Configure {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "configure";
+    const LOCK: Lock = Lock::Joining;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        s.restart_needed = apply(cx, s).await?;
+        Ok(())
+    }
+
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(tx, s).await
+    }
+
+    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        restore_settings(cx, s).await
+    }
+
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        forget(tx, s).await
+    }
+
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if end == End::Succeeded { update_alert(cx, tx, s).await } else { Ok(()) }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::Configured { cluster: s.cluster.clone(), restart_needed: s.restart_needed }
+    }
+}
+
+async fn record(tx: &mut Tx, s: &mut State) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    s.before_setup = Some(cluster.setup.clone());
+    s.before = std::mem::replace(&mut cluster.settings, s.settings.clone());
+    cluster.setup.server_defaults = s.server_defaults.unwrap_or(cluster.setup.server_defaults);
+    cluster.setup.reasons = s.reasons.clone().unwrap_or(cluster.setup.reasons);
+    cluster.setup.refused.clone_from(&s.refused);
+    store::clusters::update(tx, &cluster).await
+}
+
+async fn forget(tx: &mut Tx, s: &State) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    cluster.settings.clone_from(&s.before);
+    cluster.setup = s.before_setup.clone().unwrap_or(cluster.setup);
+    store::clusters::update(tx, &cluster).await
+}
+
+/// Replicas first: some engines refuse a replica whose limits are lower than its primary's. Returns whether a setting
+/// needs a restart.
+async fn apply(cx: &Cx<App>, s: &State) -> Result<bool> {
+    configure(cx, &Topology::load(&cx.world, &s.cluster).await?).await
+}
+
+async fn restore_settings(cx: &Cx<App>, s: &State) -> Result<()> {
+    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    topology.cluster.settings.clone_from(&s.before);
+    topology.cluster.setup = s.before_setup.clone().unwrap_or(topology.cluster.setup);
+    configure(cx, &topology).await.map(drop)
+}
+
+pub(crate) async fn configure(cx: &Cx<App>, topology: &Topology) -> Result<bool> {
+    let mut restart = false;
+    for node in topology.replicas_first() {
+        restart |= act(cx, ConfigureNode { plan: topology.plan(node)? }).await? == Configured::RestartNeeded;
+    }
+    Ok(restart)
+}
+
+/// The alert about refused settings stays until a user changes the settings.
+async fn update_alert(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+    let (kind, now) = (AlertKind::SettingsRefused, cx.world.now());
+    let Some(refused) = &s.refused else { return alerts::over(tx, now, kind, s.cluster.as_str()).await };
+    let cluster = store::clusters::get(tx, &s.cluster).await?;
+    let condition = Condition::of_cluster(&cluster, kind, settings::refusal(&cluster, refused));
+    alerts::hold(tx, now, &condition).await
+}

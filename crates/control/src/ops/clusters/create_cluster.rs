@@ -1,0 +1,182 @@
+//! Deploy: addresses, directories, the primary, its replicas, the endpoint.
+//!
+//! The cluster's rows are written together with the operation, so that a taken name is refused at
+//! once; if anything fails they go again, and nothing is left of it.
+
+use crate::{
+    App,
+    app::act,
+    ops::{
+        clusters::addresses::{self, Placing},
+        nodes::{cold_start, node_steps, shard_steps},
+    },
+    plan::nodes::slot_map,
+    state::{
+        clusters::{routes, topology::Topology},
+        hosts::{self, tunnels},
+        monitoring::probe,
+    },
+};
+use mainstay_model::{ClusterId, NodeId, Result, output};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::{BootstrapNode, PrepareNode, RemoveNode};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub default_port: u16,
+    pub placing: Placing,
+    pub with_read_only: bool,
+}
+
+steps! {
+    TakeAddresses = db("take_addresses", "Assign addresses to the nodes and endpoints", no_undo("given back when the operation ends")),
+    FindPorts = effect("find_ports", "Find free ports", no_undo("only looks")),
+    RecordAddresses = db("record_addresses", "Record the addresses", no_undo("removed when the operation ends")),
+    PrepareNodes = effect("prepare_nodes", "Create the nodes' directories", undo),
+    StartPrimary = effect("start_primary", "Create the database and start the primary", no_undo("removed with the node")),
+    SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo("removed with the node")),
+    OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
+    Ready = db("ready", "Mark the cluster as running", no_undo("removed when the operation ends")),
+}
+
+pub struct CreateCluster;
+
+impl Operation for CreateCluster {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "create_cluster";
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::FindPorts => s.placing.find_ports(cx).await,
+            Effect::PrepareNodes => prepare(cx, &s.cluster).await,
+            Effect::StartPrimary => start_primary(cx, s).await,
+            Effect::SeedReplicas => seed_replicas(cx, &s.cluster).await,
+            Effect::OpenEndpoint => open_endpoint(cx, s).await,
+        }
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::TakeAddresses => take(cx, tx, s).await,
+            Db::RecordAddresses => record(tx, s).await,
+            Db::Ready => ready(tx, s).await,
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::PrepareNodes => remove_nodes(cx, s).await,
+            UndoEffect::OpenEndpoint => routes::close(cx, &s.cluster).await,
+        }
+    }
+
+    async fn finished(&self, end: End<'_>, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match end {
+            End::Failed(_) | End::Cancelled | End::Abandoned => forget(tx, s).await,
+            End::Succeeded | End::Stuck(_) => Ok(()),
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
+    }
+}
+
+pub(crate) async fn take(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    let nodes = store::nodes::of_cluster(tx, &s.cluster).await?;
+    s.placing.nodes = nodes.into_iter().map(|n| (n.id, None)).collect();
+    let endpoints: &[&str] = if s.with_read_only { &["rw", "ro"] } else { &["rw"] };
+    s.placing.take(cx, tx, &s.cluster, s.default_port, endpoints).await
+}
+
+pub(crate) async fn record(tx: &mut Tx, s: &State) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    for mut node in store::nodes::of_cluster(tx, &s.cluster).await? {
+        node.address = s.placing.address_of(&node.id)?;
+        store::nodes::update(tx, &node).await?;
+    }
+    if let Some(rw) = &s.placing.read_write {
+        cluster.read_write = rw.clone();
+    }
+    cluster.read_only = s.placing.read_only.clone();
+    store::clusters::update(tx, &cluster).await
+}
+
+pub(crate) async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+    addresses::node_endpoints(cx, cluster).await?;
+    tunnels::connect(&cx.world, cluster).await?;
+    for plan in Topology::load(&cx.world, cluster).await?.plans()? {
+        act(cx, PrepareNode { plan }).await?;
+    }
+    Ok(())
+}
+
+async fn start_primary(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    for node in topology.primaries() {
+        act(cx, BootstrapNode { plan: topology.plan(node)? }).await?;
+    }
+    if topology.cluster.is_sharded() {
+        shard_steps::form(cx, &topology, &slot_map::for_restore(&topology.cluster, None)).await
+    } else {
+        Ok(())
+    }
+}
+
+pub(crate) async fn seed_replicas(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+    let topology = Topology::load(&cx.world, cluster).await?;
+    let mut joins = vec![];
+    for replica in topology.replicas() {
+        joins.push(hosts::joining(&cx.world, &topology, replica).await?);
+    }
+    if topology.cluster.is_multi_primary() {
+        cold_start::ensure_first(cx, &topology).await?;
+        // A node that joins has to be a part of the whole before the next one comes.
+        for join in joins {
+            act(cx, join).await?;
+        }
+        return Ok(());
+    }
+    futures::future::try_join_all(joins.into_iter().map(|j| act(cx, j))).await?;
+    if topology.cluster.is_sharded() { shard_steps::settled(cx, cluster).await.map(drop) } else { Ok(()) }
+}
+
+/// The endpoint leads to nodes without a phase; those of a cluster being created get theirs taken
+/// away only in `ready`, so the route is made from a copy without.
+pub(crate) async fn open_endpoint(cx: &Cx<App>, s: &State) -> Result<()> {
+    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    topology.nodes.iter_mut().for_each(|n| n.phase = None);
+    routes::lead(cx, &topology, &routes::Lead::Roles { without: vec![] }).await?;
+    probe::look(&cx.world, &topology).await.map(drop)
+}
+
+pub(crate) async fn ready(tx: &mut Tx, s: &State) -> Result<()> {
+    for mut node in store::nodes::of_cluster(tx, &s.cluster).await? {
+        node.phase = None;
+        store::nodes::update(tx, &node).await?;
+    }
+    node_steps::set_phase(tx, &s.cluster, None).await
+}
+
+pub(crate) async fn remove_nodes(cx: &Cx<App>, s: &State) -> Result<()> {
+    let nodes: Vec<NodeId> = s.placing.nodes.iter().map(|(n, _)| n.clone()).collect();
+    for node in nodes {
+        act(cx, RemoveNode { node }).await?;
+    }
+    Ok(())
+}
+
+/// Every row of the cluster that did not come to be.
+pub(crate) async fn forget(tx: &mut Tx, s: &State) -> Result<()> {
+    let nodes: Vec<NodeId> = s.placing.nodes.iter().map(|(n, _)| n.clone()).collect();
+    addresses::release(tx, &s.cluster, &nodes, &["rw", "ro"]).await?;
+    store::schedules::delete_of_cluster(tx, &s.cluster).await?;
+    store::assertions::delete_of_cluster(tx, &s.cluster).await?;
+    store::clusters::remove_unborn(tx, &s.cluster).await?;
+    store::secrets::delete_owner(tx, s.cluster.as_str()).await
+}

@@ -1,0 +1,112 @@
+//! The final backup of a cluster that is deleted. Clients are cut off before it reads the data, so that it has every
+//! write that was acknowledged.
+
+use crate::{
+    App,
+    app::act,
+    ops::{
+        backups::{child_backup, source_node},
+        nodes::{cold_start::start_primary, node_steps},
+    },
+    state::{
+        backups::copies,
+        clusters::{
+            routes::{self, Lead},
+            topology::Topology,
+        },
+        monitoring::probe,
+        nodes::{multi_primary, shards},
+    },
+};
+use mainstay_model::{
+    BackupId, ClusterId, Error, ErrorCode, Result,
+    backup::{BackupKind, ReadFrom},
+    cluster::ClusterStatus,
+    node::{EngineState, Node, Observed},
+};
+use mainstay_operations::Cx;
+use mainstay_rpc::verbs::{EnsureAccounts, RefuseClients};
+use mainstay_store as store;
+
+const WAY_OUT: &str = "or delete the cluster without a final backup (`--skip-final-backup`)";
+
+pub(super) async fn make(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> {
+    let topology = shards::load(&cx.world, cluster).await?;
+    if topology.cluster.has_own_failover() {
+        // After a power failure nobody else does, as it is being deleted.
+        start_primary(cx, &topology).await?;
+    }
+    source_node::wait_for_primary(cx, &topology).await?;
+    may_make(&cx.world, &topology)?;
+    close(cx, &topology).await?;
+    let name = &topology.cluster.name;
+    let failed = |e: Error| Error {
+        message: format!(
+            "the final backup failed, so {name} is not deleted and clients can connect again: {}; try again, {WAY_OUT}",
+            e.message
+        ),
+        ..e
+    };
+    back_up(cx, cluster).await.map_err(failed)
+}
+
+/// An error unless the primary can be read, by its last probe.
+fn may_make(app: &App, topology: &Topology) -> Result<()> {
+    let is_down = |seen: &Observed| !seen.serves() && seen.state != EngineState::Starting;
+    let Some((primary, seen)) = topology.primaries().map(|node| (node, app.observed(&node.id))).find(|(_, seen)| is_down(seen)) else {
+        return topology.primary().map(drop);
+    };
+    let why = seen.detail.unwrap_or_else(|| "its database does not run".into());
+    Err(Error::conflict(ErrorCode::NoFinalBackup, format!("no final backup can be made of {}: {why}; {WAY_OUT}", primary.name)))
+}
+
+/// Also checks it, before the deletion is submitted.
+pub async fn check(app: &App, cluster: &ClusterId) -> Result<()> {
+    let topology = shards::load(app, cluster).await?;
+    probe::look(app, &topology).await?;
+    may_make(app, &topology)
+}
+
+/// Into every storage of the cluster's schedules: if one of them fails, nothing is deleted.
+async fn back_up(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> {
+    let (days, description) = (cx.world.options.final_backup_days, "final backup before the cluster was deleted".to_string());
+    let storages = copies::all_places(&cx.world, cluster).await?;
+    let new = child_backup::Child { kind: BackupKind::Final, description, days: Some(days), storages };
+    // Not "final": earlier versions started that one while clients could still write.
+    child_backup::child_into(cx, cluster, "closed", new, ReadFrom::Primary).await
+}
+
+/// The phase comes first: it tells [`open`] that there is something to undo.
+async fn close(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+    let sentence = "being deleted: clients are disconnected, and the final backup is being made";
+    set_phase(cx, &topology.cluster.id, Some((ClusterStatus::Deleting, sentence))).await?;
+    routes::lead(cx, topology, &Lead::Closed).await?;
+    for node in topology.writable().filter(|n| is_needed(cx, topology, n)) {
+        act(cx, RefuseClients { plan: topology.plan(node)? }).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn open(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+    let topology = shards::load(&cx.world, cluster).await?;
+    if topology.cluster.phase.is_none() {
+        return Ok(());
+    }
+    start_primary(cx, &topology).await?;
+    for node in topology.writable().filter(|n| is_needed(cx, &topology, n)) {
+        act(cx, EnsureAccounts { plan: topology.plan(node)? }).await?;
+    }
+    routes::lead_as_wanted(cx, &topology).await?;
+    set_phase(cx, cluster, None).await
+}
+
+/// Where all nodes are primaries, one that does not run has no clients either.
+fn is_needed(cx: &Cx<App>, topology: &Topology, node: &Node) -> bool {
+    topology.is_primary(node) || multi_primary::serves(&cx.world, node)
+}
+
+async fn set_phase(cx: &Cx<App>, cluster: &ClusterId, phase: Option<(ClusterStatus, &str)>) -> Result<()> {
+    let mut tx = cx.world.store.begin_write().await?;
+    node_steps::set_phase(&mut tx, cluster, phase).await?;
+    store::commit(tx).await
+}

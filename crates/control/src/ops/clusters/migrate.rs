@@ -1,0 +1,382 @@
+//! Migrate a database into a new cluster: make the source read-only, copy it, compare both, and let clients in. Where it
+//! can be followed, it is copied first and stays writable until the cutover. A dump is loaded in the same way, without a
+//! source.
+//!
+//! Until clients are let in, everything can be undone: the cluster is emptied and the source takes writes again.
+
+use crate::{
+    App,
+    app::{act, act_on},
+    ops::{backups::child_backup, nodes::node_steps},
+    plan::clusters::migration,
+    state::clusters::{
+        routes::{self, Lead},
+        topology::Topology,
+    },
+};
+use mainstay_drivers::{
+    engine::NodePlan,
+    migration::{Arrived, Source},
+};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, Kind, OperationId, Result, Secret, Time,
+    cluster::ClusterStatus,
+    migration::{Cutover, cutover_failed},
+    output,
+};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::{
+    AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase, DropDump, EmptyDatabase, FollowSource,
+    LeaveSource, SourceLag, StopSourceWrites, TakeOverSource, VerifySource,
+};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The kind of secret that the password of a source is, until the migration has ended. The cluster owns it.
+pub const PASSWORD: &str = "migration source";
+
+/// The step that ends when a user says so.
+pub const WAIT: &str = "wait_for_cutover";
+/// A cutover that did not succeed waits here for the next one.
+pub const STOP: &str = "stop_writes";
+/// So close behind, the last changes arrive within moments.
+const NEAR_BYTES: u64 = 16 << 20;
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Every so many looks the source is asked how far behind the cluster is.
+const ASK_EVERY: u64 = 10;
+/// A source that is away may only be restarting, and keeps its log for the migration until it is clean.
+const CLEAN_TRIES: u32 = 12;
+const CLEAN_EVERY: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    /// Without its password. `None` loads the dump that was uploaded.
+    pub source: Option<Source>,
+    pub trusts_source: bool,
+    /// Whether the source is followed while it is written to.
+    pub is_live: bool,
+    /// Whether the cutover begins as soon as it can.
+    pub cuts_over: bool,
+    /// What the engine needs to leave the source as it was.
+    pub before: Option<String>,
+    pub mark: String,
+    pub tables: Option<u64>,
+    #[serde(default)]
+    pub rows: Option<u64>,
+    /// What was left out, one sentence each.
+    pub notes: Vec<String>,
+    /// What a person runs at the source to allow writes there again.
+    pub to_allow_writes: Option<String>,
+    pub read_only_since: Option<Time>,
+    pub open_since: Option<Time>,
+}
+
+impl State {
+    pub fn new(cluster: ClusterId, source: Option<Source>) -> State {
+        State {
+            cluster,
+            source,
+            trusts_source: false,
+            is_live: false,
+            cuts_over: false,
+            before: None,
+            mark: String::new(),
+            tables: None,
+            rows: None,
+            notes: vec![],
+            to_allow_writes: None,
+            read_only_since: None,
+            open_since: None,
+        }
+    }
+
+    fn record(&mut self, arrived: Arrived) {
+        (self.tables, self.rows) = (Some(arrived.tables), arrived.rows);
+        self.add_notes(arrived.notes);
+    }
+
+    fn add_notes(&mut self, notes: Vec<String>) {
+        for note in notes {
+            if !self.notes.contains(&note) {
+                self.notes.push(note);
+            }
+        }
+    }
+}
+
+const FORWARD: &str = "past the point of no return; clients may have written to the cluster";
+
+steps! {
+    Mark = db("mark", "Mark the cluster as updating", undo),
+    CloseEndpoint = effect("close_endpoint", "Block connections", undo),
+    Check = effect("check", "Check the source and the cluster", no_undo("only looks")),
+    Follow = effect("follow", "Copy the data and follow the source", undo),
+    WaitForCutover = effect(WAIT, "Wait for the cutover", no_undo("only waits")),
+    StopWrites = effect(STOP, "Make the source read-only and end its sessions", undo),
+    Copy = effect("copy", "Copy the data", undo),
+    Compare = effect("compare", "Compare the data on both sides", no_undo("only looks")),
+    OpenEndpoint = effect("open_endpoint", "Allow client connections to the cluster", no_undo(FORWARD)).no_return(),
+    CleanSource = effect("clean_source", "Remove what the migration created at the source", no_undo(FORWARD)),
+    DropDump = effect("drop_dump", "Delete the uploaded dump", no_undo(FORWARD)),
+    Finish = db("finish", "Mark the cluster as running", no_undo(FORWARD)),
+    BackUp = effect("back_up", "Back up the migrated data", no_undo(FORWARD)),
+}
+
+pub struct Migrate;
+
+impl Operation for Migrate {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "migrate";
+
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        match step {
+            Steps::Follow | Steps::WaitForCutover | Steps::CleanSource => s.is_live,
+            Steps::Copy => !s.is_live,
+            Steps::StopWrites | Steps::Compare => s.source.is_some(),
+            Steps::DropDump => s.source.is_none(),
+            _ => true,
+        }
+    }
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let plan = topology.primary_plan()?;
+        match step {
+            Effect::CloseEndpoint => routes::lead(cx, &topology, &Lead::Closed).await,
+            Effect::Check => check(cx, s).await,
+            Effect::Follow => {
+                let verb = FollowSource { plan, source: source(cx, s).await?, name: name(&cx.operation), before: s.before.clone() };
+                s.notes = act(cx, verb).await?;
+                Ok(())
+            }
+            Effect::WaitForCutover => wait(cx, s, &topology, None).await,
+            Effect::StopWrites if s.is_live => take_over(cx, s, &topology).await,
+            Effect::StopWrites => {
+                s.read_only_since.get_or_insert(cx.world.now());
+                s.mark = act(cx, StopSourceWrites { plan, source: source(cx, s).await? }).await?;
+                Ok(())
+            }
+            Effect::Copy => {
+                let source = if s.source.is_some() { Some(source(cx, s).await?) } else { None };
+                s.notes = act(cx, CopySource { plan: plan.clone(), source }).await?;
+                if s.source.is_none() {
+                    s.record(act(cx, CountDatabase { plan }).await?);
+                }
+                Ok(())
+            }
+            // A cutover has done it already.
+            Effect::Compare if s.is_live => Ok(()),
+            Effect::Compare => compare(cx, s, plan).await.map(|arrived| s.record(arrived)),
+            Effect::OpenEndpoint => {
+                if s.is_live {
+                    act(cx, LeaveSource { plan, name: name(&cx.operation) }).await?;
+                }
+                routes::lead_by_role(cx, &s.cluster).await?;
+                s.open_since.get_or_insert(cx.world.now());
+                Ok(())
+            }
+            Effect::CleanSource => clean(cx, s, &topology).await,
+            Effect::DropDump => drop_dump(cx, s).await,
+            Effect::BackUp => {
+                child_backup::of_new_data(cx, &s.cluster, "after the migration".into(), &mut s.notes).await;
+                Ok(())
+            }
+        }
+    }
+
+    async fn db(&self, step: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::Mark => {
+                let sentence = "data is being migrated into this cluster; clients cannot connect yet";
+                node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Updating, sentence))).await
+            }
+            Db::Finish => node_steps::set_phase(tx, &s.cluster, None).await,
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
+        match step {
+            UndoEffect::CloseEndpoint => {
+                drop_dump(cx, s).await?;
+                routes::lead_by_role(cx, &s.cluster).await
+            }
+            UndoEffect::Follow => {
+                let name = name(&cx.operation);
+                act(cx, LeaveSource { plan: plan.clone(), name: name.clone() }).await?;
+                act(cx, EmptyDatabase { plan: plan.clone() }).await?;
+                // Last, as it needs the source.
+                act(cx, CleanSource { plan, source: source(cx, s).await?, name, before: s.before.clone() }).await.map(drop)
+            }
+            UndoEffect::StopWrites => {
+                act(cx, AllowSourceWrites { plan, source: source(cx, s).await?, before: s.before.clone() }).await.map(drop)
+            }
+            UndoEffect::Copy => act(cx, EmptyDatabase { plan }).await.map(drop),
+        }
+    }
+
+    async fn undo_db(&self, UndoDb::Mark: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        node_steps::set_phase(tx, &s.cluster, None).await
+    }
+
+    /// While it is stuck, the password is still needed to allow writes at the source again.
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match end {
+            End::Stuck(_) => return Ok(()),
+            End::Abandoned => node_steps::set_phase(tx, &s.cluster, None).await?,
+            _ => {}
+        }
+        store::kv::delete(tx, &cutover_key(&cx.operation)).await?;
+        store::secrets::delete(tx, s.cluster.as_str(), PASSWORD).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        let paused_seconds = s.open_since.zip(s.read_only_since).map(|(until, from)| until.seconds_since(from));
+        let summary = output::MigrationSummary {
+            tables: s.tables,
+            rows: s.rows,
+            paused_seconds,
+            notes: s.notes.clone(),
+            to_allow_writes: s.to_allow_writes.clone(),
+        };
+        output::Migrated { cluster: s.cluster.clone(), summary }
+    }
+}
+
+/// The source with its password.
+async fn source(cx: &Cx<App>, s: &State) -> Result<Source> {
+    let source = s.source.clone().ok_or_else(|| Error::internal("a dump has no source"))?;
+    let mut conn = cx.world.store.read().await?;
+    let password = store::secrets::get(&mut conn, cx.world.store.sealer(), s.cluster.as_str(), PASSWORD).await?;
+    Ok(Source { password: password.unwrap_or_else(|| Secret::new("")), ..source })
+}
+
+/// Clients may have written to the cluster since the user's own check.
+async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
+    let source = if s.source.is_some() { Some(source(cx, s).await?) } else { None };
+    let survey = act(cx, CheckMigration { plan, source }).await?;
+    migration::may_start(&migration::judged(survey.checks, s.trusts_source))?;
+    s.before = survey.before;
+    Ok(())
+}
+
+async fn compare(cx: &Cx<App>, s: &mut State, plan: NodePlan) -> Result<Arrived> {
+    let (mark, before) = (s.mark.clone(), s.before.clone());
+    let compared = act(cx, CompareSource { plan, source: source(cx, s).await?, mark, quickly: s.is_live, before }).await?;
+    s.to_allow_writes = Some(compared.to_allow_writes);
+    Ok(compared.arrived)
+}
+
+/// What is created on both sides has the name of the operation.
+fn name(operation: &OperationId) -> String {
+    format!("mainstay_{operation}")
+}
+
+/// Under it stands that a user wants the cutover.
+pub fn cutover_key(operation: &OperationId) -> String {
+    format!("cutover/{operation}")
+}
+
+/// May take days. The cluster follows by itself meanwhile. `failed` is when and why the last cutover failed.
+async fn wait(cx: &Cx<App>, s: &State, topology: &Topology, mut failed: Option<(Time, String)>) -> Result<()> {
+    let _aside = cx.aside();
+    let verb = SourceLag { plan: topology.primary_plan()?, source: source(cx, s).await?, name: name(&cx.operation) };
+    for look in 0u64.. {
+        let is_asked_for = store::kv::get(&mut *cx.world.store.read().await?, &cutover_key(&cx.operation)).await?.is_some();
+        let is_wanted = s.cuts_over || is_asked_for;
+        if is_wanted || look.is_multiple_of(ASK_EVERY) {
+            let lag = cx.world.agent.look(&verb).await;
+            let is_offered = !is_wanted && lag.is_ok();
+            let now = match lag {
+                Ok(bytes) if is_wanted && bytes < NEAR_BYTES => break,
+                Ok(bytes) if is_wanted => format!("waiting for the last {} MB before the cutover", bytes >> 20),
+                Ok(bytes) => {
+                    let next = format!("to cut over: mainstay migration cutover {}", topology.cluster.name);
+                    format!("the cluster follows the source, {} MB behind; {next}", bytes >> 20)
+                }
+                Err(e) if !e.is_transient() => return Err(e),
+                Err(e) if is_asked_for => failed.insert(call_off(cx, e).await?).1.clone(),
+                Err(e) => e.message,
+            };
+            let sentence = match &failed {
+                Some((at, why)) if *why == now => cutover_failed(*at, why),
+                Some((at, why)) => format!("{}; now {now}", cutover_failed(*at, why)),
+                None => now,
+            };
+            cx.set_facts(Cutover { is_offered, failed_at: failed.as_ref().map(|(at, _)| *at) });
+            cx.progress(None, &sentence);
+        }
+        tokio::select! {
+            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
+        }
+    }
+    Ok(())
+}
+
+/// Where somebody is in the way, the source goes on as before and the cluster follows, until the next try. Each begins with
+/// a look whether it is wanted: after a restart of Mainstay it may be one that nobody has asked for again.
+async fn take_over(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
+    let (plan, source) = (topology.primary_plan()?, source(cx, s).await?);
+    let mut failed = None;
+    loop {
+        wait(cx, s, topology, failed).await?;
+        let name = name(&cx.operation);
+        let taken = async {
+            let verified = act(cx, VerifySource { plan: plan.clone(), source: source.clone(), name: name.clone() }).await?;
+            // The cluster may have fallen behind during the comparison.
+            wait(cx, s, topology, None).await?;
+            s.read_only_since = Some(cx.world.now());
+            s.mark = act(cx, TakeOverSource { plan: plan.clone(), source: source.clone(), name, verified: verified.mark }).await?;
+            let last = compare(cx, s, plan.clone()).await?;
+            s.record(verified.arrived);
+            s.add_notes(last.notes);
+            Ok::<_, Error>(())
+        };
+        let refused = match taken.await {
+            Ok(()) => return Ok(()),
+            Err(e) if s.cuts_over || cx.is_cancelled() || e.kind == Kind::Integrity => return Err(e),
+            Err(e) => e,
+        };
+        act(cx, AllowSourceWrites { plan: plan.clone(), source: source.clone(), before: s.before.clone() }).await?;
+        failed = Some(call_off(cx, refused).await?);
+    }
+}
+
+/// A cutover that is not possible now must not come later, when nobody expects it.
+async fn call_off(cx: &Cx<App>, why: Error) -> Result<(Time, String)> {
+    tracing::info!(operation = %cx.operation, "the cutover failed: {why}");
+    let mut tx = cx.world.store.begin_write().await?;
+    store::kv::delete(&mut tx, &cutover_key(&cx.operation)).await?;
+    store::commit(tx).await?;
+    Ok((cx.world.now(), why.message))
+}
+
+/// Clients already use the cluster, so a source that is gone is no failure.
+async fn clean(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
+    let name = name(&cx.operation);
+    let verb = CleanSource { plan: topology.primary_plan()?, source: source(cx, s).await?, name: name.clone(), before: s.before.clone() };
+    let mut tries = 1;
+    loop {
+        match act(cx, verb.clone()).await {
+            Err(e) if !e.code.is_about_source() => return Err(e),
+            Err(e) if e.is_transient() && tries < CLEAN_TRIES => tokio::time::sleep(CLEAN_EVERY).await,
+            Err(e) => {
+                s.notes.push(format!("the replication slot and the publication {name} are left at the source: {e}"));
+                return Ok(());
+            }
+            Ok(_) => return Ok(()),
+        }
+        tries += 1;
+    }
+}
+
+async fn drop_dump(cx: &Cx<App>, s: &State) -> Result<()> {
+    let host = crate::state::hosts::of_primary(&cx.world, &s.cluster).await?;
+    act_on(cx, host.as_ref(), DropDump { cluster: s.cluster.clone() }).await.map(drop)
+}

@@ -1,0 +1,97 @@
+//! Move a cluster's endpoint to the address that new clusters get: that of `up --endpoint-address`, or a loopback
+//! address without it. Open sessions end.
+
+use crate::{
+    App,
+    ops::clusters::addresses::{self, Placing},
+    state::clusters::{routes, topology::Topology},
+};
+use mainstay_model::{
+    ClusterId, Error, Result,
+    cluster::{Cluster, SocketAddress},
+    output,
+};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub placing: Placing,
+    /// The previous addresses.
+    pub before: Option<(SocketAddress, Option<SocketAddress>)>,
+    #[serde(default)]
+    pub nodes_before: BTreeMap<String, SocketAddress>,
+}
+
+impl State {
+    fn put_back(&self, cluster: &mut Cluster) -> Result<()> {
+        let before = self.before.clone().ok_or_else(|| Error::internal("the previous addresses were not recorded"))?;
+        (cluster.read_write, cluster.read_only) = before;
+        cluster.setup.node_endpoints = self.nodes_before.clone();
+        Ok(())
+    }
+}
+
+steps! {
+    TakeAddresses = db("take_addresses", "Choose the new addresses",
+        no_undo("the numbers of its endpoints are the cluster's for its life")),
+    FindPorts = effect("find_ports", "Find free ports", no_undo("nothing listens there yet")),
+    Record = db("record", "Record the new addresses", undo),
+    Apply = effect("apply", "Open the new endpoint and close the old one", undo),
+}
+
+pub struct MoveEndpoint;
+
+impl Operation for MoveEndpoint {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "move_endpoint";
+    const LOCK: Lock = Lock::Joining;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::FindPorts => s.placing.find_ports(cx).await,
+            Effect::Apply => {
+                addresses::node_endpoints(cx, &s.cluster).await?;
+                routes::lead_as_wanted(cx, &Topology::load(&cx.world, &s.cluster).await?).await
+            }
+        }
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+        match step {
+            Db::TakeAddresses => {
+                let endpoints: &[&str] = if cluster.read_only.is_some() { &["rw", "ro"] } else { &["rw"] };
+                s.placing.take(cx, tx, &s.cluster, cluster.read_write.port, endpoints).await
+            }
+            Db::Record => {
+                s.nodes_before = cluster.setup.node_endpoints.clone();
+                let new = s.placing.read_write.clone().ok_or_else(|| Error::internal("no address was assigned"))?;
+                let (read_write, read_only) = (&mut cluster.read_write, &mut cluster.read_only);
+                s.before = Some((std::mem::replace(read_write, new), std::mem::replace(read_only, s.placing.read_only.clone())));
+                store::clusters::update(tx, &cluster).await
+            }
+        }
+    }
+
+    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+        s.put_back(&mut topology.cluster)?;
+        routes::lead_as_wanted(cx, &topology).await
+    }
+
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+        s.put_back(&mut cluster)?;
+        store::clusters::update(tx, &cluster).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
+    }
+}

@@ -1,0 +1,166 @@
+//! Change the size of all nodes. While their settings change, they may use the larger of both sizes.
+
+use crate::{
+    App,
+    ops::{
+        clusters::{
+            configure,
+            start_stop::{restart, restart_node},
+        },
+        submit::child,
+    },
+    state::{clusters::topology::Topology, monitoring::probe},
+};
+use mainstay_drivers::runtime::Limits;
+use mainstay_model::{
+    ClusterId, Error, NodeId, Result,
+    cluster::{Maintenance, NodeSize, Setup},
+    output,
+    size_plan::SizePlan,
+};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
+use mainstay_rpc::verbs::LimitNode;
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    /// `None`: the nodes share the machine.
+    pub size: Option<SizePlan>,
+    pub configure: configure::State,
+    /// The way back.
+    pub configured_before: configure::State,
+    pub size_before: Option<SizePlan>,
+    pub node_sizes_before: BTreeMap<NodeId, NodeSize>,
+    /// What waited for a maintenance window.
+    pub maintenance_before: Option<Maintenance>,
+    pub primary_before: Option<NodeId>,
+    pub restart_needed: bool,
+}
+
+steps! {
+    Record = db("record", "Save the new size", undo),
+    Raise = effect("raise_limits", "Raise the limits that grow", undo),
+    Configure = effect("configure", "Apply the settings for the new size", undo),
+    Restart = effect("restart", "Restart the nodes one by one, if a setting needs it", undo),
+    Lower = effect("lower_limits", "Lower the limits that shrink", no_undo("last step")).no_return(),
+}
+
+pub struct Resize;
+
+impl Operation for Resize {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "resize";
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Raise => limit(cx, s, larger).await,
+            Effect::Configure => {
+                s.restart_needed = configure(cx, "configure", &s.configure).await?;
+                Ok(())
+            }
+            Effect::Restart if s.restart_needed => {
+                child::<restart::RestartCluster>(cx, "restart", &restart::State::new(&s.cluster)).await.map(drop)
+            }
+            Effect::Lower => limit(cx, s, |_, new| new).await,
+            Effect::Restart => Ok(()),
+        }
+    }
+
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        s.primary_before = store::clusters::get(tx, &s.cluster).await?.primary;
+        change(tx, &s.cluster, |setup| {
+            s.size_before = std::mem::replace(&mut setup.plan, s.size.clone());
+            s.node_sizes_before = std::mem::take(&mut setup.node_sizes);
+            // The planned resize that this one carries out is not tried again.
+            s.maintenance_before = setup
+                .maintenance
+                .take_if(|planned| planned.size.is_some())
+                .filter(|planned| planned.size.as_ref().filter(|size| !size.shared) != s.size.as_ref());
+            setup.is_resizing = true;
+        })
+        .await
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::Raise => limit(cx, s, |old, _| old).await,
+            UndoEffect::Configure => {
+                // The nodes get their own settings back with the others.
+                let mut tx = cx.world.store.begin_write().await?;
+                change(&mut tx, &s.cluster, |setup| setup.node_sizes.clone_from(&s.node_sizes_before)).await?;
+                store::commit(tx).await?;
+                configure(cx, "configure-back", &s.configured_before).await?;
+                if s.restart_needed { restart_back(cx, &s.cluster).await } else { Ok(()) }
+            }
+            UndoEffect::Restart => {
+                restart::hand_back(cx, &restart::State { primary: s.primary_before.clone(), ..restart::State::new(&s.cluster) }).await
+            }
+        }
+    }
+
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        change(tx, &s.cluster, |setup| {
+            (setup.plan, setup.node_sizes) = (s.size_before.clone(), s.node_sizes_before.clone());
+            setup.maintenance = setup.maintenance.take().or_else(|| s.maintenance_before.clone());
+        })
+        .await
+    }
+
+    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if matches!(end, End::Stuck(_)) { Ok(()) } else { change(tx, &s.cluster, |setup| setup.is_resizing = false).await }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::Resized { cluster: s.cluster.clone(), restarted: s.restart_needed }
+    }
+}
+
+pub(crate) async fn change(tx: &mut Tx, cluster: &ClusterId, change: impl FnOnce(&mut Setup)) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, cluster).await?;
+    change(&mut cluster.setup);
+    store::clusters::update(tx, &cluster).await
+}
+
+/// Returns whether a node needs a restart.
+async fn configure(cx: &Cx<App>, key: &str, state: &configure::State) -> Result<bool> {
+    let done = child::<configure::Configure>(cx, key, state).await?;
+    Ok(serde_json::from_value::<output::Configured>(done).map_err(Error::internal)?.restart_needed)
+}
+
+/// Without a promotion, and only the nodes that run with the new settings.
+async fn restart_back(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+    let topology = Topology::load(&cx.world, cluster).await?;
+    let looks = probe::look(&cx.world, &topology).await?;
+    for (node, _) in topology.nodes.iter().zip(looks).filter(|(node, seen)| !node.is_fenced() && !seen.waiting.is_empty()) {
+        let state = restart_node::State { cluster: cluster.clone(), node: node.id.clone(), takes_own_user: false };
+        child::<restart_node::RestartNode>(cx, &format!("restart-back-{}", node.id), &state).await?;
+    }
+    Ok(())
+}
+
+pub(crate) fn limits(size: Option<&SizePlan>) -> Limits {
+    size.filter(|size| !size.shared).map_or(Limits::NONE, |size| Limits { cpus: size.cpus, memory_bytes: size.memory_bytes })
+}
+
+fn larger(old: Limits, new: Limits) -> Limits {
+    Limits { cpus: old.cpus.max(new.cpus), memory_bytes: old.memory_bytes.max(new.memory_bytes) }
+}
+
+/// `choose` gets the old and the new limits of a node. A host that cannot set limits is reported by the task `limits`.
+async fn limit(cx: &Cx<App>, s: &State, choose: fn(Limits, Limits) -> Limits) -> Result<()> {
+    for node in &Topology::load(&cx.world, &s.cluster).await?.nodes {
+        let old = s.node_sizes_before.get(&node.id).map(|size| &size.plan).or(s.size_before.as_ref());
+        match cx.world.agent.look(&LimitNode { node: node.id.clone(), limits: choose(limits(old), limits(s.size.as_ref())) }).await {
+            Err(e) if e.is_transient() => return Err(e),
+            Err(e) => tracing::info!("the limits of {} were not changed: {e}", node.name),
+            Ok(_) => {}
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,91 @@
+//! Change the password of the cluster's user. Open sessions stay open.
+
+use crate::{
+    App,
+    app::{self, act},
+    state::clusters::topology::Topology,
+};
+use mainstay_model::{ClusterId, Error, Result, Secret, credentials::Accounts, output};
+use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
+use mainstay_rpc::verbs::EnsureAccounts;
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+/// Without the passwords, as the journal must not contain secrets. The previous one is encrypted in the store.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+}
+
+steps! {
+    Draw = db("draw", "Generate a new password", undo),
+    Apply = effect("apply", "Set it on every node", undo),
+    ForgetOld = db("forget_old", "Delete the old password", no_undo("last step")),
+}
+
+pub struct Rotate;
+
+const BEFORE: &str = "user_password_before";
+
+impl Operation for Rotate {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "rotate_credentials";
+    const LOCK: Lock = Lock::Joining;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        apply(cx, s, topology.accounts.clone()).await?;
+        // A pooler that does not take it now is shown with the cluster, and gets it later.
+        let _ = crate::state::clusters::pooling::keep(&cx.world, &topology).await;
+        Ok(())
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let sealer = cx.world.store.sealer();
+        match step {
+            Db::Draw => {
+                let mut accounts = store::accounts::get(tx, sealer, &s.cluster).await?;
+                store::secrets::put(tx, sealer, s.cluster.as_str(), BEFORE, &accounts.user.password).await?;
+                accounts.user.password = app::new_password();
+                store::accounts::put(tx, sealer, &s.cluster, &accounts).await
+            }
+            Db::ForgetOld => store::secrets::put(tx, sealer, s.cluster.as_str(), BEFORE, &Secret::new("")).await,
+        }
+    }
+
+    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let mut conn = cx.world.store.read().await?;
+        let accounts = before(cx, &mut conn, s).await?;
+        drop(conn);
+        apply(cx, s, accounts).await
+    }
+
+    async fn undo_db(&self, UndoDb::Draw: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let accounts = before(cx, tx, s).await?;
+        store::accounts::put(tx, cx.world.store.sealer(), &s.cluster, &accounts).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
+    }
+}
+
+async fn before(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<Accounts> {
+    let sealer = cx.world.store.sealer();
+    let mut accounts = store::accounts::get(tx, sealer, &s.cluster).await?;
+    let password = store::secrets::get(tx, sealer, s.cluster.as_str(), BEFORE).await?;
+    accounts.user.password = password.ok_or_else(|| Error::internal("the old password is missing"))?;
+    Ok(accounts)
+}
+
+async fn apply(cx: &Cx<App>, s: &State, accounts: Accounts) -> Result<()> {
+    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    topology.accounts = accounts;
+    for node in topology.primary_first() {
+        act(cx, EnsureAccounts { plan: topology.plan(node)? }).await?;
+    }
+    Ok(())
+}

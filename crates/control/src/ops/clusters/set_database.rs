@@ -1,0 +1,65 @@
+//! Create a database, or back the cluster up and delete one.
+
+use crate::{App, app::act, ops::backups::child_backup, state::clusters::topology::Topology};
+use mainstay_model::{
+    BackupId, ClusterId, Result,
+    backup::{BackupKind, ReadFrom},
+    error::shown,
+    output,
+};
+use mainstay_operations::{Cx, GivesWay, Operation, steps};
+use mainstay_rpc::verbs;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub name: String,
+    pub wanted: bool,
+    pub backup: Option<BackupId>,
+    #[serde(default)]
+    pub skips_backup: bool,
+}
+
+steps! {
+    Create = effect("create", "Create the database", no_undo("clients may have written to it already")).no_return(),
+    BackUp = effect("back_up", "Back up the cluster", no_undo("a good backup stays")),
+    Delete = effect("delete", "Delete the database", no_undo("only a backup has it")).no_return(),
+}
+
+pub struct SetDatabase;
+
+impl Operation for SetDatabase {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "set_database";
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::BackUp => {
+                let (why, days) = (format!("before database {} was deleted", shown(&s.name)), Some(cx.world.options.final_backup_days));
+                let made = child_backup::child(cx, &s.cluster, "safety", BackupKind::PreRestore, why, days, ReadFrom::Primary).await;
+                s.backup = Some(made.map_err(|e| e.with_hint("to delete the database without a backup, add --skip-backup"))?);
+                Ok(())
+            }
+            Effect::Create | Effect::Delete => {
+                let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
+                act(cx, verbs::SetDatabase { plan, name: s.name.clone(), wanted: s.wanted }).await.map(drop)
+            }
+        }
+    }
+
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        match step {
+            Steps::Create => s.wanted,
+            Steps::BackUp => !s.wanted && !s.skips_backup,
+            Steps::Delete => !s.wanted,
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::DatabaseSet { cluster: s.cluster.clone(), database: s.name.clone(), created: s.wanted, backup: s.backup.clone() }
+    }
+}

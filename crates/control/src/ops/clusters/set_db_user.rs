@@ -1,0 +1,180 @@
+//! Create, change or delete a database user. A user is disabled before it is deleted.
+
+pub use mainstay_model::output::DbUserChange as Change;
+
+use crate::{
+    App,
+    app::{self, act},
+    ops::clusters::configure,
+    state::{
+        clusters::{pooling, topology::Topology},
+        restores::db_users,
+    },
+};
+use mainstay_model::{
+    ClusterId, Error, Result, Secret,
+    db_user::{Account, DbUser},
+    output,
+};
+use mainstay_operations::{Cx, End, GivesWay, Lock, Operation, Tx, steps};
+use mainstay_rpc::verbs::{ApplyUser, EnforceUser};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Without passwords, as the journal must not contain secrets.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    /// As it is before the change, or as it is created.
+    pub user: DbUser,
+    pub change: Change,
+    /// The settings that the new user needs, if the cluster lacks them.
+    pub configure: Option<configure::State>,
+}
+
+steps! {
+    Record = db("record", "Save the user", undo),
+    Apply = effect("apply", "Apply it to every node", undo),
+    RecordSettings = db("record_settings", "Save the settings that replication needs", undo),
+    Configure = effect("configure", "Apply them to every node", undo),
+    Remove = effect("remove", "Remove the user from every node", no_undo("the undo of `apply` creates it again")),
+    Forget = db("forget", "Delete the user from the list", no_undo("last step")),
+}
+
+pub struct SetDbUser;
+
+/// The kind of secret that has the account of before.
+const BEFORE: &str = "db_user_before";
+
+impl Operation for SetDbUser {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "set_db_user";
+    const LOCK: Lock = Lock::Joining;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        match (step, &mut s.configure) {
+            (Effect::Apply, _) => apply(cx, &topology, &s.user.name).await,
+            (Effect::Configure, Some(state)) => configure::Configure.effect(configure::Effect::Apply, cx, state).await,
+            (Effect::Remove, _) => apply_as(cx, topology, &s.user.name, None).await,
+            (Effect::Configure, None) => Ok(()),
+        }
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match (step, &mut s.configure) {
+            (Db::Record, _) => record(&cx.world, tx, s).await,
+            (Db::RecordSettings, Some(state)) => configure::Configure.db(configure::Db::Record, cx, tx, state).await,
+            (Db::Forget, _) => {
+                db_users::change(&cx.world, tx, &s.cluster, |accounts| accounts.set(&s.user.name, None)).await?;
+                db_users::note_deleted(&cx.world, tx, &s.cluster, s.user.clone()).await
+            }
+            (Db::RecordSettings, None) => Ok(()),
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match (step, &mut s.configure) {
+            (UndoEffect::Apply, _) => {
+                let account = before(&cx.world, &mut *cx.world.store.read().await?, &s.cluster).await?;
+                apply_as(cx, Topology::load(&cx.world, &s.cluster).await?, &s.user.name, account).await
+            }
+            (UndoEffect::Configure, Some(state)) => configure::Configure.undo(configure::UndoEffect::Apply, cx, state).await,
+            (UndoEffect::Configure, None) => Ok(()),
+        }
+    }
+
+    async fn undo_db(&self, step: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match (step, &mut s.configure) {
+            (UndoDb::Record, _) => {
+                let account = before(&cx.world, tx, &s.cluster).await?;
+                db_users::change(&cx.world, tx, &s.cluster, |accounts| accounts.set(&s.user.name, account)).await
+            }
+            (UndoDb::RecordSettings, Some(state)) => configure::Configure.undo_db(configure::UndoDb::Record, cx, tx, state).await,
+            (UndoDb::RecordSettings, None) => Ok(()),
+        }
+    }
+
+    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if matches!(end, End::Stuck(_)) { Ok(()) } else { store::secrets::delete(tx, s.cluster.as_str(), BEFORE).await }
+    }
+
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        match step {
+            Steps::RecordSettings | Steps::Configure => s.configure.is_some(),
+            Steps::Remove | Steps::Forget => s.change == Change::Delete,
+            _ => true,
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        let restart_needed = s.configure.as_ref().is_some_and(|state| state.restart_needed);
+        output::DbUserSet { cluster: s.cluster.clone(), user: s.user.name.clone(), change: s.change, restart_needed }
+    }
+}
+
+impl State {
+    /// For a plan: the steps that have nothing to do.
+    pub fn idle_steps(&self) -> Vec<&'static str> {
+        SetDbUser.idle_steps(self)
+    }
+
+    /// With these settings among those of the cluster, as if a user had chosen them.
+    pub(crate) fn with_settings(self, cluster: &mainstay_model::cluster::Cluster, needed: BTreeMap<String, String>) -> State {
+        let mut configure = configure::State::of(cluster);
+        configure.settings.extend(needed);
+        State { configure: Some(configure), ..self }
+    }
+}
+
+async fn record(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
+    let before = store::accounts::get(tx, app.store.sealer(), &s.cluster).await?.find(&s.user.name).cloned();
+    let kept = Secret::new(serde_json::to_string(&before).map_err(Error::internal)?);
+    store::secrets::put(tx, app.store.sealer(), s.cluster.as_str(), BEFORE, &kept).await?;
+    let account = match (s.change, before) {
+        (Change::Create, None) => Account { user: s.user.clone(), password: app::new_password() },
+        (Change::Create, Some(_)) => return Err(exists(&s.user.name)),
+        (_, None) => return Err(Error::not_found("user", &s.user.name)),
+        (Change::Rotate, Some(before)) => Account { password: app::new_password(), ..before },
+        (change, Some(before)) => Account { user: DbUser { disabled: change != Change::Enable, ..before.user }, ..before },
+    };
+    db_users::change(app, tx, &s.cluster, |accounts| accounts.set(&s.user.name, Some(account))).await
+}
+
+pub(crate) fn exists(name: &str) -> Error {
+    let sentence = format!("the cluster has a user \"{}\" already", mainstay_model::error::shown(name));
+    Error::conflict(mainstay_model::ErrorCode::NameTaken, sentence).with_field("name")
+}
+
+async fn before(app: &App, conn: &mut sqlx::AnyConnection, cluster: &ClusterId) -> Result<Option<Account>> {
+    let kept = store::secrets::get(conn, app.store.sealer(), cluster.as_str(), BEFORE).await?;
+    kept.and_then(|kept| serde_json::from_str(kept.reveal()).ok()).ok_or_else(|| Error::internal("the previous account is missing"))
+}
+
+async fn apply_as(cx: &Cx<App>, mut topology: Topology, name: &str, account: Option<Account>) -> Result<()> {
+    topology.accounts.set(name, account);
+    apply(cx, &topology, name).await
+}
+
+/// The rules of each node limit a user before it exists, and until it is gone. Sessions are ended when it can no longer log in.
+async fn apply(cx: &Cx<App>, topology: &Topology, name: &str) -> Result<()> {
+    if topology.accounts.find(name).is_some_and(|account| !account.user.disabled) {
+        enforce(cx, topology, name).await?;
+    }
+    act(cx, ApplyUser { plan: topology.primary_plan()?, name: name.into() }).await?;
+    enforce(cx, topology, name).await?;
+    // A pooler that does not take it now is shown with the cluster, and gets it later.
+    let _ = pooling::keep(&cx.world, topology).await;
+    Ok(())
+}
+
+async fn enforce(cx: &Cx<App>, topology: &Topology, name: &str) -> Result<()> {
+    for node in topology.primary_first() {
+        act(cx, EnforceUser { plan: topology.plan(node)?, name: name.into() }).await?;
+    }
+    Ok(())
+}

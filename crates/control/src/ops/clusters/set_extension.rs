@@ -1,0 +1,114 @@
+//! Create or remove a database extension. Some extensions must be loaded when the server starts; this setting waits for
+//! a restart.
+
+use crate::{App, app::act, ops::clusters::configure, state::clusters::topology::Topology};
+use mainstay_model::{ClusterId, Error, Result, engine::PRELOAD, output};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_rpc::verbs::{ListExtensions, SetExtension as Set};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub name: String,
+    pub wanted: bool,
+    /// Whether the extension existed before.
+    pub was: bool,
+    /// Whether the server must load it at start.
+    pub preload: bool,
+    /// The cluster's previous settings, if they change.
+    pub before: Option<BTreeMap<String, String>>,
+}
+
+steps! {
+    Look = effect("look", "Check what the database has installed", no_undo("reads only")),
+    Record = db("record", "Save the libraries that the server loads at start", undo),
+    TellNodes = effect("tell_nodes", "Update every node", undo),
+    Apply = effect("apply", "Change the database", undo),
+}
+
+pub struct SetExtension;
+
+impl Operation for SetExtension {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "set_extension";
+    const LOCK: Lock = Lock::Joining;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Look => read_state(cx, s).await,
+            Effect::TellNodes => tell_nodes(cx, s, None).await,
+            Effect::Apply => set(cx, s, s.wanted).await,
+        }
+    }
+
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(tx, s).await
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            // The settings in the store are restored in the next step of the undo.
+            UndoEffect::TellNodes => tell_nodes(cx, s, s.before.as_ref()).await,
+            UndoEffect::Apply => set(cx, s, s.was).await,
+        }
+    }
+
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let Some(before) = s.before.clone() else { return Ok(()) };
+        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+        cluster.settings = before;
+        store::clusters::update(tx, &cluster).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::ExtensionSet { cluster: s.cluster.clone(), extension: s.name.clone(), restart_needed: s.before.is_some() }
+    }
+}
+
+async fn read_state(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
+    let all = cx.world.agent.look(&ListExtensions { plan }).await?;
+    let missing = || Error::not_found("extension", &s.name);
+    let found = all.iter().find(|e| e.name == s.name).ok_or_else(missing)?;
+    (s.was, s.preload) = (found.created.is_some(), found.preload);
+    Ok(())
+}
+
+async fn record(tx: &mut Tx, s: &mut State) -> Result<()> {
+    if !s.preload {
+        return Ok(());
+    }
+    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    let now = cluster.settings.get(PRELOAD).cloned().unwrap_or_default();
+    let mut loaded: BTreeSet<&str> = now.split(',').filter(|name| !name.is_empty()).collect();
+    let changes = if s.wanted { loaded.insert(&s.name) } else { loaded.remove(s.name.as_str()) };
+    if changes {
+        s.before = Some(cluster.settings.clone());
+        match loaded.is_empty() {
+            true => cluster.settings.remove(PRELOAD),
+            false => cluster.settings.insert(PRELOAD.into(), loaded.into_iter().collect::<Vec<_>>().join(",")),
+        };
+        store::clusters::update(tx, &cluster).await?;
+    }
+    Ok(())
+}
+
+/// Sends the stored settings to all nodes, or `others`.
+async fn tell_nodes(cx: &Cx<App>, s: &State, others: Option<&BTreeMap<String, String>>) -> Result<()> {
+    if s.before.is_none() {
+        return Ok(());
+    }
+    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    topology.cluster.settings = others.cloned().unwrap_or(topology.cluster.settings);
+    configure::configure(cx, &topology).await.map(drop)
+}
+
+async fn set(cx: &Cx<App>, s: &State, wanted: bool) -> Result<()> {
+    let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
+    act(cx, Set { plan, name: s.name.clone(), wanted }).await.map(drop)
+}

@@ -1,0 +1,88 @@
+//! Turn connection pooling on or off, or change it. Its ports stay the same while it is on.
+
+use crate::{
+    App,
+    ops::clusters::addresses,
+    state::clusters::{pooling, routes, topology::Topology},
+};
+use mainstay_model::{
+    ClusterId, Result, output,
+    pooling::{PoolMode, Pooling},
+};
+use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    /// With the size of the pool; `None` is off.
+    pub wanted: Option<(PoolMode, u32)>,
+    pub before: Option<Pooling>,
+    pub after: Option<Pooling>,
+}
+
+steps! {
+    FindPorts = effect("find_ports", "Find free ports", no_undo("nothing listens there yet")),
+    Record = db("record", "Save the setting", undo),
+    Apply = effect("apply", "Apply it to the endpoint and the pooler", undo),
+}
+
+pub struct SetPooling;
+
+impl Operation for SetPooling {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "set_pooling";
+    const LOCK: Lock = Lock::Joining;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::FindPorts => choose(cx, s).await,
+            Effect::Apply => pooling::keep(&cx.world, &lead(cx, &s.cluster, &s.after).await?).await,
+        }
+    }
+
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(tx, &s.cluster, &s.after).await
+    }
+
+    /// The task `pooling` brings the poolers in line.
+    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        lead(cx, &s.cluster, &s.before).await.map(drop)
+    }
+
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(tx, &s.cluster, &s.before).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
+    }
+}
+
+async fn choose(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let cluster = store::clusters::get(&mut *cx.world.store.read().await?, &s.cluster).await?;
+    s.before = cluster.setup.pooling.clone();
+    s.after = match (s.wanted, s.before.clone()) {
+        (None, _) => None,
+        (Some((mode, size)), Some(before)) => Some(Pooling { mode, size, ..before }),
+        (Some((mode, size)), None) => Some(Pooling { mode, size, route: addresses::pooled_route(cx, &cluster).await? }),
+    };
+    Ok(())
+}
+
+async fn record(tx: &mut Tx, cluster: &ClusterId, pooling: &Option<Pooling>) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, cluster).await?;
+    cluster.setup.pooling.clone_from(pooling);
+    store::clusters::update(tx, &cluster).await
+}
+
+/// An agent ends the pooler of a route that has none.
+async fn lead(cx: &Cx<App>, cluster: &ClusterId, pooling: &Option<Pooling>) -> Result<Topology> {
+    let mut topology = Topology::load(&cx.world, cluster).await?;
+    topology.cluster.setup.pooling.clone_from(pooling);
+    routes::lead_as_wanted(cx, &topology).await.map(|()| topology)
+}

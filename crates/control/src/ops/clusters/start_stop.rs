@@ -1,0 +1,30 @@
+//! Starting, stopping and restarting clusters and nodes.
+
+pub mod restart;
+pub mod restart_node;
+pub mod start;
+pub mod stop;
+
+use crate::ops::nodes::node_steps;
+use mainstay_model::{ClusterId, Result, cluster::Wanted};
+use mainstay_operations::Tx;
+use serde::{Deserialize, Serialize};
+
+/// What starting and stopping a cluster carry from step to step.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    /// Whether the cluster was meant to run before this operation.
+    pub wanted_before: Option<Wanted>,
+}
+
+impl State {
+    async fn set_wanted(&mut self, tx: &mut Tx, wanted: Wanted) -> Result<()> {
+        self.wanted_before = Some(node_steps::set_wanted(tx, &self.cluster, wanted).await?);
+        Ok(())
+    }
+
+    async fn reset_wanted(&self, tx: &mut Tx) -> Result<()> {
+        node_steps::set_wanted(tx, &self.cluster, self.wanted_before.unwrap_or(Wanted::Running)).await.map(drop)
+    }
+}

@@ -1,0 +1,196 @@
+//! Restart a cluster: the replicas one by one, then the primary. If a replica can take over, it is promoted first, so
+//! that clients wait for a promotion only, not for a restart.
+//!
+//! Some limits may not be lower on a replica than on its primary. To lower such a limit, the primary restarts first,
+//! without a promotion, and the replicas restart again once they have replayed the change.
+
+use crate::{
+    App,
+    ops::{
+        clusters::start_stop::restart_node,
+        nodes::{promote, shards::promote as in_shard},
+        submit::child,
+    },
+    state::{
+        clusters::{slots, topology::Topology, unlogged},
+        monitoring::probe,
+    },
+};
+use mainstay_model::{ClusterId, NodeId, Result, output};
+use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
+use mainstay_rpc::verbs::WaitFor;
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    /// The primary when the operation began. It restarts last.
+    pub primary: Option<NodeId>,
+    /// The replica that takes over during the restart.
+    pub next: Option<NodeId>,
+    /// Whether a limit is lowered that the primary must have before its replicas.
+    #[serde(default)]
+    pub primary_first: bool,
+    /// Of a sharded cluster, in place of `primary` and `next`: each primary, and the replica that takes over meanwhile.
+    #[serde(default)]
+    pub shards: Vec<(NodeId, Option<NodeId>)>,
+}
+
+impl State {
+    pub fn new(cluster: &ClusterId) -> State {
+        State { cluster: cluster.clone(), primary: None, next: None, primary_first: false, shards: vec![] }
+    }
+}
+
+const DONE: &str = "what was restarted runs";
+
+steps! {
+    NotePrimary = db("note_primary", "Record the primary and its successor", no_undo("only notes")),
+    Replicas = effect("replicas", "Restart the replicas one by one", no_undo(DONE)),
+    HandOver = effect("hand_over", "Promote a replica, if there is one", undo),
+    Primary = effect("primary", "Restart the old primary", no_undo(DONE)),
+}
+
+pub struct RestartCluster;
+
+impl Operation for RestartCluster {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "restart_cluster";
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Replicas => replicas(cx, s).await,
+            Effect::HandOver => hand_over(cx, s).await,
+            Effect::Primary => primary(cx, s).await,
+        }
+    }
+
+    async fn db(&self, Db::NotePrimary: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let cluster = store::clusters::get(tx, &s.cluster).await?;
+        if cluster.is_sharded() {
+            let shards = crate::state::nodes::shards::as_seen(&cx.world, cluster).setup.shards.into_iter();
+            s.shards = shards.map(|shard| (shard.primary.clone(), shard.nodes.into_iter().find(|n| *n != shard.primary))).collect();
+            return Ok(());
+        }
+        let nodes = store::nodes::of_cluster(tx, &s.cluster).await?;
+        let next = nodes.into_iter().filter(|n| !n.is_fenced()).map(|n| n.id).find(|n| Some(n) != cluster.primary.as_ref());
+        // Where all nodes are primaries, the others serve meanwhile as they are.
+        s.next = next.filter(|_| !cluster.is_multi_primary());
+        s.primary = cluster.primary;
+        Ok(())
+    }
+
+    async fn undo(&self, UndoEffect::HandOver: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        hand_back(cx, s).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
+    }
+}
+
+async fn restart(cx: &Cx<App>, s: &State, why: &str, node: &NodeId) -> Result<()> {
+    let state = restart_node::State { cluster: s.cluster.clone(), node: node.clone(), takes_own_user: true };
+    child::<restart_node::RestartNode>(cx, &format!("{why}-{node}"), &state).await.map(drop)
+}
+
+async fn replicas(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let looks = probe::look(&cx.world, &topology).await?;
+    let primary = topology.nodes.iter().zip(&looks).find(|(n, _)| Some(&n.id) == s.primary.as_ref());
+    s.primary_first = s.next.is_some() && primary.is_some_and(|(_, seen)| seen.waiting.iter().any(|w| w.primary_first));
+    restart_replicas(cx, s, &topology, "restart").await?;
+    keep_unlogged_rows(cx, s, &topology).await;
+    if let Some(next) = s.next.as_ref().filter(|_| !s.primary_first)
+        && let Some(why) = slots_stay(cx, &topology, next).await
+    {
+        cx.progress(None, &format!("no replica is promoted during the restart: {why}"));
+        s.next = None;
+    }
+    Ok(())
+}
+
+async fn restart_replicas(cx: &Cx<App>, s: &State, topology: &Topology, why: &str) -> Result<()> {
+    let is_primary = |id: &NodeId| Some(id) == s.primary.as_ref() || s.shards.iter().any(|(primary, _)| primary == id);
+    for node in topology.nodes.iter().filter(|n| !is_primary(&n.id) && !n.is_fenced()) {
+        restart(cx, s, why, &node.id).await?;
+    }
+    Ok(())
+}
+
+/// Unlogged tables are empty on a replica, but survive a clean restart of the primary: then no replica takes over.
+async fn keep_unlogged_rows(cx: &Cx<App>, s: &mut State, topology: &Topology) {
+    if s.next.is_some() && !unlogged::unlogged(&cx.world, topology).await.is_empty() {
+        cx.progress(None, "no replica is promoted during the restart, because its unlogged tables would be empty");
+        s.next = None;
+    }
+}
+
+/// Why a promotion would cost a consumer its replication slot.
+async fn slots_stay(cx: &Cx<App>, topology: &Topology, next: &NodeId) -> Option<String> {
+    match slots::wait_for_copies(&cx.world, topology, next).await {
+        Ok(()) => slots::lost_by_promotion(&cx.world, topology).await,
+        Err(e) => (e.code == mainstay_model::ErrorCode::SlotNotSynced).then_some(e.message),
+    }
+}
+
+async fn hand_over(cx: &Cx<App>, s: &State) -> Result<()> {
+    match (&s.next, &s.primary) {
+        (Some(next), Some(old)) if !s.primary_first => promote(cx, s, "hand-over", next, old).await,
+        _ => Ok(()),
+    }
+}
+
+/// Promotes the first primary again.
+pub(crate) async fn hand_back(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let current = &topology.primary()?.id;
+    match &s.primary {
+        Some(first) if first != current && !topology.cluster.is_sharded() => promote(cx, s, "hand-back", first, current).await,
+        _ => Ok(()),
+    }
+}
+
+async fn promote(cx: &Cx<App>, s: &State, key: &str, node: &NodeId, old: &NodeId) -> Result<()> {
+    let state = promote::State::new(&s.cluster, node, old);
+    child::<promote::Promote>(cx, key, &state).await.map(drop)
+}
+
+async fn primary(cx: &Cx<App>, s: &State) -> Result<()> {
+    for (primary, next) in &s.shards {
+        if let Some(next) = next {
+            in_shard::as_child(cx, &s.cluster, next).await?;
+        }
+        restart(cx, s, "restart", primary).await?;
+        // The primaries stay spread over the hosts.
+        if next.is_some() {
+            in_shard::as_child(cx, &s.cluster, primary).await?;
+        }
+    }
+    let Some(node) = &s.primary else { return Ok(()) };
+    restart(cx, s, "restart", node).await?;
+    if s.primary_first { lower_replicas(cx, s, node).await } else { Ok(()) }
+}
+
+/// How long a replica may take to replay what its primary wrote when it started.
+const REPLAY_MS: u64 = 60_000;
+
+/// Restarts the replicas once more, after they have replayed the primary's lower limit.
+async fn lower_replicas(cx: &Cx<App>, s: &State, primary: &NodeId) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let looks = probe::look(&cx.world, &topology).await?;
+    let position = topology.nodes.iter().zip(looks).find(|(n, _)| &n.id == primary).and_then(|(_, seen)| seen.position);
+    if let Some(position) = position {
+        for replica in topology.replicas() {
+            let plan = topology.plan(replica)?;
+            // As a read, not as a change: the restarts above have a newer generation than this operation, so the
+            // agent would refuse a change.
+            cx.world.agent.look(&WaitFor { plan, position: position.clone(), timeout_ms: REPLAY_MS }).await?;
+        }
+    }
+    restart_replicas(cx, s, &topology, "lower").await
+}

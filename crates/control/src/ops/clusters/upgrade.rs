@@ -1,0 +1,53 @@
+//! Upgrades: a rehearsal with a backup, the upgrade to another major version and its undo, and minor versions.
+
+pub mod major;
+pub mod minor;
+pub mod rehearse;
+pub mod undo;
+
+use crate::{App, ops::nodes::node_steps, state::backups::wal_archive};
+use mainstay_drivers::engine::NodePlan;
+use mainstay_model::{
+    ClusterId, NodeId, Result, Time,
+    cluster::{Cluster, PreviousVersion, Release},
+};
+use mainstay_operations::{Cx, Tx};
+use mainstay_store as store;
+
+pub fn release_of(cluster: &Cluster) -> Release {
+    Release { version: cluster.version.clone(), settings: cluster.settings.clone() }
+}
+
+/// The node as it is with this version.
+fn plan_with(plan: NodePlan, release: &Release) -> NodePlan {
+    NodePlan { version: release.version.clone(), settings: release.settings.clone(), ..plan }
+}
+
+/// Records the version that the cluster's nodes have from now on.
+async fn record(tx: &mut Tx, cluster: &ClusterId, release: &Release) -> Result<()> {
+    let mut row = store::clusters::get(tx, cluster).await?;
+    row.version.clone_from(&release.version);
+    row.settings.clone_from(&release.settings);
+    store::clusters::update(tx, &row).await
+}
+
+/// Data that an upgrade or its undo has put aside.
+struct Replaced<'a> {
+    release: &'a Release,
+    node: &'a NodeId,
+    label: String,
+    /// When clients were paused. It has no later writes.
+    since: Option<Time>,
+}
+
+/// Records what was replaced, so that it can be brought back, and ends the WAL archive of its data.
+async fn keep(cx: &Cx<App>, tx: &mut Tx, cluster: &ClusterId, replaced: Replaced<'_>) -> Result<()> {
+    let (now, Replaced { release: replaced, node, label, since }) = (cx.world.now(), replaced);
+    let (since, until) = (since.unwrap_or(now), now.plus_days(cx.world.options.previous_days));
+    let mut row = store::clusters::get(tx, cluster).await?;
+    row.setup.previous_version = Some(PreviousVersion { release: replaced.clone(), node: node.clone(), label, since, until });
+    let why = format!("the cluster changed from version {} to {}", replaced.version, row.version);
+    store::clusters::update(tx, &row).await?;
+    wal_archive::end_line(tx, cluster, now, &why).await?;
+    node_steps::set_phase(tx, cluster, None).await
+}

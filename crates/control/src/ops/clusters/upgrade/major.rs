@@ -1,0 +1,223 @@
+//! Upgrade a cluster to another major version: rehearse it with the newest backup, upgrade a copy of the data while clients
+//! wait, switch to it, and rebuild the replicas. The old version's data is kept.
+//!
+//! The rehearsal may take hours, so the cluster is locked after it. Until clients can connect again, everything can be undone
+//! by renaming the old data back.
+
+use super::{Replaced, keep, plan_with, record, rehearse, release_of};
+use crate::{
+    App,
+    app::act,
+    ops::{
+        backups::{child_backup, last_wal},
+        nodes::{cold_start, node_steps},
+        restores::restore_in_place,
+        submit::{child, label},
+    },
+    state::clusters::{
+        routes::{self, Lead},
+        running,
+        topology::Topology,
+    },
+};
+use mainstay_model::{
+    BackupId, ClusterId, Error, ErrorCode, NodeId, OptionalExtension, Result, Time,
+    cluster::{ClusterStatus, Release},
+    output,
+};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
+use mainstay_rpc::verbs::{DropBeside, PlanUpgrade, StopNode, SwapBack, SwapData, UpgradeBeside};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    /// The node whose data is upgraded: the primary when the operation began.
+    pub node: NodeId,
+    pub from: Release,
+    pub to: Release,
+    /// `None`: it was rehearsed before, and waited for its window.
+    pub rehearsal: Option<rehearse::State>,
+    pub away_from: Option<Time>,
+    pub away_until: Option<Time>,
+    pub warnings: Vec<String>,
+    /// What the rehearsal found not to work with the new version.
+    #[serde(default)]
+    pub broken: Vec<String>,
+    /// The first backup of the new version.
+    pub backup: Option<BackupId>,
+}
+
+const FORWARD: &str = "past the point of no return; `cluster upgrade --undo` brings the old version back";
+
+steps! {
+    Rehearse = effect("rehearse", "Rehearse the upgrade with the newest backup", no_undo("only a copy was changed")),
+    Lock = effect("lock", "Wait for other work on the cluster", no_undo("the lock ends with the operation")),
+    Check = effect("check", "Check the disk space for a copy of the data", no_undo("only looks")),
+    Mark = db("mark", "Mark the cluster as updating", undo),
+    Hold = effect("hold", "Pause client connections", undo),
+    Stop = effect("stop", "Stop the nodes", undo),
+    Upgrade = effect("upgrade", "Upgrade a copy of the data and gather statistics", undo),
+    Swap = effect("swap", "Switch to the upgraded data", undo),
+    Record = db("record", "Record the new version", undo),
+    Start = effect("start", "Start the primary with the new version", undo),
+    Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)),
+    DropOlder = effect("drop_older", "Delete the data that an earlier upgrade replaced", no_undo(FORWARD)),
+    Finish = db("finish", "Keep the old version's data for a while", no_undo(FORWARD)),
+    BackUp = effect("back_up", "Back up the upgraded data", no_undo(FORWARD)),
+}
+
+pub struct UpgradeCluster;
+
+impl Operation for UpgradeCluster {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "upgrade_cluster";
+    /// During an undo the old data may be in another directory, and only this operation knows which.
+    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        match step {
+            Effect::Rehearse => rehearse(cx, s).await,
+            Effect::Lock => {
+                let _aside = cx.aside();
+                cx.lock_alone().await
+            }
+            Effect::Check => check(cx, s, &topology).await,
+            Effect::Hold => {
+                s.away_from.get_or_insert(cx.world.now());
+                routes::lead(cx, &topology, &Lead::HoldAndCut).await
+            }
+            Effect::Stop => last_wal::archive_and_stop(cx, &topology).await,
+            Effect::Upgrade => upgrade(cx, s, &topology).await,
+            Effect::Swap => {
+                let plan = plan_with(topology.plan_of(&s.node)?, &s.to);
+                act(cx, SwapData { plan, label: label("upgraded", &cx.operation), aside: label("previous", &cx.operation) }).await.map(drop)
+            }
+            Effect::Start => node_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
+            Effect::Serve => {
+                routes::lead(cx, &topology, &Lead::PrimaryOnly).await?;
+                s.away_until.get_or_insert(cx.world.now());
+                Ok(())
+            }
+            Effect::Reseed => restore_in_place::reseed(cx, &topology).await,
+            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            Effect::DropOlder => drop_older(cx, &topology).await,
+            Effect::BackUp => {
+                let why = format!("after the upgrade to version {}", s.to.version);
+                s.backup = child_backup::of_new_data(cx, &s.cluster, why, &mut s.warnings).await;
+                Ok(())
+            }
+        }
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::Mark => node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Updating, sentence(s).as_str()))).await,
+            Db::Record => record(tx, &s.cluster, &s.to).await,
+            Db::Finish => keep(cx, tx, &s.cluster, replaced(cx, s)).await,
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let upgraded = label("upgraded", &cx.operation);
+        match step {
+            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
+            UndoEffect::Upgrade => act(cx, DropBeside { node: s.node.clone(), label: upgraded }).await.map(drop),
+            UndoEffect::Swap => {
+                let plan = plan_with(topology.plan_of(&s.node)?, &s.from);
+                act(cx, SwapBack { plan, label: upgraded, aside: label("previous", &cx.operation) }).await.map(drop)
+            }
+            UndoEffect::Start => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
+        }
+    }
+
+    async fn undo_db(&self, step: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            UndoDb::Mark => node_steps::set_phase(tx, &s.cluster, None).await,
+            UndoDb::Record => record(tx, &s.cluster, &s.from).await,
+        }
+    }
+
+    /// An upgrade that waited for its window is tried once. One that is abandoned after clients returned leaves the new version,
+    /// and the old one can still be brought back.
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let Some(now) = store::clusters::get(tx, &s.cluster).await.optional()? else { return Ok(()) };
+        // Before it locked the cluster, another operation may have marked it.
+        if end == End::Abandoned && now.phase_reason == Some(sentence(s)) {
+            match now.version == s.to.version {
+                true => keep(cx, tx, &s.cluster, replaced(cx, s)).await?,
+                false => node_steps::set_phase(tx, &s.cluster, None).await?,
+            }
+        }
+        let mut row = store::clusters::get(tx, &s.cluster).await?;
+        row.setup.planned_upgrade = None;
+        store::clusters::update(tx, &row).await
+    }
+
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        step != Steps::Rehearse || s.rehearsal.is_some()
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        let away_seconds = s.away_until.zip(s.away_from).map(|(u, f)| u.seconds_since(f));
+        let version = s.to.version.clone();
+        output::MajorUpgrade { cluster: s.cluster.clone(), version, away_seconds, warnings: s.warnings.clone(), backup: s.backup.clone() }
+    }
+}
+
+fn replaced<'a>(cx: &Cx<App>, s: &'a State) -> Replaced<'a> {
+    Replaced { release: &s.from, node: &s.node, label: label("previous", &cx.operation), since: s.away_from }
+}
+
+fn sentence(s: &State) -> String {
+    format!("being upgraded to version {}; client connections are paused", s.to.version)
+}
+
+async fn rehearse(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let Some(rehearsal) = &s.rehearsal else { return Ok(()) };
+    let done = child::<rehearse::RehearseUpgrade>(cx, "rehearsal", rehearsal).await?;
+    // Its other warnings are about the temporary instance, or come again.
+    s.broken = serde_json::from_value::<output::UpgradeRehearsal>(done).map_err(Error::internal)?.broken;
+    Ok(())
+}
+
+/// The primary, its version and its settings may have changed until this operation locked the cluster.
+async fn check(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
+    running(&topology.cluster)?;
+    let node = topology.primary()?.id.clone();
+    let verb = PlanUpgrade { plan: topology.plan_of(&node)?, version: Some(s.to.version.clone()) };
+    let found = cx.world.agent.look(&verb).await?;
+    if found.restart_only {
+        let sentence = format!("cluster {} has version {} by now", topology.cluster.name, topology.cluster.version);
+        return Err(Error::conflict(ErrorCode::ClusterChanged, sentence));
+    }
+    (s.node, s.from) = (node, release_of(&topology.cluster));
+    s.to = Release { version: found.version, settings: found.settings };
+    Ok(())
+}
+
+async fn upgrade(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
+    let plan = plan_with(topology.plan_of(&s.node)?, &s.from);
+    let to = plan_with(plan.clone(), &s.to);
+    let verb = UpgradeBeside { plan, to, source: String::new(), label: label("upgraded", &cx.operation), drill: None };
+    let done = act(cx, verb).await?;
+    s.warnings = rehearse::warnings(&done.checks).into_iter().map(String::from).chain(s.broken.clone()).collect();
+    Ok(())
+}
+
+async fn drop_older(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+    match &topology.cluster.setup.previous_version {
+        Some(older) => act(cx, DropBeside { node: older.node.clone(), label: older.label.clone() }).await.map(drop),
+        None => Ok(()),
+    }
+}

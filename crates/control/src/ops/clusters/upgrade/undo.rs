@@ -1,0 +1,150 @@
+//! Undo an upgrade: return to the old version with the data of that moment. The newer version's data is kept as well, so
+//! that the undo can be undone.
+
+use super::{Replaced, keep, plan_with, record};
+use crate::{
+    App,
+    app::act,
+    ops::{
+        backups::{child_backup, last_wal},
+        nodes::{cold_start, node_steps},
+        restores::restore_in_place,
+        submit::label,
+    },
+    state::{
+        clusters::{
+            routes::{self, Lead},
+            topology::Topology,
+        },
+        restores::db_users,
+    },
+};
+use mainstay_model::{
+    BackupId, ClusterId, Result, Time,
+    cluster::{ClusterStatus, PreviousVersion, Release},
+    db_user::DbUser,
+    output,
+};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
+use mainstay_rpc::verbs::{StopNode, SwapBack, SwapData};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    /// What returns.
+    pub old: PreviousVersion,
+    /// What it replaces.
+    pub new: Release,
+    #[serde(default)]
+    pub away_from: Option<Time>,
+    pub backup: Option<BackupId>,
+    pub warnings: Vec<String>,
+    /// Database users that come with the data, and that the cluster did not have.
+    #[serde(default)]
+    pub returning: Vec<DbUser>,
+}
+
+const FORWARD: &str = "past the point of no return";
+
+steps! {
+    Mark = db("mark", "Mark the cluster as updating", undo),
+    Hold = effect("hold", "Pause client connections", undo),
+    Stop = effect("stop", "Stop the nodes", undo),
+    Swap = effect("swap", "Switch back to the old data", undo),
+    Record = db("record", "Record the old version", undo),
+    Start = effect("start", "Start the primary with the old version", undo),
+    Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)),
+    Finish = db("finish", "Keep the replaced data for a while", no_undo(FORWARD)),
+    BackUp = effect("back_up", "Back up the old version's data", no_undo(FORWARD)),
+}
+
+pub struct UndoUpgrade;
+
+impl Operation for UndoUpgrade {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "undo_upgrade";
+    /// During an undo the data may be in another directory, and only this operation knows which.
+    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let plan = topology.plan_of(&s.old.node)?;
+        match step {
+            Effect::Hold => {
+                s.away_from.get_or_insert(cx.world.now());
+                routes::lead(cx, &topology, &Lead::HoldAndCut).await
+            }
+            Effect::Stop => last_wal::archive_and_stop(cx, &topology).await,
+            Effect::Swap => {
+                let (plan, aside) = (plan_with(plan, &s.old.release), s.old.label.clone());
+                act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside }).await.map(drop)
+            }
+            Effect::Start => node_steps::start_restored(cx, plan).await,
+            Effect::Serve => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
+            Effect::Reseed => restore_in_place::reseed(cx, &topology).await,
+            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            Effect::BackUp => {
+                let why = format!("after the return to version {}", s.old.release.version);
+                s.backup = child_backup::of_new_data(cx, &s.cluster, why, &mut s.warnings).await;
+                Ok(())
+            }
+        }
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::Mark => {
+                db_users::add(&cx.world, tx, &s.cluster, &mut s.returning).await?;
+                let sentence = format!("returning to version {}; client connections are paused", s.old.release.version);
+                node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Updating, sentence.as_str()))).await
+            }
+            Db::Record => record(tx, &s.cluster, &s.old.release).await,
+            Db::Finish => {
+                let replaced = Replaced { release: &s.new, node: &s.old.node, label: label("undone", &cx.operation), since: s.away_from };
+                keep(cx, tx, &s.cluster, replaced).await
+            }
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        match step {
+            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
+            UndoEffect::Swap => {
+                let (plan, aside) = (plan_with(topology.plan_of(&s.old.node)?, &s.new), s.old.label.clone());
+                act(cx, SwapData { plan, label: label("undone", &cx.operation), aside }).await.map(drop)
+            }
+            UndoEffect::Start => act(cx, StopNode { node: s.old.node.clone() }).await.map(drop),
+        }
+    }
+
+    async fn undo_db(&self, step: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            UndoDb::Mark => {
+                db_users::take_back(&cx.world, tx, &s.cluster, &s.returning).await?;
+                node_steps::set_phase(tx, &s.cluster, None).await
+            }
+            UndoDb::Record => record(tx, &s.cluster, &s.new).await,
+        }
+    }
+
+    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if end == End::Abandoned {
+            node_steps::set_phase(tx, &s.cluster, None).await?;
+        }
+        Ok(())
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        let version = s.old.release.version.clone();
+        output::UpgradeUndone { cluster: s.cluster.clone(), version, warnings: s.warnings.clone(), backup: s.backup.clone() }
+    }
+}

@@ -1,0 +1,207 @@
+//! Add a host: rent its machine if it has none, install Mainstay over SSH, and let it join.
+
+use crate::{
+    App,
+    app::{act_on, report},
+    ops::hosts::machine::{self, Waiting},
+    plan,
+    state::hosts::{self, builds, firewalls, forget_host::forget, host_tokens, ssh, tunnels},
+};
+use mainstay_drivers::{
+    progress::Progress,
+    ssh::{Joining, Remote},
+};
+use mainstay_model::{Error, ErrorCode, HostId, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin, output, provider::Machine};
+use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
+use mainstay_rpc::verbs::{InstallBuild, InstallEtcd};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct State {
+    pub host: HostId,
+    pub name: String,
+    pub region: Option<String>,
+    pub labels: BTreeMap<String, String>,
+    /// The one to rent, as it was ordered.
+    pub machine: Option<Machine>,
+    /// A rented machine has it after its boot.
+    pub ssh: Option<SshLogin>,
+    /// `None`: the one from which it reaches the first host.
+    pub address: Option<IpAddr>,
+    pub installs_etcd: bool,
+}
+
+impl State {
+    fn machine(&self) -> Result<&Machine> {
+        self.machine.as_ref().ok_or_else(|| Error::internal("no machine was ordered"))
+    }
+
+    pub(crate) fn machine_id(&self) -> Result<&MachineId> {
+        self.machine().map(|machine| &machine.id)
+    }
+
+    async fn connect(&self, app: &App) -> Result<Box<dyn Remote>> {
+        ssh::connect(app, self.ssh.as_ref().ok_or_else(|| Error::internal("the machine has no login"))?).await
+    }
+}
+
+steps! {
+    FirstEtcd = effect("first_etcd", "Install etcd on the first host, if it has none", no_undo("it does not run")),
+    Record = db("record", "Record the machine", undo),
+    Firewall = effect("firewall", "Set up the provider's firewall", no_undo("it costs nothing")),
+    Create = effect("create", "Create the machine", undo),
+    Boot = effect("boot", "Wait until the machine has booted", no_undo("only looks")),
+    HostKey = effect("host_key", "Replace the machine's SSH host key", no_undo("destroyed with the machine")),
+    Install = effect("install", "Check the machine, and install Mainstay", no_undo("it does not run")),
+    Join = effect("join", "Join the machine, and wait until it answers", undo),
+    Etcd = effect("etcd", "Install etcd on the new host", no_undo("it does not run")),
+    Open = effect("open", "Allow nodes on the host", no_undo("removed with the host")),
+}
+
+pub struct AddHost;
+
+impl Operation for AddHost {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "add_host";
+    const LOCK: Lock = Lock::None;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let app = &*cx.world;
+        match step {
+            Effect::FirstEtcd => install_etcd(cx, None).await,
+            Effect::Firewall => {
+                firewalls::update(app, &s.machine()?.provider, &s.machine()?.region, firewalls::Send::Always).await.map(drop)
+            }
+            Effect::Create => machine::create(cx, s.machine_id()?).await,
+            Effect::Boot => machine::boot(cx, s.machine_id()?).await,
+            Effect::HostKey => {
+                let login = machine::replace_host_key(cx, s.machine_id()?).await?;
+                (s.address, s.ssh) = (login.host.parse().ok(), Some(login));
+                Ok(())
+            }
+            Effect::Install => install(cx, &*s.connect(app).await?, &s.name).await,
+            Effect::Join => join(cx, s).await,
+            Effect::Etcd => install_etcd(cx, Some(&s.host)).await,
+            Effect::Open => hosts::change(app, &s.host, |host| (host.drained, host.ssh) = (false, s.ssh.clone())).await,
+        }
+    }
+
+    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        machine::record(&cx.world, tx, s.machine()?).await
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::Create => machine::destroy(cx, s.machine_id()?).await,
+            UndoEffect::Join => leave(cx, s).await,
+        }
+    }
+
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        store::machines::delete(tx, s.machine_id()?).await
+    }
+
+    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let Some(Machine { id, .. }) = s.machine.as_ref().filter(|_| end == End::Succeeded) else { return Ok(()) };
+        if let Some(machine) = store::machines::get(tx, id).await.optional()? {
+            store::machines::put(tx, &Machine { is_set_up: true, ..machine }).await?;
+        }
+        // Only the machine keeps its private host key.
+        store::secrets::delete_owner(tx, id.as_str()).await
+    }
+
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        match step {
+            Steps::FirstEtcd | Steps::Etcd => s.installs_etcd,
+            Steps::Record | Steps::Firewall | Steps::Create | Steps::Boot | Steps::HostKey => s.machine.is_some(),
+            _ => true,
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfHost { host: s.host.clone() }
+    }
+}
+
+/// The build of the first host if it has one, so that all members have one version, and else the machine's package.
+async fn install_etcd(cx: &Cx<App>, host: Option<&HostId>) -> Result<()> {
+    let build = builds::known(&cx.world).await?.into_iter().find(|build| build.installed && build.name == "etcd");
+    let installed = match (build, host) {
+        (Some(_), None) => return Ok(()),
+        (Some(build), Some(_)) => act_on(cx, host, InstallBuild { id: build.id }).await.map(drop),
+        (None, _) => act_on(cx, host, InstallEtcd {}).await.map(drop),
+    };
+    let (place, hint) = (if host.is_some() { "new" } else { "first" }, "install etcd-server yourself, or do without it with --no-etcd");
+    installed.map_err(|e| e.context(format!("etcd, which failover needs, could not be installed on the {place} host")).with_hint(hint))
+}
+
+pub(crate) async fn install(cx: &Cx<App>, remote: &dyn Remote, name: &str) -> Result<()> {
+    plan::hosts::machines::check(&remote.facts().await?, plan::hosts::machines::ARCH).map_err(|e| e.context(name))?;
+    let progress = Progress::default();
+    progress.say(&format!("copying Mainstay to {name}"));
+    let tell = async {
+        loop {
+            report(cx, &progress.look());
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    };
+    tokio::select! { installed = remote.install(&progress) => installed, never = tell => never }
+}
+
+async fn join(cx: &Cx<App>, s: &State) -> Result<()> {
+    let app = &*cx.world;
+    update_firewalls(app).await?;
+    let remote = s.connect(app).await?;
+    if app.agent.known(&s.host).is_none() || remote.facts().await?.host.as_ref() != Some(&s.host) {
+        let invited = host_tokens::issue(app, &cx.requested_by, s.region.clone(), s.labels.clone(), Some(s.host.clone())).await?;
+        let token = Secret::new(invited.token.reveal());
+        remote.join(&Joining { server: invited.address, token, name: s.name.clone(), address: s.address }).await?;
+    }
+    update_firewalls(app).await?;
+    remote.restart().await?;
+    wait_until_ready(cx, &*remote, &s.host).await?;
+    tunnels::update(app).await?.into_iter().find(|trouble| trouble.host.id == s.host).map_or(Ok(()), |trouble| Err(trouble.error))
+}
+
+async fn leave(cx: &Cx<App>, s: &State) -> Result<()> {
+    remove_host(&cx.world, &s.host).await?;
+    if s.machine.is_none()
+        && let Err(e) = async { s.connect(&cx.world).await?.leave(&s.host).await }.await
+    {
+        tracing::warn!(inside = e.inside, "Mainstay may still run on {}, which is no host: {e}", s.name);
+    }
+    Ok(())
+}
+
+async fn update_firewalls(app: &App) -> Result<()> {
+    firewalls::update_all(app, firewalls::Send::IfNeeded).await?.into_iter().try_for_each(|(_, result)| result.map(drop))
+}
+
+pub(crate) async fn wait_until_ready(cx: &Cx<App>, remote: &dyn Remote, host: &HostId) -> Result<()> {
+    let (app, waiting) = (&*cx.world, Waiting::new(cx, 1));
+    let known = || app.agent.known(host).ok_or_else(|| Error::conflict(ErrorCode::HostRemoved, "the host was removed"));
+    loop {
+        let mut before = known()?;
+        before.seen.description = None;
+        hosts::look(app, &before).await;
+        let Some(why) = known()?.seen.silent else { return Ok(()) };
+        let (name, address) = (&before.host.name, before.host.address.map(|address| address.to_string()).unwrap_or_default());
+        let why = format!("it does not answer at {address} ({why}); hosts must reach each other on the ports 8421 to 8424");
+        if let Err(e) = waiting.pause(&format!("waiting for host {name}"), Error::failed(ErrorCode::MachineSilent, why)).await {
+            return Err(e.with_hint(format!("its log says: {}", remote.log().await.unwrap_or_else(|e| e.message))));
+        }
+    }
+}
+
+/// An error if it has nodes.
+pub(crate) async fn remove_host(app: &App, id: &HostId) -> Result<()> {
+    let host = store::hosts::get(&mut *app.store.read().await?, id).await.optional()?;
+    match host {
+        Some(host) => forget(app, &host, false, None).await,
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,34 @@
+//! Destroy a machine that is no host any more.
+
+use crate::{App, ops::hosts::machine};
+use mainstay_model::{MachineId, Result};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub machine: MachineId,
+}
+
+steps! {
+    Destroy = effect("destroy", "Destroy the machine, and wait until it is gone", no_undo("its disk is gone")).no_return(),
+    Forget = db("forget", "Remove the record of the machine", no_undo("the machine is gone")),
+}
+
+pub struct DestroyMachine;
+
+impl Operation for DestroyMachine {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "destroy_machine";
+    const LOCK: Lock = Lock::None;
+
+    async fn effect(&self, Effect::Destroy: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        machine::destroy(cx, &s.machine).await
+    }
+
+    async fn db(&self, Db::Forget: Db, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        mainstay_store::machines::delete(tx, &s.machine).await
+    }
+}

@@ -1,0 +1,239 @@
+//! Creates and destroys a machine at its provider, so that none is paid for unseen, and no other one is destroyed.
+
+use crate::{
+    App,
+    plan::hosts::machines::{SSH_PORT, USER, cloud_config},
+    state::hosts::{firewalls, providers, ssh},
+};
+use mainstay_drivers::provider::{FoundMachine, NewMachine, Provider};
+use mainstay_model::{Error, ErrorCode, Kind, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin, provider::Machine};
+use mainstay_operations::{Cx, Tx};
+use mainstay_store as store;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The host key in the user data, and the one that replaces it.
+const BOOT_KEY: &str = "boot_host_key";
+const HOST_KEY: &str = "host_key";
+/// Requests for one machine, if none of them is answered.
+const MAX_REQUESTS: usize = 3;
+
+/// Paces the questions about something that takes a while.
+pub(crate) struct Waiting<'a> {
+    cx: &'a Cx<App>,
+    since: Instant,
+    limit: Duration,
+}
+
+impl<'a> Waiting<'a> {
+    pub(crate) fn new(cx: &'a Cx<App>, timeouts: u32) -> Self {
+        Waiting { cx, since: Instant::now(), limit: cx.world.options.machine_timeout * timeouts }
+    }
+
+    /// Returns `otherwise` once the time is over.
+    pub(crate) async fn pause(&self, sentence: &str, otherwise: Error) -> Result<()> {
+        if self.since.elapsed() > self.limit {
+            let message = format!("{sentence} ended after {} s: {}", self.limit.as_secs(), otherwise.message);
+            // Not transient, as the waiting is done.
+            return Err(Error::failed(otherwise.code, message));
+        }
+        self.cx.progress(None, sentence);
+        tokio::select! {
+            () = tokio::time::sleep(self.cx.world.options.machine_timeout / 100) => Ok(()),
+            () = self.cx.cancelled() => Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
+        }
+    }
+}
+
+/// An error unless the provider may have so many more.
+pub(crate) fn check_limit(account: &mainstay_model::provider::Account, all: &[Machine], more: usize) -> Result<()> {
+    let (name, most, has) = (&account.name, account.max_machines, all.iter().filter(|machine| machine.provider == account.id).count());
+    let why = format!(
+        "provider {name} may have {most} machines; it has {has}, and this needs {more} more. Raise the limit with `mainstay provider set \
+         {name} --max-machines {}`",
+        has + more
+    );
+    if has + more <= most as usize { Ok(()) } else { Err(Error::conflict(ErrorCode::MachineLimit, why)) }
+}
+
+pub(crate) async fn record(app: &App, tx: &mut Tx, machine: &Machine) -> Result<()> {
+    let all = store::machines::all(tx).await?;
+    check_limit(&store::providers::get(tx, &machine.provider).await?, &all, 1)?;
+    if all.iter().any(|other| other.name == machine.name) {
+        return Err(Error::conflict(ErrorCode::NameTaken, format!("another request has just taken the name {}; try again", machine.name)));
+    }
+    for kind in [BOOT_KEY, HOST_KEY] {
+        store::secrets::put(tx, app.store.sealer(), machine.id.as_str(), kind, &app.ssh.new_key()?).await?;
+    }
+    store::machines::put(tx, machine).await
+}
+
+async fn row(app: &App, id: &MachineId) -> Result<Machine> {
+    store::machines::get(&mut *app.store.read().await?, id).await
+}
+
+async fn change(app: &App, id: &MachineId, change: impl FnOnce(&mut Machine)) -> Result<Machine> {
+    let mut tx = app.store.begin_write().await?;
+    let mut machine = store::machines::get(&mut tx, id).await?;
+    change(&mut machine);
+    store::machines::put(&mut tx, &machine).await?;
+    store::commit(tx).await.map(|()| machine)
+}
+
+async fn key(app: &App, id: &MachineId, kind: &str) -> Result<Secret> {
+    let found = store::secrets::get(&mut *app.store.read().await?, app.store.sealer(), id.as_str(), kind).await?;
+    found.ok_or_else(|| Error::internal(format!("machine {id} has no {kind}")))
+}
+
+/// Whether a machine that was asked for may still appear in the provider's answers.
+fn may_appear(app: &App, machine: &Machine) -> bool {
+    let is_recent = |at| app.now().seconds_since(at) < app.options.machine_timeout.as_secs_f64();
+    machine.address.is_none() && machine.requested_at.is_some_and(is_recent)
+}
+
+/// The row once it is known whether the provider has made a machine for it. `remote_id` is `None` if it has not.
+async fn settled(cx: &Cx<App>, provider: &dyn Provider, id: &MachineId) -> Result<Machine> {
+    let (app, waiting) = (&*cx.world, Waiting::new(cx, 2));
+    loop {
+        let machine = row(app, id).await?;
+        if machine.remote_id.is_some() || machine.requested_at.is_none() {
+            return Ok(machine);
+        }
+        // Before the question, as only an answer after that time says that there is none.
+        let may_appear = may_appear(app, &machine);
+        let why = match provider.find(Some(&machine.region)).await {
+            Ok(all) => match all.into_iter().find(|found| found.machine.as_ref() == Some(id)) {
+                Some(found) => return change(app, id, |machine| machine.remote_id = Some(found.remote_id)).await,
+                None if !may_appear => return Ok(machine),
+                None => Error::failed(ErrorCode::MachineSilent, "the provider does not list it"),
+            },
+            Err(e) if e.is_transient() => e,
+            Err(e) => return Err(e),
+        };
+        waiting.pause(&format!("looking for machine {}, as the provider has not confirmed it", machine.name), why).await?;
+    }
+}
+
+pub(crate) async fn create(cx: &Cx<App>, id: &MachineId) -> Result<()> {
+    let app = &*cx.world;
+    let Machine { provider: account, name, region, plan, .. } = row(app, id).await?;
+    let (provider, boot_key) = (providers::open(app, &account).await?, key(app, id, BOOT_KEY).await?);
+    let mut logins = vec![ssh::public_key(app).await?.line];
+    logins.extend(store::providers::get(&mut *app.store.read().await?, &account).await?.ssh_keys);
+    let firewall = firewalls::update(app, &account, &region, firewalls::Send::IfNeeded).await?;
+    let user_data = cloud_config(&logins, &boot_key, &app.ssh.public_key(&boot_key)?);
+    let (new, mut unanswered) = (NewMachine { id: id.clone(), name, region, plan, firewall, user_data }, vec![]);
+    while settled(cx, &*provider, id).await?.remote_id.is_none() {
+        if let Some(Error { code, message, .. }) = unanswered.get(MAX_REQUESTS - 1).cloned() {
+            return Err(Error::failed(code, message));
+        }
+        change(app, id, |machine| machine.requested_at = Some(app.now())).await?;
+        match provider.create(&new).await {
+            Ok(remote_id) => drop(change(app, id, |machine| machine.remote_id = Some(remote_id)).await?),
+            Err(e) if e.is_transient() && e.kind != Kind::TooMany => unanswered.push(e),
+            Err(refused) => return change(app, id, |machine| machine.requested_at = None).await.and(Err(refused)),
+        }
+    }
+    Ok(())
+}
+
+async fn login(app: &App, machine: &Machine, host_key: &str) -> Result<SshLogin> {
+    let host = machine.address.ok_or_else(|| Error::internal("the machine has no address"))?.to_string();
+    let fingerprint = Some(app.ssh.public_key(&key(app, &machine.id, host_key).await?)?.fingerprint);
+    Ok(SshLogin { user: USER.into(), host, port: SSH_PORT, fingerprint })
+}
+
+/// Returns when commands run on it. Until then, its address may be that of another machine, and its user may be missing.
+pub(crate) async fn boot(cx: &Cx<App>, id: &MachineId) -> Result<()> {
+    let (app, waiting) = (&*cx.world, Waiting::new(cx, 2));
+    let mut machine = row(app, id).await?;
+    let (provider, sentence) = (providers::open(app, &machine.provider).await?, format!("waiting for machine {} to boot", machine.name));
+    while machine.address.is_none() {
+        match provider.get(&machine.region, machine.remote_id.as_deref().unwrap_or_default()).await {
+            Ok(Some(FoundMachine { address: Some(address), .. })) => {
+                let address = mainstay_model::fleet::reachable("address", address)?;
+                machine = change(app, id, |machine| machine.address = Some(address)).await?;
+            }
+            Ok(_) => waiting.pause(&sentence, Error::failed(ErrorCode::MachineSilent, "it has no public address")).await?,
+            Err(e) if e.is_transient() => waiting.pause(&sentence, e).await?,
+            Err(e) => return Err(e),
+        }
+    }
+    let login = login(app, &machine, BOOT_KEY).await?;
+    while let Err(e) = async { ssh::connect(app, &login).await?.facts().await }.await {
+        waiting.pause(&sentence, e).await?;
+    }
+    Ok(())
+}
+
+/// Returns the login with the new key.
+pub(crate) async fn replace_host_key(cx: &Cx<App>, id: &MachineId) -> Result<SshLogin> {
+    let (app, waiting) = (&*cx.world, Waiting::new(cx, 1));
+    let machine = row(app, id).await?;
+    let (old, new) = (login(app, &machine, BOOT_KEY).await?, login(app, &machine, HOST_KEY).await?);
+    match ssh::connect(app, &old).await {
+        Ok(remote) => remote.replace_host_key(&key(app, id, HOST_KEY).await?).await?,
+        Err(e) if e.code == ErrorCode::HostKeyChanged => {}
+        Err(e) => return Err(e),
+    }
+    while let Err(e) = ssh::connect(app, &new).await {
+        waiting.pause("waiting for the new host key", e).await?;
+    }
+    Ok(new)
+}
+
+/// An error unless the provider's labels say that this is the machine of the row.
+pub(crate) fn check_labels(machine: &Machine, found: &FoundMachine) -> Result<()> {
+    let why = format!(
+        "machine {} ({} at the provider) does not have Mainstay's labels, so Mainstay does not destroy it; delete it at the provider, and \
+         try again",
+        machine.name, found.remote_id
+    );
+    if found.is_labelled && found.machine.as_ref() == Some(&machine.id) {
+        Ok(())
+    } else {
+        Err(Error::conflict(ErrorCode::MachineNotOurs, why))
+    }
+}
+
+/// Returns when the provider says that it is gone, or never was. The row stays.
+pub(crate) async fn destroy(cx: &Cx<App>, id: &MachineId) -> Result<()> {
+    let app = &*cx.world;
+    let Some(Machine { provider, host, name, .. }) = row(app, id).await.optional()? else { return Ok(()) };
+    if store::hosts::get(&mut *app.store.read().await?, &host).await.optional()?.is_some() {
+        return Err(Error::conflict(
+            ErrorCode::MachineInUse,
+            format!("machine {name} is a host; run `mainstay host remove {name} --destroy`"),
+        ));
+    }
+    let provider = providers::open(app, &provider).await?;
+    let machine = settled(cx, &*provider, id).await?;
+    let (waiting, mut was_seen, mut asked_at) = (Waiting::new(cx, 2), false, None::<Instant>);
+    while let Some(remote_id) = &machine.remote_id {
+        let may_appear = !was_seen && may_appear(app, &machine);
+        let attempt = async {
+            let Some(found) = provider.get(&machine.region, remote_id).await? else { return Ok(!may_appear) };
+            was_seen = true;
+            // Labels may come late, and go before the machine does.
+            if asked_at.is_none_or(|at| at.elapsed() > app.options.machine_timeout / 5) {
+                check_labels(&machine, &found)?;
+                provider.destroy(&machine.region, remote_id).await?;
+                asked_at = Some(Instant::now());
+            }
+            Ok::<_, Error>(false)
+        };
+        let why = match attempt.await {
+            Ok(true) => break,
+            Ok(false) => Error::failed(ErrorCode::MachineSilent, "the provider does not confirm that it is gone"),
+            Err(e) if e.is_transient() || e.code == ErrorCode::MachineNotOurs && self::may_appear(app, &machine) => e,
+            Err(e) => return Err(e),
+        };
+        waiting.pause(&format!("waiting for machine {name} to be destroyed"), why).await?;
+    }
+    if machine.requested_at.is_none() || provider.has_firewall(&machine.region).await? {
+        return Ok(());
+    }
+    let why =
+        format!("the provider shows neither machine {name} nor Mainstay's firewall, so its credentials may be those of another account");
+    Err(Error::conflict(ErrorCode::ProviderCredentials, why))
+}

@@ -1,0 +1,122 @@
+//! Create a cluster, or add a node, on machines that are rented for it: two steps, and then those of the operation itself.
+//!
+//! If it fails, the machines are destroyed only as long as no node was placed on them.
+
+use crate::{
+    App,
+    ops::{
+        clusters::create_cluster::CreateCluster,
+        hosts::{
+            add_host::{self, AddHost},
+            machine,
+        },
+        nodes::add_node::AddNode,
+        submit,
+    },
+    state::hosts::providers,
+};
+use futures::future::join_all;
+use mainstay_model::{ErrorCode, NodeId, Result, node::Node};
+use mainstay_operations::{Chain, Cx, DbOf, EffectOf, End, Operation, Tx, UndoDbOf, UndoEffectOf, steps};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State<S> {
+    pub hosts: Vec<add_host::State>,
+    /// Those that have rows already, in the order of their hosts.
+    pub nodes: Vec<NodeId>,
+    pub is_placed: bool,
+    pub then: S,
+}
+
+steps! {
+    Machines = effect("machines", "Create the machines, and add them as hosts", undo),
+    Place = db("place", "Place the nodes on the machines", no_undo("the machines stay as hosts")),
+}
+
+pub struct OnMachines<O>(pub O);
+
+pub trait Placed: Operation<World = App> {
+    const KIND_ON_MACHINES: &'static str;
+}
+
+impl Placed for CreateCluster {
+    const KIND_ON_MACHINES: &'static str = "create_cluster_on_machines";
+}
+
+impl Placed for AddNode {
+    const KIND_ON_MACHINES: &'static str = "add_node_on_machine";
+}
+
+impl<O: Placed> Operation for OnMachines<O> {
+    type World = App;
+    type State = State<O::State>;
+    type Steps = Chain<Steps, O::Steps>;
+    const KIND: &'static str = O::KIND_ON_MACHINES;
+    const VERSION: i64 = O::VERSION;
+
+    async fn effect(&self, step: Chain<Effect, EffectOf<O>>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
+        match step {
+            Chain::Own(Effect::Machines) => {
+                let added = join_all(s.hosts.iter().map(|host| submit::child::<AddHost>(cx, host.host.as_str(), host))).await;
+                added.into_iter().try_for_each(|added| added.map(drop))
+            }
+            Chain::Then(step) => {
+                let names = s.hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
+                let hint =
+                    format!("the new hosts ({names}) stay and are paid for; use them with --host, or see `mainstay provider machines`");
+                self.0.effect(step, cx, &mut s.then).await.map_err(|e| e.with_hint(hint))
+            }
+        }
+    }
+
+    async fn db(&self, step: Chain<Db, DbOf<O>>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+        match step {
+            Chain::Own(Db::Place) => {
+                for (node, host) in s.nodes.iter().zip(&s.hosts) {
+                    let node = Node { host: store::hosts::get(tx, &host.host).await?.key(), ..store::nodes::get(tx, node).await? };
+                    store::nodes::update(tx, &node).await?;
+                }
+                s.is_placed = true;
+                Ok(())
+            }
+            Chain::Then(step) => self.0.db(step, cx, tx, &mut s.then).await,
+        }
+    }
+
+    async fn undo(&self, step: Chain<UndoEffect, UndoEffectOf<O>>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
+        match step {
+            Chain::Own(UndoEffect::Machines) => {
+                join_all(s.hosts.iter().filter(|_| !s.is_placed).map(|host| give_back(cx, host))).await.into_iter().collect()
+            }
+            Chain::Then(step) => self.0.undo(step, cx, &mut s.then).await,
+        }
+    }
+
+    async fn undo_db(&self, step: Chain<UndoDb, UndoDbOf<O>>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+        let Chain::Then(step) = step;
+        self.0.undo_db(step, cx, tx, &mut s.then).await
+    }
+
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+        self.0.finished(end, cx, tx, &mut s.then).await
+    }
+
+    fn output(&self, s: &Self::State) -> impl Serialize {
+        self.0.output(&s.then)
+    }
+}
+
+async fn give_back(cx: &Cx<App>, host: &add_host::State) -> Result<()> {
+    let Some(machine) = providers::machine_of(&cx.world, &host.host).await? else { return Ok(()) };
+    match add_host::remove_host(&cx.world, &host.host).await {
+        // Another cluster has a node there now.
+        Err(e) if e.code == ErrorCode::HostInUse => return Ok(()),
+        removed => removed?,
+    }
+    machine::destroy(cx, &machine.id).await?;
+    let mut tx = cx.world.store.begin_write().await?;
+    store::machines::delete(&mut tx, &machine.id).await?;
+    store::commit(tx).await
+}

@@ -1,0 +1,71 @@
+//! Give hosts the first host's program, one at a time. A host that does not come back gets its old one again, and ends the operation.
+
+use crate::{
+    App,
+    ops::hosts::add_host::{install, wait_until_ready},
+    state::hosts::ssh,
+};
+use mainstay_drivers::ssh::{MachineFacts, Remote};
+use mainstay_model::{Error, ErrorCode, HostId, Result, fleet::Host};
+use mainstay_operations::{Cx, Lock, Operation, steps};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub hosts: Vec<HostId>,
+}
+
+steps! {
+    Upgrade = effect("upgrade", "Install Mainstay on each host, and restart it there", no_undo("hosts of two versions work together")),
+}
+
+pub struct UpgradeHosts;
+
+impl Operation for UpgradeHosts {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "upgrade_hosts";
+    const LOCK: Lock = Lock::Exclusive;
+
+    async fn effect(&self, Effect::Upgrade: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        for id in &s.hosts {
+            let host = store::hosts::get(&mut *cx.world.store.read().await?, id).await?;
+            upgrade(cx, &host).await.map_err(|e| e.context(format!("host {} and those after it were not upgraded", host.name)))?;
+        }
+        Ok(())
+    }
+}
+
+/// An error unless the machine there is this host.
+pub(crate) async fn connect(app: &App, host: &Host) -> Result<(Box<dyn Remote>, MachineFacts)> {
+    let hint = format!("set its login with `mainstay host set {} --ssh USER@ADDRESS`", host.name);
+    let missing = || Error::conflict(ErrorCode::SshRefused, format!("Mainstay has no SSH login for host {}; {hint}", host.name));
+    let remote = ssh::connect(app, host.ssh.as_ref().ok_or_else(missing)?).await.map_err(|e| match e.code {
+        ErrorCode::HostKeyChanged | ErrorCode::SshRefused => e.with_hint(format!("if that was changed on purpose, {hint}")),
+        _ => e,
+    })?;
+    let facts = remote.facts().await?;
+    check_identity(host, &facts).map(|()| (remote, facts))
+}
+
+pub(crate) fn check_identity(host: &Host, facts: &MachineFacts) -> Result<()> {
+    let why = format!("this machine is not host {}, or its data directory is not /var/lib/mainstay", host.name);
+    if facts.host.as_ref() == Some(&host.id) { Ok(()) } else { Err(Error::conflict(ErrorCode::OtherHost, why)) }
+}
+
+async fn upgrade(cx: &Cx<App>, host: &Host) -> Result<()> {
+    let (remote, facts) = connect(&cx.world, host).await?;
+    if !facts.runs_program {
+        install(cx, &*remote, &host.name).await?;
+        remote.restart().await?;
+    }
+    match wait_until_ready(cx, &*remote, &host.id).await {
+        Err(e) if e.code == ErrorCode::MachineSilent => Err(match remote.roll_back().await {
+            Ok(()) => e.with_hint("it has its previous version again"),
+            Err(also) => e.with_hint(format!("its previous version could not be restored: {also}")),
+        }),
+        ended => ended,
+    }
+}

@@ -1,0 +1,3 @@
+//! Operations on monitoring: health, metrics, alerts and notifications.
+
+pub mod notices;

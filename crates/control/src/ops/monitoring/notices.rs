@@ -1,0 +1,129 @@
+//! Sends notifications about the end of operations.
+
+use crate::{
+    App,
+    ops::{
+        backups::{back_up, back_up_group, restore_test, verify},
+        clusters::{migrate, resize, upgrade::major},
+        nodes::{
+            promote::{self, forced},
+            resync, resync_node, shards,
+        },
+        restores::{extract, recover_cluster, restore_in_place, restore_new, undo_restore},
+    },
+    plan::{self, monitoring::notices::Draft},
+    state,
+};
+use async_trait::async_trait;
+use mainstay_model::{BackupId, Error, GroupBackupId, OptionalExtension, ProjectId, RestoreId, Result, notice::NoticeKind};
+use mainstay_operations::{End, Ended, Listener, Operation, Tx};
+use mainstay_store as store;
+use sqlx::Connection;
+
+/// Hears of every operation's end.
+pub struct Notices;
+
+#[async_trait]
+impl Listener<App> for Notices {
+    /// An error here is logged and does not affect the operation: only what was written here is rolled back.
+    async fn ended(&self, ended: &Ended<'_>, app: &App, tx: &mut Tx) -> Result<()> {
+        app.signals.something_ended.notify_one();
+        let mut inner = tx.begin().await.map_err(store::error)?;
+        match notify(ended, app, &mut inner).await {
+            Ok(()) => inner.commit().await.map_err(store::error),
+            // The whole transaction is repeated.
+            Err(e) if e.is_transient() => Err(e),
+            Err(e) => {
+                tracing::error!(operation = %ended.id, inside = e.inside, "no notification was sent about how {} ended: {e}", ended.kind);
+                inner.rollback().await.map_err(store::error)
+            }
+        }
+    }
+}
+
+async fn notify(ended: &Ended<'_>, app: &App, tx: &mut Tx) -> Result<()> {
+    let Some(project) = ended.project.and_then(ProjectId::parse) else { return Ok(()) };
+    if store::notifiers::list(tx, &project).await?.is_empty() {
+        return Ok(());
+    }
+    match about(ended, tx).await?.map(|draft| with_emptied(draft, ended)) {
+        Some(draft) => state::monitoring::notices::post(tx, &state::monitoring::notices::notice(&project, draft, app.now()), None).await,
+        None => Ok(()),
+    }
+}
+
+/// Adds the sentence about tables that are empty now.
+fn with_emptied(draft: Draft, ended: &Ended<'_>) -> Draft {
+    match ended.state.get("emptied").and_then(|v| v.as_str()).filter(|_| matches!(ended.end, End::Succeeded)) {
+        Some(emptied) => Draft { text: format!("{}\n{emptied}.", draft.text), ..draft },
+        None => draft,
+    }
+}
+
+/// The notification for this end, if there is one. This lists all operations that send notifications.
+async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
+    let (kind, end) = (ended.kind, ended.end);
+    let (cluster, id) = (ended.cluster.unwrap_or_default(), ended.key.unwrap_or_default());
+    Ok(match kind {
+        // If a member of a group failed only because of the others, the notification is about the group, which may try
+        // again.
+        back_up::BackUp::KIND if ended.parent.is_some() && plan::monitoring::notices::met_nobody(end) => None,
+        back_up::BackUp::KIND => plan::monitoring::notices::backup(&backup(ended, tx).await?, end),
+        restore_in_place::RestoreInPlace::KIND | restore_new::RestoreNew::KIND | undo_restore::UndoRestore::KIND => {
+            let restore = store::restores::get(tx, &id_in(ended.state, "restore", ended, RestoreId::parse)?).await?;
+            plan::monitoring::notices::restore(&restore, kind == undo_restore::UndoRestore::KIND, end)
+        }
+        // Other child operations send no notification of their own.
+        _ if ended.parent.is_some() => None,
+        recover_cluster::RecoverCluster::KIND => {
+            let restore = id_in(&ended.state["new"], "restore", ended, RestoreId::parse)?;
+            plan::monitoring::notices::restore(&store::restores::get(tx, &restore).await?, false, end)
+        }
+        back_up_group::BackUpGroup::KIND => {
+            let whole = store::groups::backup(tx, &id_in(ended.state, "backup", ended, GroupBackupId::parse)?).await?;
+            plan::monitoring::notices::group_backup(cluster, id, &whole, end)
+        }
+        verify::Verify::KIND => plan::monitoring::notices::verification(&backup(ended, tx).await?, end),
+        restore_test::Drill::KIND => plan::monitoring::notices::drill(&backup(ended, tx).await?, end),
+        // The alert about the failover is enough.
+        forced::ForcePromote::KIND if ended.state["automatic"] == true && matches!(end, End::Succeeded) => None,
+        promote::Promote::KIND | forced::ForcePromote::KIND | shards::promote::PromoteInShard::KIND => {
+            plan::monitoring::notices::verb(NoticeKind::PromotionDone, cluster, id, &promotion(ended, tx).await?, end)
+        }
+        extract::Extract::KIND => {
+            let what =
+                format!("restore of {}", ended.state["part"]["name"].as_str().map_or("a database".into(), mainstay_model::error::shown));
+            plan::monitoring::notices::verb(NoticeKind::RestoreDone, cluster, id, &what, end)
+        }
+        resize::Resize::KIND => plan::monitoring::notices::verb(NoticeKind::UpgradeDone, cluster, id, "resize", end),
+        shards::reshard::Reshard::KIND | shards::convert::ConvertToShards::KIND => {
+            plan::monitoring::notices::verb(NoticeKind::UpgradeDone, cluster, id, "change of shards", end)
+        }
+        migrate::Migrate::KIND => plan::monitoring::notices::verb(NoticeKind::MigrationDone, cluster, id, "migration", end),
+        resync::Resync::KIND | resync_node::ResyncNode::KIND => {
+            plan::monitoring::notices::verb(NoticeKind::ResyncDone, cluster, id, "resync", end)
+        }
+        major::UpgradeCluster::KIND => plan::monitoring::notices::verb(NoticeKind::UpgradeDone, cluster, id, &upgrade(ended.state), end),
+        _ => None,
+    })
+}
+
+/// Reads an ID from the operation's state.
+fn id_in<T>(state: &serde_json::Value, field: &str, ended: &Ended<'_>, parse: impl Fn(&str) -> Option<T>) -> Result<T> {
+    let found = state.get(field).and_then(|v| v.as_str()).and_then(parse);
+    found.ok_or_else(|| Error::internal(format!("{} {} has no {field}", ended.kind, ended.id)))
+}
+
+async fn backup(ended: &Ended<'_>, tx: &mut Tx) -> Result<mainstay_model::backup::Backup> {
+    store::backups::get(tx, &id_in(ended.state, "backup", ended, BackupId::parse)?).await
+}
+
+fn upgrade(state: &serde_json::Value) -> String {
+    format!("upgrade to version {}", state["to"]["version"].as_str().unwrap_or_default())
+}
+
+async fn promotion(ended: &Ended<'_>, tx: &mut Tx) -> Result<String> {
+    let node = id_in(ended.state, "node", ended, mainstay_model::NodeId::parse)?;
+    let node = store::nodes::get(tx, &node).await.optional()?;
+    Ok(node.map_or("promotion".into(), |node| format!("promotion of {}", node.name)))
+}

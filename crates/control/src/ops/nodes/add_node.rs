@@ -1,0 +1,212 @@
+//! Add a replica: it copies the data from the primary, catches up, and only then serves.
+
+use crate::{
+    App,
+    app::act,
+    ops::{
+        clusters::addresses::{self, Placing},
+        nodes::cold_start,
+    },
+    state::{
+        clusters::{routes, topology::Topology},
+        hosts::{self, engines, tunnels},
+        monitoring::probe,
+        nodes::shards,
+    },
+};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, HostId, NodeId, Result,
+    cluster::{Mode, NodeSize, SocketAddress},
+    node::{Node, NodeStatus},
+    output,
+};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::{PrepareNode, RemoveNode};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    /// `None` is the first host.
+    #[serde(default)]
+    pub host: Option<HostId>,
+    pub default_port: u16,
+    pub placing: Placing,
+    /// The cluster's previous mode, for an undo.
+    pub mode_before: Mode,
+    pub had_read_only: bool,
+    /// `None` is the cluster's.
+    #[serde(default)]
+    pub size: Option<NodeSize>,
+    /// The number of its shard.
+    #[serde(default)]
+    pub shard: Option<u32>,
+}
+
+steps! {
+    Reserve = db("reserve", "Reserve a number and address for the node", no_undo("given back when the operation ends")),
+    FindPorts = effect("find_ports", "Find free ports", no_undo("only looks")),
+    RecordAddresses = db("record_addresses", "Record the addresses", no_undo("removed when the operation ends")),
+    PrepareNode = effect("prepare_node", "Create the node's directory", undo),
+    Seed = effect("seed", "Copy the data and wait until the node has caught up", undo),
+    Ready = db("ready", "Mark the node as running", undo),
+    OpenEndpoint = effect("open_endpoint", "Send clients to the node", undo),
+}
+
+pub struct AddNode;
+
+impl Operation for AddNode {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "add_node";
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::FindPorts => s.placing.find_ports(cx).await,
+            Effect::PrepareNode => prepare(cx, s).await,
+            Effect::Seed => seed(cx, s).await,
+            Effect::OpenEndpoint => open(cx, s).await,
+        }
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::Reserve => reserve(cx, tx, s).await,
+            Db::RecordAddresses => record(tx, s).await,
+            Db::Ready => set_node_phase(tx, s, None).await,
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::PrepareNode => unprepare(cx, s).await,
+            UndoEffect::Seed => leave(cx, s).await,
+            UndoEffect::OpenEndpoint => close(cx, s).await,
+        }
+    }
+
+    async fn undo_db(&self, UndoDb::Ready: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        set_node_phase(tx, s, Some(NodeStatus::Seeding)).await
+    }
+
+    async fn finished(&self, end: End<'_>, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match end {
+            End::Failed(_) | End::Cancelled | End::Abandoned => forget(tx, s).await,
+            End::Succeeded | End::Stuck(_) => Ok(()),
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfNode { cluster: s.cluster.clone(), node: s.node.clone() }
+    }
+}
+
+async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    (s.mode_before, s.had_read_only) = (cluster.mode, cluster.read_only.is_some());
+    s.placing.nodes = vec![(s.node.clone(), None)];
+    let endpoints: &[&str] = if s.had_read_only { &[] } else { &["ro"] };
+    s.placing.take(cx, tx, &s.cluster, s.default_port, endpoints).await?;
+    let number = cluster.next_node;
+    cluster.next_node += 1;
+    cluster.setup.node_sizes.extend(s.size.clone().map(|size| (s.node.clone(), size)));
+    if cluster.is_sharded() {
+        let shard = cluster.setup.shards.iter_mut().find(|shard| Some(shard.number) == s.shard);
+        shard
+            .ok_or_else(|| Error::conflict(ErrorCode::ClusterChanged, "the shards have changed; reload and retry"))?
+            .nodes
+            .push(s.node.clone());
+    } else if !cluster.is_multi_primary() {
+        cluster.mode = if engines::votes(&cx.world, &cluster.engine).await? { Mode::MultiPrimary } else { Mode::PrimaryReplica };
+    }
+    store::clusters::update(tx, &cluster).await?;
+    let node = Node {
+        id: s.node.clone(),
+        cluster: s.cluster.clone(),
+        name: format!("{}-{number}", cluster.name),
+        number,
+        host: s.host.clone(),
+        address: s.placing.address_of(&s.node)?,
+        phase: Some(NodeStatus::Creating),
+        created_at: cx.world.now(),
+    };
+    store::nodes::insert(tx, &node).await
+}
+
+async fn record(tx: &mut Tx, s: &State) -> Result<()> {
+    let mut node = store::nodes::get(tx, &s.node).await?;
+    node.address = s.placing.address_of(&s.node)?;
+    node.phase = Some(NodeStatus::Seeding);
+    store::nodes::update(tx, &node).await?;
+    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    cluster.read_only = cluster.read_only.or(s.placing.read_only.clone());
+    store::clusters::update(tx, &cluster).await
+}
+
+async fn prepare(cx: &Cx<App>, s: &State) -> Result<()> {
+    // Clients hear of the node as soon as it joins.
+    if addresses::node_endpoints(cx, &s.cluster).await? {
+        routes::lead_by_role(cx, &s.cluster).await?;
+    }
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let plan = topology.plan_of(&s.node)?;
+    tunnels::connect(&cx.world, &s.cluster).await?;
+    act(cx, PrepareNode { plan }).await.map(drop)
+}
+
+async fn unprepare(cx: &Cx<App>, s: &State) -> Result<()> {
+    act(cx, RemoveNode { node: s.node.clone() }).await?;
+    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    topology.nodes.retain(|node| node.id != s.node);
+    if topology.cluster.setup.node_endpoints.is_empty() { Ok(()) } else { routes::lead_as_wanted(cx, &topology).await }
+}
+
+async fn seed(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = shards::load(&cx.world, &s.cluster).await?;
+    act(cx, hosts::joining(&cx.world, &topology, topology.node(&s.node)?).await?).await.map(drop)
+}
+
+async fn leave(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let leaving = topology.peer_of(&s.node)?;
+    cold_start::leave_early(cx, &s.cluster, &s.node).await?;
+    act(cx, RemoveNode { node: s.node.clone() }).await?;
+    cold_start::forget(cx, &topology, leaving).await
+}
+
+async fn open(cx: &Cx<App>, s: &State) -> Result<()> {
+    routes::lead_by_role(cx, &s.cluster).await?;
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    probe::look(&cx.world, &topology).await.map(drop)
+}
+
+/// Stops sending clients to the node before it is removed.
+async fn close(cx: &Cx<App>, s: &State) -> Result<()> {
+    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    if !s.had_read_only {
+        topology.cluster.read_only = None;
+    }
+    routes::lead(cx, &topology, &routes::Lead::Roles { without: vec![s.node.clone()] }).await
+}
+
+async fn set_node_phase(tx: &mut Tx, s: &State, phase: Option<NodeStatus>) -> Result<()> {
+    let mut node = store::nodes::get(tx, &s.node).await?;
+    node.phase = phase;
+    store::nodes::update(tx, &node).await
+}
+
+/// The node's number is not used again.
+async fn forget(tx: &mut Tx, s: &State) -> Result<()> {
+    let endpoints: &[&str] = if s.had_read_only { &[] } else { &["ro"] };
+    addresses::release(tx, &s.cluster, &[], endpoints).await?;
+    addresses::forget_node(tx, &s.cluster, &s.node).await?;
+    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    cluster.mode = s.mode_before;
+    if !s.had_read_only {
+        cluster.read_only = None::<SocketAddress>;
+    }
+    store::clusters::update(tx, &cluster).await
+}

@@ -1,0 +1,154 @@
+//! Move nodes to other hosts: for each one, add a replica there, promote it if the node is the primary, and remove the node.
+//! Where all nodes are primaries, clients are sent to the new one in place of a promotion.
+
+use crate::{
+    App,
+    ops::{
+        nodes::{
+            add_node::{self, AddNode},
+            promote::{self, Promote},
+            remove_node::{self, RemoveNode},
+            shard_steps,
+            shards::promote as in_shard,
+        },
+        submit::child,
+    },
+    state::{
+        clusters::topology::Topology,
+        nodes::{multi_primary, shards},
+    },
+};
+use mainstay_drivers::engine::Upstream;
+use mainstay_model::{ClusterId, HostId, NodeId, Result, cluster::Mode, output};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub moves: Vec<Move>,
+    /// The primary when the operation began.
+    pub primary: NodeId,
+    pub mode: Mode,
+    pub had_read_only: bool,
+    pub default_port: u16,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Move {
+    pub old: NodeId,
+    pub new: NodeId,
+    pub to: Option<HostId>,
+}
+
+impl State {
+    /// What becomes the primary, if the primary moves.
+    fn successor(&self) -> Option<&NodeId> {
+        self.moves.iter().find(|m| m.old == self.primary).map(|m| &m.new)
+    }
+}
+
+const FORWARD: &str = "past the point of no return";
+
+steps! {
+    Add = effect("add", "Add a replica on the other host", undo),
+    Check = effect("check", "Check that it can be promoted, if the primary moves", no_undo("only looks")),
+    Promote = effect("promote", "Promote it, if the primary moves", no_undo(FORWARD)).no_return(),
+    Remove = effect("remove", "Remove the old node", no_undo(FORWARD)),
+}
+
+pub struct MoveNode;
+
+impl Operation for MoveNode {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "move_node";
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = shards::load(&cx.world, &s.cluster).await?;
+        match (step, s.successor()) {
+            (Effect::Add, _) => add(cx, s).await,
+            (Effect::Check, _) if topology.cluster.has_own_failover() => check_own(cx, s, &topology).await,
+            (Effect::Promote, _) if topology.cluster.is_sharded() => {
+                for one in s.moves.iter().filter(|one| [&one.old, &one.new].map(Some).contains(&topology.cluster.primary_of(&one.new))) {
+                    in_shard::as_child(cx, &s.cluster, &one.new).await?;
+                }
+                Ok(())
+            }
+            (Effect::Promote, Some(new)) if topology.cluster.is_multi_primary() => {
+                let mut tx = cx.world.store.begin_write().await?;
+                multi_primary::send_to(&mut tx, &s.cluster, new).await?;
+                store::commit(tx).await
+            }
+            (Effect::Check, Some(new)) => promote::is_ready_for(&cx.world, &topology, new).await,
+            (Effect::Promote, Some(new)) => {
+                child::<Promote>(cx, "promote", &promote::State::new(&s.cluster, new, &s.primary)).await.map(drop)
+            }
+            (Effect::Check | Effect::Promote, None) => Ok(()),
+            (Effect::Remove, _) => remove(cx, s, |m| &m.old).await,
+        }
+    }
+
+    async fn undo(&self, UndoEffect::Add: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        remove(cx, s, |m| &m.new).await
+    }
+
+    /// A single node is one again.
+    async fn finished(&self, _: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if store::nodes::of_cluster(tx, &s.cluster).await?.len() > 1 {
+            return Ok(());
+        }
+        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+        cluster.mode = s.mode;
+        store::clusters::update(tx, &cluster).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::NodeMoved { cluster: s.cluster.clone(), node: s.moves.first().map(|m| m.new.clone()) }
+    }
+}
+
+/// Where the engine decides the roles: an error unless the old nodes can go.
+async fn check_own(cx: &Cx<App>, s: &State, topology: &Topology) -> Result<()> {
+    if topology.cluster.is_sharded() {
+        return shard_steps::settled(cx, &s.cluster).await.map(drop);
+    }
+    for one in &s.moves {
+        multi_primary::may_leave(&cx.world, topology, topology.node(&one.old)?).await?;
+    }
+    Ok(())
+}
+
+async fn add(cx: &Cx<App>, s: &State) -> Result<()> {
+    for one in &s.moves {
+        let mut cluster = Topology::load(&cx.world, &s.cluster).await?.cluster;
+        let state = add_node::State {
+            shard: cluster.shard_of(&one.old).map(|shard| shard.number),
+            cluster: s.cluster.clone(),
+            node: one.new.clone(),
+            host: one.to.clone(),
+            default_port: s.default_port,
+            placing: Default::default(),
+            mode_before: s.mode,
+            had_read_only: s.had_read_only,
+            size: cluster.setup.node_sizes.remove(&one.old),
+        };
+        child::<AddNode>(cx, &format!("add-{}", one.new), &state).await?;
+    }
+    Ok(())
+}
+
+async fn remove(cx: &Cx<App>, s: &State, which: fn(&Move) -> &NodeId) -> Result<()> {
+    for node in s.moves.iter().map(which) {
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        // Without a row it is gone already, but its removal may not have ended, and is waited for.
+        let nobody = Upstream { node: node.clone(), name: node.to_string(), ..topology.peer(topology.primary()?)? };
+        let (key, peer) = (format!("remove-{node}"), topology.peer_of(node).unwrap_or(nobody));
+        let state = remove_node::State { cluster: s.cluster.clone(), node: node.clone(), peer, ends_read_only: !s.had_read_only };
+        child::<RemoveNode>(cx, &key, &state).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,219 @@
+//! Planned promotion: stop writes, wait until the new primary has them all, promote it, connect the others to it,
+//! back up.
+//!
+//! The node is promoted last, so that no acknowledged write is lost: the old primary takes no writes from the moment
+//! its position is recorded. Until `promote` everything can be undone; to go back after it, promote the old primary.
+
+pub mod forced;
+mod new_primary;
+mod sessions;
+
+use crate::{
+    App,
+    app::act,
+    ops::nodes::node_steps,
+    plan::{backups::damage, nodes::candidate},
+    state::{
+        clusters::{
+            routes::{self, Lead},
+            slots,
+            topology::Topology,
+            unlogged,
+        },
+        monitoring::probe,
+    },
+};
+use mainstay_model::{
+    BackupId, ClusterId, Error, ErrorCode, HostId, NodeId, Result, Time,
+    node::{EngineState, Node, Position},
+    output,
+    route::MovedSessions,
+};
+use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
+use mainstay_rpc::verbs::{Promote as PromoteVerb, ResumeWrites, StopWrites, WaitFor};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    pub old: NodeId,
+    /// Where the old primary stood when its writes were stopped.
+    pub position: Option<Position>,
+    pub held_at: Option<Time>,
+    pub opened_at: Option<Time>,
+    pub backup: Option<BackupId>,
+    /// Why the new primary could not be backed up.
+    #[serde(default)]
+    pub backup_refused: Option<String>,
+    /// A sentence about tables that are empty on the new primary.
+    #[serde(default)]
+    pub emptied: Option<String>,
+    /// The hosts whose open sessions were paused, if that is all that answered.
+    #[serde(default)]
+    pub paused_on: Vec<Option<HostId>>,
+    #[serde(default)]
+    pub sessions: Option<MovedSessions>,
+    /// A sentence about replication slots that the new primary lacks.
+    #[serde(default)]
+    pub lost_slots: Option<String>,
+}
+
+impl State {
+    pub fn new(cluster: &ClusterId, node: &NodeId, old: &NodeId) -> State {
+        State {
+            cluster: cluster.clone(),
+            node: node.clone(),
+            old: old.clone(),
+            position: None,
+            held_at: None,
+            opened_at: None,
+            backup: None,
+            backup_refused: None,
+            emptied: None,
+            paused_on: vec![],
+            sessions: None,
+            lost_slots: None,
+        }
+    }
+}
+
+const FORWARD: &str = "past the point of no return; promote the old primary to go back";
+
+steps! {
+    Check = effect("check", "Check that the node is healthy, connected and up to date", no_undo("only looks")),
+    Hold = effect("hold", "Pause client connections", undo),
+    StopWrites = effect("stop_writes", "Stop writes on the old primary and record its position", undo),
+    WaitForPosition = effect("wait_for_position", "Wait until the node has reached that position", no_undo("only waits")),
+    Promote = effect("promote", "Promote the node", no_undo(FORWARD)).no_return(),
+    Record = db("record", "Record the new primary", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Send clients to the new primary", no_undo(FORWARD)),
+    Follow = effect("follow", "Connect the other nodes to the new primary", no_undo(FORWARD)),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
+    BackUp = effect("back_up", "Back up the new primary", no_undo(FORWARD)),
+}
+
+pub struct Promote;
+
+impl Operation for Promote {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "promote";
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Check => check(cx, s).await,
+            Effect::Hold => hold(cx, s).await,
+            Effect::StopWrites => stop_writes(cx, s).await,
+            Effect::WaitForPosition => wait_for_position(cx, s).await,
+            Effect::Promote => promote(cx, s).await,
+            Effect::OpenEndpoint => open(cx, s).await,
+            Effect::Follow => new_primary::follow(cx, &s.cluster).await,
+            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
+            Effect::BackUp => {
+                s.backup = new_primary::back_up(cx, &s.cluster, "after the promotion", &mut s.backup_refused).await?;
+                Ok(())
+            }
+        }
+    }
+
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+        cluster.primary = Some(s.node.clone());
+        store::clusters::update(tx, &cluster).await
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::StopWrites => {
+                let plan = Topology::load(&cx.world, &s.cluster).await?.plan_of(&s.old)?;
+                act(cx, ResumeWrites { plan }).await.map(drop)
+            }
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        let connections = s.sessions.as_ref().map(MovedSessions::sentence);
+        output::Promoted {
+            cluster: s.cluster.clone(),
+            node: s.node.clone(),
+            gap_seconds: new_primary::gap_seconds(s.held_at, s.opened_at),
+            backup: s.backup.clone(),
+            emptied: s.emptied.clone(),
+            backup_refused: s.backup_refused.clone(),
+            planned: Some(output::PlannedPromotion { lost_slots: s.lost_slots.clone(), sessions: s.sessions.clone(), connections }),
+            forced: None,
+        }
+    }
+}
+
+async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    is_ready_for(&cx.world, &topology, &s.node).await?;
+    s.emptied = damage::emptied(&unlogged::unlogged(&cx.world, &topology).await);
+    slots::wait_for_copies(&cx.world, &topology, &s.node).await?;
+    s.lost_slots = slots::lost_by_promotion(&cx.world, &topology).await;
+    Ok(())
+}
+
+/// As [`may_promote`], for a step: it is tried again while the agent of another host does not answer, as when it restarts.
+pub(crate) async fn is_ready_for(app: &App, topology: &Topology, node: &NodeId) -> Result<()> {
+    let checked = may_promote(app, topology, node).await.map(drop);
+    let unknown = topology.primary_first().find(|n| n.host.is_some() && app.observed(&n.id).state == EngineState::Unknown);
+    let why = |n: &Node| format!("the state of {} is unknown: {}", n.name, app.observed(&n.id).detail.unwrap_or_default());
+    unknown.map_or(checked, |n| Err(Error::unavailable(ErrorCode::NodeUnknown, why(n))))
+}
+
+/// Checks whether the node can be promoted, and returns how many bytes it lags behind. Also called before the
+/// operation is submitted.
+pub async fn may_promote(app: &App, topology: &Topology, node: &NodeId) -> Result<u64> {
+    probe::look(app, topology).await?;
+    let candidate = topology.node(node)?;
+    let primary = topology.primary()?;
+    candidate::may_promote(&candidate.name, &app.observed(&candidate.id), &app.observed(&primary.id), app.options.promote_max_lag_bytes)
+}
+
+async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let verifiers = sessions::verifiers(&cx.world, topology.plan_of(&s.old)?).await;
+    s.held_at.get_or_insert(cx.world.now());
+    routes::lead(cx, &topology, &Lead::Hold).await?;
+    if let Some(verifiers) = verifiers {
+        s.paused_on = sessions::pause(&cx.world, &s.cluster, verifiers).await;
+    }
+    Ok(())
+}
+
+/// Also closes the client connections that have not paused: an engine allows writes again after a while, or after a restart, and this
+/// operation may be interrupted for longer than that.
+async fn stop_writes(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    routes::lead(cx, &topology, &Lead::HoldAndCutWriters).await?;
+    let stopped = act(cx, StopWrites { plan: topology.plan_of(&s.old)? }).await?;
+    s.position = Some(stopped.position);
+    Ok(())
+}
+
+async fn wait_for_position(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let position = s.position.clone().ok_or_else(|| Error::internal("no position was recorded"))?;
+    let plan = topology.plan_of(&s.node)?;
+    act(cx, WaitFor { plan, position, timeout_ms: cx.world.options.catch_up_ms }).await.map(drop)
+}
+
+async fn promote(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let plan = topology.plan_of(&s.node)?;
+    act(cx, PromoteVerb { plan, replicas: topology.others(&s.node)? }).await.map(drop)
+}
+
+async fn open(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    new_primary::open(cx, &topology, vec![s.old.clone()], &mut s.opened_at).await?;
+    s.sessions = sessions::count(&cx.world, &s.cluster, &s.paused_on).await;
+    Ok(())
+}

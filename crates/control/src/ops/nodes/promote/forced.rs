@@ -1,0 +1,306 @@
+//! Forced promotion: of a node that may lack acknowledged writes. Used when the primary is down, hangs, or is too far
+//! ahead, and an operator accepted the loss; or automatically, when it crashed and did not come back.
+//!
+//! The old primary is fenced first: killed, and not started again until its data was replaced. So two nodes never take
+//! writes at the same time. The new primary then gets what can still be read from the old one's log. A replica that
+//! has more data than the new primary cannot replicate from it, and is fenced as well.
+//!
+//! Fencing can be undone until the new primary takes writes. After that the operation only goes forward.
+
+use crate::{
+    App,
+    app::act,
+    ops::nodes::{node_steps, promote::new_primary},
+    plan::{
+        backups::damage,
+        nodes::{
+            candidate::{self, Loss},
+            failover,
+        },
+    },
+    state::{
+        clusters::{
+            routes::{self, Lead},
+            topology::Topology,
+            unlogged,
+        },
+        monitoring::probe,
+        nodes::leaders,
+    },
+};
+use mainstay_model::{
+    BackupId, ClusterId, Error, ErrorCode, NodeId, Result, Time,
+    audit::AuditEntry,
+    cluster::{Cluster, Failover},
+    node::{EngineState, Node, NodeStatus},
+    output,
+};
+use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
+use mainstay_rpc::verbs::{FenceNode, Promote as PromoteVerb, ReleaseFence, StartNode, TakeLog};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    pub old: NodeId,
+    /// What may be lost, as estimated before the promotion.
+    pub expected: Loss,
+    /// What is lost, measured after the old primary was fenced.
+    pub lost: Option<Loss>,
+    /// Whether the old primary was running.
+    pub ran: bool,
+    /// Replicas that have more data than the new primary.
+    pub ahead: Vec<NodeId>,
+    pub held_at: Option<Time>,
+    pub opened_at: Option<Time>,
+    pub backup: Option<BackupId>,
+    /// Why the new primary could not be backed up.
+    #[serde(default)]
+    pub backup_refused: Option<String>,
+    /// A sentence about tables that are empty on the new primary.
+    #[serde(default)]
+    pub emptied: Option<String>,
+    /// Whether Mainstay started this promotion by itself.
+    #[serde(default)]
+    pub automatic: bool,
+    /// Whether the old primary's files have less than a replica. Then its log does not tell what was lost.
+    #[serde(default)]
+    pub was_held_back: bool,
+}
+
+impl State {
+    pub fn new(cluster: &ClusterId, node: &NodeId, old: &NodeId) -> State {
+        State {
+            cluster: cluster.clone(),
+            node: node.clone(),
+            old: old.clone(),
+            expected: Loss::default(),
+            lost: None,
+            ran: false,
+            ahead: vec![],
+            held_at: None,
+            opened_at: None,
+            backup: None,
+            backup_refused: None,
+            emptied: None,
+            automatic: false,
+            was_held_back: false,
+        }
+    }
+}
+
+const FORWARD: &str = "past the point of no return; the old primary is let back by a resync";
+
+steps! {
+    Check = effect("check", "Check that the node can be promoted", no_undo("only looks")),
+    Hold = effect("hold", "Pause client connections and close open ones", undo),
+    Fence = effect("fence", "Stop the old primary and fence it", undo),
+    Measure = effect("measure", "Copy the remaining changes from the old primary and record any data loss",
+        no_undo("the old primary has it too")),
+    Promote = effect("promote", "Promote the node", no_undo(FORWARD)).no_return(),
+    Record = db("record", "Record the new primary and the fenced node", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Send clients to the new primary", no_undo(FORWARD)),
+    Follow = effect("follow", "Connect the other nodes to the new primary", no_undo(FORWARD)),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running, except fenced ones", no_undo(FORWARD)),
+    BackUp = effect("back_up", "Back up the new primary", no_undo(FORWARD)),
+}
+
+pub struct ForcePromote;
+
+impl Operation for ForcePromote {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "force_promote";
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Check => check(cx, s).await,
+            Effect::Hold => hold(cx, s).await,
+            Effect::Fence => fence(cx, s).await,
+            Effect::Measure => measure(cx, s).await,
+            Effect::Promote => promote(cx, s).await,
+            Effect::OpenEndpoint => open(cx, s).await,
+            Effect::Follow => follow(cx, s).await,
+            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
+            Effect::BackUp => {
+                s.backup = new_primary::back_up(cx, &s.cluster, "after a promotion with possible data loss", &mut s.backup_refused).await?;
+                Ok(())
+            }
+        }
+    }
+
+    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(cx, tx, s).await
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Fence => unfence(cx, s).await,
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        let fenced = std::iter::once(&s.old).chain(&s.ahead).cloned().collect();
+        output::Promoted {
+            cluster: s.cluster.clone(),
+            node: s.node.clone(),
+            gap_seconds: new_primary::gap_seconds(s.held_at, s.opened_at),
+            backup: s.backup.clone(),
+            emptied: s.emptied.clone(),
+            backup_refused: s.backup_refused.clone(),
+            planned: None,
+            forced: Some(output::ForcedPromotion { lost: s.lost.as_ref().unwrap_or(&s.expected).clone(), fenced }),
+        }
+    }
+}
+
+/// Estimates what would be lost. An error if the node cannot take over, or another replica would lose less. Also called before
+/// the operation is submitted.
+pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss> {
+    let loss = estimate(app, topology, node).await?;
+    let observed: Vec<_> = topology.replicas().map(|replica| (replica, app.observed(&replica.id))).collect();
+    let replicas: Vec<_> = observed.iter().map(|(replica, seen)| (*replica, seen)).collect();
+    let (cluster, max_lag) = (topology.cluster.name.as_str(), app.options.promote_max_lag_bytes);
+    candidate::no_better(cluster, (topology.node(node)?, &app.observed(node)), &replicas, max_lag).map(|()| loss)
+}
+
+async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss> {
+    probe::look(app, topology).await?;
+    let candidate = topology.node(node)?;
+    candidate::may_force(candidate, &app.observed(node), app.probes.last_position(&topology.primary()?.id).as_ref(), app.now())
+}
+
+async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    // An automatic promotion has chosen the best replica that can take over, which may not be the one with the most data.
+    s.expected = match s.automatic {
+        true => estimate(&cx.world, &topology, &s.node).await?,
+        false => may_force(&cx.world, &topology, &s.node).await?,
+    };
+    s.emptied = damage::emptied(&unlogged::unlogged(&cx.world, &topology).await);
+    let old = cx.world.observed(&s.old).state;
+    if s.automatic && cx.world.observed(&s.old).serves() {
+        return Err(Error::conflict(ErrorCode::PrimaryBack, "the old primary answers again, so no other node is promoted"));
+    }
+    s.was_held_back = cx.world.observed(&s.old).is_held_back();
+    s.ran = !s.automatic && !matches!(old, EngineState::Stopped | EngineState::Crashed);
+    Ok(())
+}
+
+async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    s.held_at.get_or_insert(cx.world.now());
+    leaders::pause(&cx.world, &topology, !s.automatic).await?;
+    routes::lead(cx, &topology, &Lead::HoldAndCutWriters).await
+}
+
+/// Probes the old primary once more before it is killed: if it answers, its last position is known.
+async fn fence(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    probe::look(&cx.world, &topology).await?;
+    fence_node(cx, topology.node(&s.old)?, s).await
+}
+
+/// A node whose host does not answer is fenced when that is back. Until then no endpoint leads to it, and no replica follows it.
+async fn fence_node(cx: &Cx<App>, node: &Node, s: &State) -> Result<()> {
+    match act(cx, FenceNode { node: node.id.clone() }).await {
+        Err(e) if e.code == ErrorCode::AgentUnreachable && node.host.is_some() && !(s.automatic && node.id == s.old) => Ok(()),
+        fenced => fenced.map(drop),
+    }
+}
+
+/// Starts the old primary again if it was running.
+async fn unfence(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    if !s.automatic && cx.world.agent.is_silent(topology.node(&s.old)?.host.as_ref()) {
+        return Ok(());
+    }
+    act(cx, ReleaseFence { node: s.old.clone() }).await?;
+    if s.ran {
+        act(cx, StartNode { plan: topology.plan_of(&s.old)? }).await?;
+    }
+    Ok(())
+}
+
+/// The old primary takes no more writes: what it had at its last probe and the node does not have now is lost.
+async fn measure(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let taken = match act(cx, TakeLog { plan: topology.plan_of(&s.node)?, lost: s.old.clone() }).await {
+        Err(e) if !e.is_transient() => {
+            tracing::warn!(inside = e.inside, "the remaining changes of the old primary could not be copied: {e}");
+            None
+        }
+        // A transient error is retried: the last writes may exist only there.
+        taken => taken?,
+    };
+    let lost = estimate(&cx.world, &topology, &s.node).await?;
+    s.lost = Some(match taken.filter(|_| !s.was_held_back) {
+        Some(log) => lost.with_log(log.unreadable),
+        None => lost,
+    });
+    let here = cx.world.observed(&s.node).position;
+    let ahead = |n: &&Node| {
+        let theirs = cx.world.observed(&n.id).position;
+        // One that cannot be asked may have more.
+        cx.world.agent.is_silent(n.host.as_ref())
+            || here.as_ref().zip(theirs.as_ref()).is_some_and(|(here, theirs)| here.behind(theirs).is_none_or(|bytes| bytes > 0))
+    };
+    s.ahead = topology.replicas().filter(|n| n.id != s.node).filter(ahead).map(|n| n.id.clone()).collect();
+    Ok(())
+}
+
+async fn promote(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let plan = topology.plan_of(&s.node)?;
+    let follow = |n: &NodeId| n != &s.old && !s.ahead.contains(n);
+    let replicas = topology.others(&s.node)?.into_iter().filter(|peer| follow(&peer.node)).collect();
+    act(cx, PromoteVerb { plan, replicas }).await.map(drop)
+}
+
+async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+    let now = cx.world.now();
+    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    cluster.primary = Some(s.node.clone());
+    if s.automatic {
+        let (old, new) = (store::nodes::get(tx, &s.old).await?, store::nodes::get(tx, &s.node).await?);
+        let lost = s.lost.as_ref().unwrap_or(&s.expected).outcome();
+        let cause = if s.was_held_back { "came back with less data than its replica" } else { "crashed and did not start again" };
+        let outcome = failover::outcome(cluster.name.as_str(), (&old.name, cause), &new.name, &lost);
+        store::audit::append(tx, &event(now, &cluster, s, &outcome)).await?;
+        cluster.failover = Some(Failover { at: now, from: old.id, outcome: Some(outcome) });
+    }
+    store::clusters::update(tx, &cluster).await?;
+    for id in std::iter::once(&s.old).chain(&s.ahead) {
+        let node = store::nodes::get(tx, id).await?;
+        if let Some(host) = &node.host {
+            let mut host = store::hosts::get(tx, host).await?;
+            host.to_fence.push((id.clone(), cx.generation));
+            store::hosts::put(tx, &host).await?;
+        }
+        store::nodes::update(tx, &Node { phase: Some(NodeStatus::Fenced), ..node }).await?;
+    }
+    Ok(())
+}
+
+fn event(at: Time, cluster: &Cluster, s: &State, outcome: &str) -> AuditEntry {
+    leaders::entry(at, cluster, serde_json::json!({ "sentence": outcome, "from": s.old, "to": s.node, "lost": s.lost }))
+}
+
+async fn open(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let replicas = topology.replicas().map(|n| n.id.clone()).collect();
+    new_primary::open(cx, &topology, replicas, &mut s.opened_at).await
+}
+
+async fn follow(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    for node in &s.ahead {
+        fence_node(cx, topology.node(node)?, s).await?;
+    }
+    new_primary::follow(cx, &s.cluster).await
+}

@@ -1,0 +1,79 @@
+//! After a node was promoted: what the planned and the forced promotion have in common.
+
+use crate::{
+    App,
+    app::act,
+    ops::backups::child_backup,
+    state::{
+        backups::{self, archive_wal},
+        clusters::{
+            routes::{self, Lead},
+            topology::Topology,
+        },
+    },
+};
+use mainstay_model::{
+    BackupId, ClusterId, ErrorCode, NodeId, Result, Time,
+    backup::{BackupKind, ReadFrom},
+};
+use mainstay_operations::Cx;
+use mainstay_rpc::verbs::Follow;
+use std::time::Duration;
+
+/// How often the WAL archive is asked whether it has caught up. Each time the engine waits a little for that.
+const ARCHIVE_LOOKS: usize = 10;
+
+/// Sends clients to the new primary. `not_following` are the nodes that do not replicate from it yet: they get no
+/// read-only traffic. `opened_at` is set the first time.
+pub(super) async fn open(cx: &Cx<App>, topology: &Topology, not_following: Vec<NodeId>, opened_at: &mut Option<Time>) -> Result<()> {
+    routes::lead(cx, topology, &Lead::Roles { without: not_following }).await?;
+    opened_at.get_or_insert(cx.world.now());
+    Ok(())
+}
+
+/// Makes the other nodes replicate from the new primary, and sends read-only traffic to them again.
+pub(super) async fn follow(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+    let topology = Topology::load(&cx.world, cluster).await?;
+    let upstream = topology.peer(topology.primary()?)?;
+    let follows = topology.replicas().map(|n| Ok(Follow { plan: topology.plan(n)?, upstream: upstream.clone() }));
+    let follows = follows.collect::<Result<Vec<_>>>()?;
+    futures::future::try_join_all(follows.into_iter().map(|f| act(cx, f))).await?;
+    routes::lead_by_role(cx, cluster).await
+}
+
+/// The archive must read from the new primary before the next promotion: a primary keeps WAL for it only from its own
+/// promotion on. An archive that does not catch up is no reason to fail; its task reports that.
+async fn follow_with_archive(app: &App, cluster: &ClusterId) -> Result<()> {
+    let cluster = Topology::load(app, cluster).await?.cluster;
+    for _ in 0..if cluster.log.is_some() { ARCHIVE_LOOKS } else { 0 } {
+        match archive_wal::keep(app, &cluster).await {
+            Ok((_, kept)) if kept.at.is_none() && kept.broken.is_none() => tokio::time::sleep(Duration::from_millis(100)).await,
+            _ => break,
+        }
+    }
+    Ok(())
+}
+
+/// Tables that no backup can have are no reason to hold the cluster's lock: that is a sentence in `warning`, and there is no backup.
+pub(super) async fn back_up(
+    cx: &Cx<App>,
+    cluster: &ClusterId,
+    description: &str,
+    warning: &mut Option<String>,
+) -> Result<Option<BackupId>> {
+    follow_with_archive(&cx.world, cluster).await?;
+    let days = Some(backups::DEFAULT_RETENTION_DAYS);
+    let made = child_backup::child(cx, cluster, "backup", BackupKind::Promotion, description.into(), days, ReadFrom::Primary).await;
+    match made.map_err(|e| e.context("the promotion has succeeded and clients are served, but the new primary has no backup")) {
+        Err(e) if e.code == ErrorCode::NotInnodb => {
+            *warning = Some(e.message);
+            Ok(None)
+        }
+        made => made.map(Some),
+    }
+}
+
+/// How long clients could not write.
+pub(super) fn gap_seconds(held_at: Option<Time>, opened_at: Option<Time>) -> Option<f64> {
+    Some(opened_at?.seconds_since(held_at?))
+}

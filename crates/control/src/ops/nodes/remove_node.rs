@@ -1,0 +1,97 @@
+//! Remove a replica: stop sending clients to it, delete it, and remove its replication state from the primary.
+
+use crate::{
+    App,
+    app::act,
+    ops::{
+        clusters::addresses,
+        nodes::{cold_start, node_steps},
+    },
+    state::clusters::{routes, topology::Topology},
+};
+use mainstay_drivers::{engine::Upstream, multi_primary::StopFor};
+use mainstay_model::{
+    ClusterId, NodeId, Result,
+    cluster::{Cluster, Wanted},
+    output,
+};
+use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
+use mainstay_rpc::verbs::RemoveNode as RemoveVerb;
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    pub peer: Upstream,
+    /// The read-only endpoint goes too: the cluster had it only while its single node was moved.
+    #[serde(default)]
+    pub ends_read_only: bool,
+}
+
+steps! {
+    Drain = effect("drain", "Stop sending clients to the node", undo),
+    Remove = effect("remove", "Stop the node and delete its data", no_undo("past the point of no return")).no_return(),
+    CleanUp = effect("clean_up", "Remove the node's replication state from the primary", no_undo("past the point of no return")),
+    Forget = db("forget", "Remove the node from the cluster", no_undo("past the point of no return")),
+    OpenEndpoint = effect("open_endpoint", "Update client routing", no_undo("past the point of no return")),
+}
+
+pub struct RemoveNode;
+
+impl Operation for RemoveNode {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "remove_node";
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Drain => drain(cx, s).await,
+            Effect::Remove => {
+                cold_start::leave_early(cx, &s.cluster, &s.node).await?;
+                act(cx, RemoveVerb { node: s.node.clone() }).await.map(drop)
+            }
+            Effect::CleanUp => clean_up(cx, s).await,
+            Effect::OpenEndpoint => open_endpoint(cx, s).await,
+        }
+    }
+
+    async fn db(&self, Db::Forget: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let endpoints: &[&str] = if s.ends_read_only { &["ro"] } else { &[] };
+        addresses::release(tx, &s.cluster, &[], endpoints).await?;
+        if s.ends_read_only {
+            let cluster = store::clusters::get(tx, &s.cluster).await?;
+            store::clusters::update(tx, &Cluster { read_only: None, ..cluster }).await?;
+        }
+        store::restores::forget_aside(tx, &s.node).await?;
+        addresses::forget_node(tx, &s.cluster, &s.node).await
+    }
+
+    async fn undo(&self, UndoEffect::Drain: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        open_endpoint(cx, s).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfNode { cluster: s.cluster.clone(), node: s.node.clone() }
+    }
+}
+
+/// The endpoints of a stopped cluster stay closed.
+async fn drain(cx: &Cx<App>, s: &State) -> Result<()> {
+    cold_start::may_stop(cx, &s.cluster, &s.node, StopFor::Removal).await?;
+    match Topology::load(&cx.world, &s.cluster).await?.cluster.wanted {
+        Wanted::Running => node_steps::lead_past_replica(cx, &s.cluster, &s.node).await,
+        Wanted::Stopped | Wanted::Deleted => Ok(()),
+    }
+}
+
+async fn open_endpoint(cx: &Cx<App>, s: &State) -> Result<()> {
+    routes::lead_as_wanted(cx, &Topology::load(&cx.world, &s.cluster).await?).await
+}
+
+async fn clean_up(cx: &Cx<App>, s: &State) -> Result<()> {
+    cold_start::forget(cx, &Topology::load(&cx.world, &s.cluster).await?, s.peer.clone()).await
+}

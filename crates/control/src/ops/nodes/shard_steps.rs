@@ -1,0 +1,100 @@
+//! Steps that operations on sharded clusters share.
+
+use crate::{
+    App,
+    app::act,
+    plan::nodes::shards::{self, Looks},
+    state::{self, clusters::topology::Topology},
+};
+use futures::future::{join_all, try_join_all};
+use mainstay_drivers::engine::Upstream;
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, NodeId, Result,
+    cluster::{Cluster, Wanted},
+    node::Node,
+    shard::{HashSlots, Shard},
+};
+use mainstay_operations::Cx;
+use mainstay_rpc::verbs::{ClaimSlots, ForgetNodes, MeetNodes, ShardSource, StartNode};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Longer than several elections.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Waits until `hindrance` finds nothing, and returns the cluster as it is then.
+pub async fn until(cx: &Cx<App>, cluster: &ClusterId, hindrance: fn(&Cluster, &Looks) -> Option<String>) -> Result<Topology> {
+    let (deadline, mut pause) = (Instant::now() + TIMEOUT, Duration::from_millis(10));
+    loop {
+        let topology = state::nodes::shards::load(&cx.world, cluster).await?;
+        let Some(why) = hindrance(&topology.cluster, &state::nodes::shards::looks(&cx.world, &topology.nodes)) else { return Ok(topology) };
+        if Instant::now() > deadline || cx.is_cancelled() {
+            return Err(Error::failed(ErrorCode::ShardDown, format!("{why}; see `mainstay node list {}`", topology.cluster.name)));
+        }
+        cx.progress(None, &format!("waiting, because {why}"));
+        sleep(pause).await;
+        pause = (pause * 2).min(Duration::from_millis(200));
+    }
+}
+
+/// Waits until all shards serve, and all running nodes agree.
+pub async fn settled(cx: &Cx<App>, cluster: &ClusterId) -> Result<Topology> {
+    until(cx, cluster, shards::unsettled).await
+}
+
+/// Makes a cluster of primaries that know no other node.
+pub async fn form(cx: &Cx<App>, topology: &Topology, parts: &[(NodeId, HashSlots)]) -> Result<()> {
+    let plans = parts.iter().map(|(node, _)| topology.plan_of(node)).collect::<Result<Vec<_>>>()?;
+    try_join_all(plans.iter().map(|plan| act(cx, StartNode { plan: plan.clone() }))).await?;
+    for (plan, (_, slots)) in plans.iter().zip(parts) {
+        act(cx, ClaimSlots { plan: plan.clone(), slots: slots.clone() }).await?;
+    }
+    for plan in plans {
+        act(cx, MeetNodes { plan }).await?;
+    }
+    settled(cx, &topology.cluster.id).await.map(drop)
+}
+
+/// Starts the nodes at once, as none depends on another. An error if none starts.
+pub async fn start_any<'a>(cx: &Cx<App>, topology: &Topology, nodes: impl Iterator<Item = &'a Node>) -> Result<()> {
+    let plans = nodes.map(|node| topology.plan(node)).collect::<Result<Vec<_>>>()?;
+    let started = join_all(plans.into_iter().map(|plan| act(cx, StartNode { plan }))).await;
+    started.into_iter().reduce(Result::or).transpose().map(drop)
+}
+
+/// On all other nodes. One that does not hear it is told by the task `shards` when it is back.
+pub async fn forget(cx: &Cx<App>, topology: &Topology, leaving: &[Upstream]) -> Result<()> {
+    for node in topology.nodes.iter().filter(|node| !leaving.iter().any(|gone| gone.node == node.id)) {
+        if let Err(e) = cx.world.agent.look(&ForgetNodes { plan: topology.plan(node)?, leaving: leaving.to_vec() }).await {
+            tracing::info!("{} does not forget the removed nodes yet: {e}", node.name);
+        }
+    }
+    Ok(())
+}
+
+/// Waits until a backup can read all shards.
+pub async fn readable(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+    if topology.cluster.wanted != Wanted::Running {
+        return Err(Error::conflict(
+            ErrorCode::ClusterStopped,
+            format!("{} is not running; start it to make a backup", topology.cluster.name),
+        ));
+    }
+    let Topology { cluster, nodes, .. } = until(cx, &topology.cluster.id, shards::down).await?;
+    shards::unfinished_move(&cluster, &state::nodes::shards::looks(&cx.world, &nodes))
+        .map_or(Ok(()), |why| Err(Error::conflict(ErrorCode::SlotsMoving, why)))
+}
+
+/// Empty without shards.
+pub fn sources(topology: &Topology) -> Result<Vec<ShardSource>> {
+    let source = |shard: &Shard| {
+        let primary = topology.node(&shard.primary)?;
+        Ok(ShardSource { number: shard.number, plan: topology.plan(primary)?, host: primary.host.clone() })
+    };
+    topology.cluster.setup.shards.iter().map(source).collect()
+}
+
+/// The nodes that get restored data, each with its slots. Without shards that is `node`, with all keys.
+pub fn receivers(node: &NodeId, shards: &[(NodeId, HashSlots)]) -> Vec<(NodeId, Option<HashSlots>)> {
+    if shards.is_empty() { vec![(node.clone(), None)] } else { shards.iter().cloned().map(|(node, slots)| (node, Some(slots))).collect() }
+}

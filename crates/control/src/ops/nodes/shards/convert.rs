@@ -1,0 +1,178 @@
+//! Turn a cluster into a sharded one: its primary restarts as the only shard, with all slots. Then it is resharded.
+//!
+//! Until clients can connect again, the nodes can return to their former ports and roles: the data is the same in both modes.
+
+use crate::{
+    App,
+    app::act,
+    ops::{
+        clusters::{addresses, configure},
+        nodes::{cold_start, node_steps, shard_steps, shards::reshard},
+        restores::restore_in_place,
+        submit::child,
+    },
+    state::{
+        clusters::{
+            routes::{self, Lead},
+            settings,
+            topology::Topology,
+        },
+        hosts::tunnels,
+    },
+};
+use mainstay_model::{
+    Error, Result,
+    cluster::{ClusterStatus, Mode, SocketAddress},
+    engine::RecommendedSetting,
+    node::Node,
+    output,
+    shard::{HashSlots, Shard},
+};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
+use mainstay_rpc::verbs::{CheckConversion, EnsureAccounts, PrepareConversion, StopNode};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub reshard: reshard::State,
+    pub before: Option<Before>,
+    /// Settings that suit a node when all new nodes are there.
+    #[serde(default)]
+    pub lower_sizes: Vec<RecommendedSetting>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Before {
+    mode: Mode,
+    read_only: Option<SocketAddress>,
+    nodes: Vec<Node>,
+}
+
+const FORWARD: &str = "past the point of no return; restore the backup to a new cluster to go back";
+
+steps! {
+    Check = effect("check", "Check that the data can be sharded", no_undo("only looks")),
+    SafetyBackup = effect("safety_backup", "Back up the cluster", no_undo("a good backup stays")),
+    Mark = db("mark", "Mark the cluster as updating", undo),
+    Hold = effect("hold", "Pause client connections", undo),
+    Prepare = effect("prepare", "Prepare the data of the primary", undo),
+    Stop = effect("stop", "Stop the nodes", undo),
+    Record = db("record", "Record the first shard", undo),
+    Start = effect("start", "Start the primary as the first shard", undo),
+    Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    Finish = db("finish", "Mark the cluster as running", no_undo(FORWARD)),
+    Reshard = effect("reshard", "Add the other shards and move slots to them", no_undo(FORWARD)),
+}
+
+pub struct ConvertToShards;
+
+impl Operation for ConvertToShards {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "convert_to_shards";
+    /// During an undo, only this operation knows the former ports.
+    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let id = s.reshard.cluster.clone();
+        let topology = Topology::load(&cx.world, &id).await?;
+        match step {
+            Effect::Check => act(cx, CheckConversion { plan: topology.primary_plan()? }).await.map(drop),
+            Effect::SafetyBackup => reshard::safety_backup(cx, &id).await.map(|backup| s.reshard.safety = Some(backup)),
+            Effect::Hold => routes::lead(cx, &topology, &Lead::HoldAndCut).await,
+            Effect::Prepare => act(cx, PrepareConversion { plan: topology.primary_plan()? }).await.map(drop),
+            Effect::Stop => node_steps::stop_nodes(cx, topology.replicas_first()).await,
+            Effect::Start => {
+                addresses::node_endpoints(cx, &id).await?;
+                tunnels::connect(&cx.world, &id).await?;
+                let topology = Topology::load(&cx.world, &id).await?;
+                shard_steps::form(cx, &topology, &[(topology.primary()?.id.clone(), HashSlots::all())]).await
+            }
+            Effect::Serve => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
+            Effect::Reseed => {
+                restore_in_place::reseed(cx, &topology).await?;
+                node_steps::wait_running(cx, &id).await?;
+                routes::lead_by_role(cx, &id).await
+            }
+            Effect::Reshard => {
+                child::<reshard::Reshard>(cx, "reshard", &s.reshard).await?;
+                lower_sizes(cx, s).await
+            }
+        }
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let id = s.reshard.cluster.clone();
+        match step {
+            Db::Mark => node_steps::set_phase(tx, &id, Some((ClusterStatus::Updating, "being converted to shards"))).await,
+            Db::Record => {
+                let (mut cluster, nodes) = (store::clusters::get(tx, &id).await?, store::nodes::of_cluster(tx, &id).await?);
+                let primary = cluster.primary.clone().ok_or_else(|| Error::internal("the cluster has no primary"))?;
+                cluster.set_shards(vec![Shard { number: 1, primary, nodes: nodes.iter().map(|node| node.id.clone()).collect() }]);
+                cluster.setup.converted_at = Some(cx.world.now());
+                s.before =
+                    Some(Before { mode: std::mem::replace(&mut cluster.mode, Mode::Sharded), read_only: cluster.read_only.take(), nodes });
+                store::clusters::update(tx, &cluster).await
+            }
+            Db::Finish => {
+                addresses::release(tx, &id, &[], &["ro"]).await?;
+                node_steps::set_phase(tx, &id, None).await
+            }
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = Topology::load(&cx.world, &s.reshard.cluster).await?;
+        match step {
+            UndoEffect::Hold => routes::lead_by_role(cx, &s.reshard.cluster).await,
+            UndoEffect::Prepare => act(cx, EnsureAccounts { plan: topology.primary_plan()? }).await.map(drop),
+            UndoEffect::Stop => {
+                tunnels::connect(&cx.world, &s.reshard.cluster).await?;
+                cold_start::start_all(cx, &topology).await
+            }
+            UndoEffect::Start => act(cx, StopNode { node: topology.primary()?.id.clone() }).await.map(drop),
+        }
+    }
+
+    async fn undo_db(&self, step: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let Before { mode, read_only, nodes } = match (step, s.before.clone()) {
+            (UndoDb::Record, Some(before)) => before,
+            (UndoDb::Record, None) | (UndoDb::Mark, _) => return node_steps::set_phase(tx, &s.reshard.cluster, None).await,
+        };
+        for node in &nodes {
+            store::nodes::update(tx, node).await?;
+        }
+        let mut cluster = store::clusters::get(tx, &s.reshard.cluster).await?;
+        (cluster.mode, cluster.read_only) = (mode, read_only);
+        (cluster.setup.shards, cluster.setup.node_endpoints, cluster.setup.converted_at) = Default::default();
+        store::clusters::update(tx, &cluster).await
+    }
+
+    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if end == End::Abandoned { node_steps::set_phase(tx, &s.reshard.cluster, None).await } else { Ok(()) }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        let reshard::State { cluster, numbers, safety, .. } = &s.reshard;
+        output::Resharded { cluster: cluster.clone(), shards: numbers.len(), slots_moved: None, safety_backup: safety.clone() }
+    }
+}
+
+/// What a user chose stays. So does everything if the data of a shard would not fit, as no key may be evicted.
+async fn lower_sizes(cx: &Cx<App>, s: &State) -> Result<()> {
+    let cluster = Topology::load(&cx.world, &s.reshard.cluster).await?.cluster;
+    let mut wanted = configure::State::of(&cluster);
+    let mut reasons = cluster.setup.reasons.clone();
+    for setting in s.lower_sizes.iter().filter(|setting| !cluster.is_chosen(&setting.name)) {
+        wanted.settings.insert(setting.name.clone(), setting.value.clone());
+        reasons.insert(setting.name.clone(), setting.reason.clone());
+    }
+    if wanted.settings == cluster.settings || !settings::data_warnings(&cx.world, &cluster.id, &wanted.settings).await?.is_empty() {
+        return Ok(());
+    }
+    wanted.reasons = Some(reasons);
+    child::<configure::Configure>(cx, "lower-sizes", &wanted).await.map(drop)
+}

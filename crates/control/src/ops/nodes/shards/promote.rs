@@ -1,0 +1,83 @@
+//! Promote a replica of a shard. The engine hands the role over, and the old primary follows the new one by itself.
+
+use crate::{
+    App,
+    app::act,
+    ops::{nodes::shard_steps, submit::child},
+    plan::nodes::{candidate, shards},
+    state::{self, clusters::topology::Topology},
+};
+use mainstay_model::{ClusterId, NodeId, Result, output};
+use mainstay_operations::{Cx, GivesWay, Operation, steps};
+use mainstay_rpc::verbs::TakeOverShard;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    /// Whether it goes without the old primary, and may lose what only that one has.
+    pub force: bool,
+}
+
+const FORWARD: &str = "past the point of no return; promote the old primary to go back";
+
+steps! {
+    Check = effect("check", "Check that the node is healthy, connected and up to date", no_undo("only looks")),
+    Promote = effect("promote", "Promote the node", no_undo(FORWARD)).no_return(),
+    Record = effect("record", "Wait until the other nodes know it", no_undo(FORWARD)),
+}
+
+pub struct PromoteInShard;
+
+impl Operation for PromoteInShard {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "promote_in_shard";
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = state::nodes::shards::load(&cx.world, &s.cluster).await?;
+        let is_done = topology.is_primary(topology.node(&s.node)?);
+        match step {
+            Effect::Check | Effect::Promote if is_done => Ok(()),
+            Effect::Check => check(&cx.world, &topology, &s.node, s.force).map(drop),
+            Effect::Promote => {
+                if s.force {
+                    // This step may run long after the check.
+                    check(&cx.world, &topology, &s.node, true)?;
+                }
+                act(cx, TakeOverShard { plan: topology.plan_of(&s.node)?, force: s.force }).await.map(drop)
+            }
+            Effect::Record => {
+                // After a forced promotion, other shards may still be down.
+                if !s.force {
+                    shard_steps::settled(cx, &s.cluster).await?;
+                }
+                state::nodes::shards::record(&cx.world, &s.cluster, true).await
+            }
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfNode { cluster: s.cluster.clone(), node: s.node.clone() }
+    }
+}
+
+/// By the latest probes. Without `force`, returns how many bytes the node lags behind.
+pub fn check(app: &App, topology: &Topology, node: &NodeId, force: bool) -> Result<u64> {
+    let (candidate, primary) = (topology.node(node)?, topology.primary_of(node)?);
+    match force {
+        true => shards::may_force(&topology.cluster, candidate, &state::nodes::shards::looks(app, &topology.nodes)).map(|()| 0),
+        false => {
+            candidate::may_promote(&candidate.name, &app.observed(node), &app.observed(&primary.id), app.options.promote_max_lag_bytes)
+        }
+    }
+}
+
+/// A planned promotion as part of another operation.
+pub(crate) async fn as_child(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
+    let state = State { cluster: cluster.clone(), node: node.clone(), force: false };
+    child::<PromoteInShard>(cx, &format!("promote-{node}"), &state).await.map(drop)
+}

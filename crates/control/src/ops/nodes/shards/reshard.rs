@@ -1,0 +1,300 @@
+//! Change the number of shards while clients work: add empty shards, move slots, remove the shards that have none left.
+//!
+//! The wanted slots are journaled, and each attempt goes by what the primaries have now. An undo moves the slots back. No node is
+//! removed that has a slot or a key.
+
+use crate::{
+    App,
+    app::act,
+    ops::{
+        backups::child_backup,
+        clusters::addresses::{self, Placing},
+        nodes::{node_steps, shard_steps},
+    },
+    plan::nodes::{
+        shards,
+        slot_map::{self, Move, SlotMap},
+    },
+    state::{
+        self,
+        clusters::{routes, topology::Topology},
+        hosts::{self, tunnels},
+        monitoring::alerts,
+    },
+};
+use futures::future::try_join_all;
+use mainstay_model::{
+    BackupId, ClusterId, Error, ErrorCode, HostId, NodeId, Result,
+    alert::{AlertKind, Condition},
+    backup::{BackupKind, ReadFrom},
+    cluster::Cluster,
+    node::{Node, NodeStatus},
+    output,
+    shard::Shard,
+};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
+use mainstay_rpc::verbs::{BootstrapNode, CloseSlots, EndMove, IncomingSlots, MeetNodes, MoveSlots, PrepareNode, RemoveNode};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    /// The numbers of the shards that the cluster has in the end.
+    pub numbers: Vec<u32>,
+    /// The nodes of the new shards with their hosts, the primary first.
+    pub new: BTreeMap<u32, Vec<(NodeId, Option<HostId>)>>,
+    pub default_port: u16,
+    pub placing: Placing,
+    /// Set beforehand if the caller has made it.
+    pub safety: Option<BackupId>,
+    pub before: SlotMap,
+    pub wanted: SlotMap,
+}
+
+impl State {
+    fn is_new(&self, node: &NodeId) -> bool {
+        self.new.values().flatten().any(|(id, _)| id == node)
+    }
+}
+
+/// An alert that is this long gets no further reports.
+const MAX_ALERT_BYTES: usize = 2000;
+
+const LOOKS: &str = "only looks";
+const FORWARD: &str = "past the point of no return";
+
+steps! {
+    FinishMoves = effect("finish_moves", "Finish moves of slots that were interrupted", no_undo("every key is in one place")),
+    Plan = effect("plan", "Choose the slots to move, and check the memory of the shards", no_undo(LOOKS)),
+    SafetyBackup = effect("safety_backup", "Back up the cluster", no_undo("a good backup stays")),
+    Reserve = db("reserve", "Reserve numbers and addresses for the new nodes", no_undo("given back when the operation ends")),
+    AddNodes = effect("add_nodes", "Start the new shards", undo),
+    Ready = db("ready", "Mark the new nodes as running", undo),
+    Move = effect("move", "Move slots with their keys", undo),
+    Retire = effect("retire", "Stop and delete the nodes of emptied shards", no_undo(FORWARD)).no_return(),
+    Forget = db("forget", "Remove them from the cluster", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Update client routing", no_undo(FORWARD)),
+}
+
+pub struct Reshard;
+
+impl Operation for Reshard {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "reshard";
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::FinishMoves => finish_moves(cx, &s.cluster).await,
+            Effect::Plan => {
+                let states = state::nodes::shards::states(&cx.world, &shard_steps::settled(cx, &s.cluster).await?)?;
+                s.before = slot_map::of(&states);
+                s.wanted = slot_map::balanced(&s.before, &s.numbers);
+                slot_map::refuse_without_memory(&states, &slot_map::moves(&s.before, &s.wanted))
+            }
+            Effect::SafetyBackup if s.safety.is_none() && s.before != s.wanted => {
+                s.safety = Some(safety_backup(cx, &s.cluster).await?);
+                Ok(())
+            }
+            Effect::AddNodes => add_nodes(cx, s).await,
+            Effect::Move => move_to(cx, &s.cluster, &s.wanted).await,
+            Effect::Retire => remove(cx, &s.cluster, |shard| !s.numbers.contains(&shard.number)).await,
+            Effect::OpenEndpoint => {
+                routes::lead_by_role(cx, &s.cluster).await?;
+                node_steps::wait_running(cx, &s.cluster).await
+            }
+            Effect::SafetyBackup => Ok(()),
+        }
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::Reserve => reserve(cx, tx, s).await,
+            Db::Ready => set_phase(tx, s, None).await,
+            Db::Forget => {
+                let shards = store::clusters::get(tx, &s.cluster).await?.setup.shards;
+                let emptied = shards.into_iter().filter(|shard| !s.numbers.contains(&shard.number));
+                forget(tx, &s.cluster, emptied.flat_map(|shard| shard.nodes).collect()).await
+            }
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::Move => move_to(cx, &s.cluster, &s.before).await,
+            UndoEffect::AddNodes => {
+                remove(cx, &s.cluster, |shard| s.new.contains_key(&shard.number)).await?;
+                let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+                topology.nodes.retain(|node| !s.is_new(&node.id));
+                routes::lead_as_wanted(cx, &topology).await
+            }
+        }
+    }
+
+    async fn undo_db(&self, UndoDb::Ready: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        set_phase(tx, s, Some(NodeStatus::Seeding)).await
+    }
+
+    /// New nodes that were marked as running may have slots, and stay.
+    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if matches!(end, End::Succeeded | End::Stuck(_)) {
+            return Ok(());
+        }
+        let unborn = store::nodes::of_cluster(tx, &s.cluster).await?.into_iter().filter(|node| s.is_new(&node.id) && node.phase.is_some());
+        forget(tx, &s.cluster, unborn.map(|node| node.id).collect()).await
+    }
+
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        match step {
+            Steps::Reserve | Steps::AddNodes | Steps::Ready => !s.new.is_empty(),
+            _ => true,
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        let moved: usize = slot_map::moves(&s.before, &s.wanted).iter().map(|one| one.slots.len()).sum();
+        output::Resharded { cluster: s.cluster.clone(), shards: s.numbers.len(), slots_moved: Some(moved), safety_backup: s.safety.clone() }
+    }
+}
+
+pub(super) async fn safety_backup(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> {
+    let (description, days) = ("before the number of shards was changed".into(), Some(cx.world.options.final_backup_days));
+    child_backup::child(cx, cluster, "safety", BackupKind::PreRestore, description, days, ReadFrom::Primary).await
+}
+
+async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    s.placing.nodes = s.new.values().flatten().map(|(node, _)| (node.clone(), None)).collect();
+    s.placing.take(cx, tx, &s.cluster, s.default_port, &[]).await?;
+    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    for (shard, nodes) in &s.new {
+        for (id, host) in nodes.iter().cloned() {
+            let (number, address, phase) = (cluster.next_node, s.placing.address_of(&id)?, Some(NodeStatus::Seeding));
+            let (name, created_at) = (format!("{}-{number}", cluster.name), cx.world.now());
+            store::nodes::insert(tx, &Node { id, cluster: s.cluster.clone(), name, number, host, address, phase, created_at }).await?;
+            cluster.next_node += 1;
+        }
+        let nodes: Vec<NodeId> = nodes.iter().map(|(id, _)| id.clone()).collect();
+        cluster.setup.shards.push(Shard { number: *shard, primary: nodes[0].clone(), nodes });
+    }
+    store::clusters::update(tx, &cluster).await
+}
+
+async fn add_nodes(cx: &Cx<App>, s: &State) -> Result<()> {
+    addresses::node_endpoints(cx, &s.cluster).await?;
+    tunnels::connect(&cx.world, &s.cluster).await?;
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    for node in topology.nodes.iter().filter(|node| s.is_new(&node.id)) {
+        act(cx, PrepareNode { plan: topology.plan(node)? }).await?;
+    }
+    // Clients hear of a node as soon as it joins.
+    routes::lead_by_role(cx, &s.cluster).await?;
+    for node in topology.primaries().filter(|node| s.is_new(&node.id)) {
+        act(cx, BootstrapNode { plan: topology.plan(node)? }).await?;
+        act(cx, MeetNodes { plan: topology.plan(node)? }).await?;
+    }
+    let mut joins = vec![];
+    for node in topology.replicas().filter(|node| s.is_new(&node.id)) {
+        joins.push(act(cx, hosts::joining(&cx.world, &topology, node).await?));
+    }
+    try_join_all(joins).await.map(drop)
+}
+
+async fn set_phase(tx: &mut Tx, s: &State, phase: Option<NodeStatus>) -> Result<()> {
+    for node in store::nodes::of_cluster(tx, &s.cluster).await?.into_iter().filter(|node| s.is_new(&node.id)) {
+        store::nodes::update(tx, &Node { phase, ..node }).await?;
+    }
+    Ok(())
+}
+
+async fn perform(cx: &Cx<App>, topology: &Topology, Move { from, to, slots }: Move) -> Result<()> {
+    let (plan, target) = (topology.plan(topology.shard_primary(from)?)?, topology.peer(topology.shard_primary(to)?)?);
+    let verb = MoveSlots { plan, target, slots };
+    // Each report is about other keys, so the loop ends.
+    loop {
+        match act(cx, verb.clone()).await {
+            Err(e) if e.code == ErrorCode::KeysInDoubt => report_keys(&cx.world, &topology.cluster, e.message).await?,
+            moved => return moved.map(drop),
+        }
+    }
+}
+
+/// Adds the report to the cluster's alert, which stays open until somebody acknowledges it.
+async fn report_keys(app: &App, cluster: &Cluster, report: String) -> Result<()> {
+    tracing::warn!("cluster {}: {report}", cluster.name);
+    let mut tx = app.store.begin_write().await?;
+    let open = store::alerts::open(&mut tx, AlertKind::KeysInDoubt, cluster.id.as_str()).await?;
+    let sentence = match open.map(|alert| alert.condition.sentence) {
+        Some(earlier) if earlier.len() >= MAX_ALERT_BYTES => earlier,
+        Some(earlier) => format!("{earlier}. {report}"),
+        None => report,
+    };
+    alerts::hold(&mut tx, app.now(), &Condition::of_cluster(cluster, AlertKind::KeysInDoubt, sentence)).await?;
+    store::commit(tx).await
+}
+
+/// Each slot that has begun to move goes on in that direction, as some of its keys may be at the target.
+async fn finish_moves(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+    let topology = shard_steps::until(cx, cluster, shards::down).await?;
+    let states = state::nodes::shards::states(&cx.world, &topology)?;
+    for (to, target) in &states {
+        let incoming = act(cx, IncomingSlots { plan: topology.plan(topology.shard_primary(*to)?)? }).await?;
+        for (from, source) in states.iter().filter(|(from, _)| *from != to) {
+            let (begun, arrived) = (incoming.intersection(&source.slots), source.open.intersection(&target.slots));
+            if !begun.is_empty() || !arrived.is_empty() {
+                perform(cx, &topology, Move { from: *from, to: *to, slots: begun.iter().chain(arrived.iter()).collect() }).await?;
+            }
+        }
+    }
+    for (number, _) in states.iter().filter(|(_, state)| !state.open.is_empty()) {
+        act(cx, CloseSlots { plan: topology.plan(topology.shard_primary(*number)?)? }).await?;
+    }
+    let has_move_settings = |node: &&Node| cx.world.observed(&node.id).shard.is_some_and(|state| state.has_move_settings);
+    if let Some(node) = topology.nodes.iter().find(has_move_settings) {
+        act(cx, EndMove { plan: topology.plan(node)? }).await?;
+    }
+    Ok(())
+}
+
+/// Until the primaries have these slots, and all nodes know it.
+async fn move_to(cx: &Cx<App>, cluster: &ClusterId, wanted: &SlotMap) -> Result<()> {
+    finish_moves(cx, cluster).await?;
+    // Once more than is needed to find nothing left.
+    for _ in 0..3 {
+        let topology = shard_steps::settled(cx, cluster).await?;
+        let moves = slot_map::moves(&slot_map::of(&state::nodes::shards::states(&cx.world, &topology)?), wanted);
+        if moves.is_empty() {
+            return Ok(());
+        }
+        for one in moves {
+            perform(cx, &topology, one).await?;
+        }
+    }
+    Err(Error::unavailable(ErrorCode::SlotsMoving, "slots that were moved are at their former shards again"))
+}
+
+/// Deletes the nodes of these shards. Replicas go first, so that none takes over.
+async fn remove(cx: &Cx<App>, cluster: &ClusterId, goes: impl Fn(&Shard) -> bool) -> Result<()> {
+    let topology = state::nodes::shards::load(&cx.world, cluster).await?;
+    let leaving: Vec<&Node> = topology.replicas_first().filter(|node| topology.cluster.shard_of(&node.id).is_some_and(&goes)).collect();
+    let has_data = |node: &&&Node| cx.world.observed(&node.id).shard.is_some_and(|state| !state.slots.is_empty() || state.keys > 0);
+    if let Some(node) = leaving.iter().filter(|node| topology.is_primary(node)).find(has_data) {
+        return Err(Error::failed(ErrorCode::DataPresent, format!("{} still has slots or keys, so it is not removed", node.name)));
+    }
+    for node in &leaving {
+        act(cx, RemoveNode { node: node.id.clone() }).await?;
+    }
+    let peers = leaving.iter().map(|node| topology.peer(node)).collect::<Result<Vec<_>>>()?;
+    if peers.is_empty() { Ok(()) } else { shard_steps::forget(cx, &topology, &peers).await }
+}
+
+async fn forget(tx: &mut Tx, cluster: &ClusterId, nodes: Vec<NodeId>) -> Result<()> {
+    for node in &nodes {
+        store::restores::forget_aside(tx, node).await?;
+        addresses::forget_node(tx, cluster, node).await?;
+    }
+    Ok(())
+}

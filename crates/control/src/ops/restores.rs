@@ -1,0 +1,12 @@
+//! Operations on restores and recovery.
+
+pub mod extract;
+pub mod group_barrier;
+pub mod open_backup;
+pub mod recover_cluster;
+pub mod restore_group;
+pub mod restore_in_place;
+pub mod restore_new;
+pub mod set_recovery_keys;
+pub mod undelete_cluster;
+pub mod undo_restore;

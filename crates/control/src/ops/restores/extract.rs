@@ -1,0 +1,121 @@
+//! Copy one table, or some keys, from a backup to a running cluster. The backup runs as a temporary instance. The copy
+//! gets its final name in one step; until the end, what it replaced can come back.
+
+use crate::{
+    App,
+    app::{act, act_on},
+    ops::{backups::restore_test::temporary_node, submit::label},
+    state::{
+        backups::{self, wal_archive},
+        clusters::topology::Topology,
+    },
+};
+use mainstay_drivers::{
+    engine::NodePlan,
+    extract::{Copied, Part, Placing},
+};
+use mainstay_model::{BackupId, ClusterId, HostId, NodeId, Result, StorageId, Time, output};
+use mainstay_operations::{Cx, Lock, Operation, steps};
+use mainstay_rpc::verbs::{CopyPart, PlacePart, PrepareNode, RemoveNode, RestoreBeside};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub backup: BackupId,
+    /// The engine's version that made the backup.
+    pub version: String,
+    /// The storage to read from.
+    pub storage: StorageId,
+    /// The point in time to restore to.
+    pub until: Option<Time>,
+    /// The temporary node.
+    pub node: NodeId,
+    /// Where that runs: beside the primary of the target.
+    #[serde(default)]
+    pub host: Option<HostId>,
+    /// The cluster that gets the copy.
+    pub target: ClusterId,
+    pub part: Part,
+    pub copied: Option<Copied>,
+}
+
+steps! {
+    Restore = effect("restore", "Restore the backup into a temporary instance", undo),
+    Copy = effect("copy", "Copy the data to the cluster under a temporary name and compare the number of rows", undo),
+    Remove = effect("remove", "Delete the temporary instance", no_undo("there is nothing to bring back")),
+    Publish = effect("publish", "Give the copy its final name", no_undo("undoing the copy does that too")),
+    Finish = effect("finish", "Delete what was replaced", no_undo("past the point of no return")).no_return(),
+}
+
+pub struct Extract;
+
+impl Operation for Extract {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "extract";
+    /// As for a backup: a failover does not wait for it.
+    const LOCK: Lock = Lock::Shared;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Restore => restore(cx, s).await,
+            Effect::Copy => copy(cx, s).await,
+            Effect::Remove => remove(cx, s).await,
+            Effect::Publish => place(cx, s, Placing::Publish).await,
+            Effect::Finish => place(cx, s, Placing::Finish).await,
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::Restore => remove(cx, s).await,
+            UndoEffect::Copy => place(cx, s, Placing::Withdraw).await,
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::Extracted { backup: s.backup.clone(), copied: s.copied.clone() }
+    }
+}
+
+async fn restore(cx: &Cx<App>, s: &State) -> Result<()> {
+    let backup = backups::get(&cx.world, &s.backup).await?;
+    let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
+    let plan = temporary(cx, s).await?;
+    act_on(cx, s.host.as_ref(), PrepareNode { plan: plan.clone() }).await?;
+    let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
+    let restore = RestoreBeside {
+        plan,
+        repository,
+        snapshot,
+        label: label("extract", &cx.operation),
+        drill: None,
+        replay,
+        accept_differences: false,
+        slots: None,
+    };
+    act_on(cx, s.host.as_ref(), restore).await.map(drop)
+}
+
+async fn remove(cx: &Cx<App>, s: &State) -> Result<()> {
+    act_on(cx, s.host.as_ref(), RemoveNode { node: s.node.clone() }).await.map(drop)
+}
+
+/// A node without an address. It has the accounts of the target, so that owners have the same names on both sides.
+async fn temporary(cx: &Cx<App>, s: &State) -> Result<NodePlan> {
+    Ok(temporary_node(&Topology::load(&cx.world, &s.target).await?, &s.node, &s.version, "extract"))
+}
+
+async fn copy(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let plan = temporary(cx, s).await?;
+    let target = Topology::load(&cx.world, &s.target).await?.primary_plan()?;
+    let copy = CopyPart { plan, label: label("extract", &cx.operation), target, part: s.part.clone() };
+    s.copied = Some(act(cx, copy).await?);
+    Ok(())
+}
+
+async fn place(cx: &Cx<App>, s: &State, placing: Placing) -> Result<()> {
+    let target = Topology::load(&cx.world, &s.target).await?.primary_plan()?;
+    act(cx, PlacePart { target, part: s.part.clone(), placing }).await.map(drop)
+}

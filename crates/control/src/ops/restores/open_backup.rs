@@ -1,0 +1,99 @@
+//! Open a backup to browse it: it runs as a temporary instance for a while, and is deleted then. Cancelling the operation
+//! closes it earlier.
+
+use crate::{
+    App,
+    app::act,
+    ops::{backups::restore_test::temporary_node, submit::label},
+    state::{
+        backups::{self, wal_archive},
+        clusters::topology::Topology,
+    },
+};
+use mainstay_drivers::engine::NodePlan;
+use mainstay_model::{BackupId, ClusterId, Error, NodeId, OperationId, Result, StorageId, Time, output};
+use mainstay_operations::{Cx, Lock, Operation, steps};
+use mainstay_rpc::verbs::{KeepOpen, PrepareNode, RemoveNode, RestoreBeside};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub backup: BackupId,
+    /// The engine's version that made the backup.
+    pub version: String,
+    /// The cluster that was backed up.
+    pub cluster: ClusterId,
+    /// The storage to read from.
+    pub storage: StorageId,
+    /// The point in time to restore to.
+    pub until: Option<Time>,
+    /// How long it stays open.
+    pub seconds: u64,
+    /// Set when it is restored.
+    pub closes_at: Option<Time>,
+}
+
+steps! {
+    Restore = effect("restore", "Restore the backup into a temporary instance", undo),
+    Open = effect("open", "Keep the temporary instance open", no_undo("it ends with the step")),
+    Remove = effect("remove", "Delete the temporary instance", no_undo("there is nothing to bring back")),
+}
+
+pub struct OpenBackup;
+
+impl Operation for OpenBackup {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "open_backup";
+    const LOCK: Lock = Lock::None;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Restore => restore(cx, s).await,
+            Effect::Open => open(cx, s).await,
+            Effect::Remove => remove(cx).await,
+        }
+    }
+
+    async fn undo(&self, UndoEffect::Restore: UndoEffect, cx: &Cx<App>, _: &mut State) -> Result<()> {
+        remove(cx).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfBackup { backup: s.backup.clone() }
+    }
+}
+
+/// The temporary node and the directory of its data. Both follow from the operation, so that requests find them.
+pub(crate) fn opened(topology: &Topology, version: &str, operation: &OperationId) -> Result<(NodePlan, String)> {
+    Ok((temporary_node(topology, &node(operation)?, version, "browse"), label("browse", operation)))
+}
+
+fn node(operation: &OperationId) -> Result<NodeId> {
+    let same = operation.as_str().replacen(OperationId::PREFIX, NodeId::PREFIX, 1);
+    NodeId::parse(&same).ok_or_else(|| Error::internal(format!("operation {operation} has an unusual ID")))
+}
+
+async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let backup = backups::get(&cx.world, &s.backup).await?;
+    let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
+    let (plan, label) = opened(&Topology::load(&cx.world, &s.cluster).await?, &s.version, &cx.operation)?;
+    act(cx, PrepareNode { plan: plan.clone() }).await?;
+    let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
+    act(cx, RestoreBeside { plan, repository, snapshot, label, drill: None, replay, accept_differences: false, slots: None }).await?;
+    s.closes_at = Some(cx.world.now().plus_seconds(s.seconds as i64));
+    Ok(())
+}
+
+/// After a restart of Mainstay it is open for the rest of the time.
+async fn open(cx: &Cx<App>, s: &State) -> Result<()> {
+    let (plan, label) = opened(&Topology::load(&cx.world, &s.cluster).await?, &s.version, &cx.operation)?;
+    let seconds = s.closes_at.map_or(0.0, |at| at.seconds_since(cx.world.now()).max(0.0)) as u64;
+    let _aside = cx.aside();
+    act(cx, KeepOpen { plan, label, seconds }).await.map(drop)
+}
+
+async fn remove(cx: &Cx<App>) -> Result<()> {
+    act(cx, RemoveNode { node: node(&cx.operation)? }).await.map(drop)
+}

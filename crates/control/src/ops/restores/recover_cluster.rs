@@ -1,0 +1,171 @@
+//! Recover a cluster from a storage of another installation: list the backups in its repository, then restore the
+//! latest good one to a new cluster.
+//!
+//! Only the recovery key is needed. This installation's own key is added to the repository; no key is removed, as the
+//! other installation may still exist. The listed backups stay even if the restore fails, so that another one can be
+//! tried without the key.
+
+use crate::{
+    App,
+    app::act,
+    ops::{
+        backups::back_up,
+        restores::restore_new::{self, RestoreNew},
+    },
+    plan::backups::suspicious,
+    state::{
+        backups::{self, wal_archive},
+        restores::recovery_keys,
+        storages::{self, repositories},
+    },
+};
+use mainstay_drivers::{
+    engine::Chunking,
+    storage::{FoundBackup, FoundRepository, RepositoryKeys, RepositoryRef},
+};
+use mainstay_model::{
+    ClusterId, ClusterName, Error, OptionalExtension, ProjectId, Result, StorageId,
+    backup::{BackupKind, Check, Proof},
+    cluster::Cluster,
+    output,
+};
+use mainstay_operations::{Chain, Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::AdoptRepository;
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub new: restore_new::State,
+    pub storage: StorageId,
+    /// The IDs in the repository's path are those of the installation that made it.
+    pub project: ProjectId,
+    pub cluster: ClusterId,
+    /// Whether to restore exactly the backup in `new`, not the latest good one.
+    pub exactly: bool,
+    pub found: Option<FoundRepository>,
+}
+
+steps! {
+    Adopt = effect("adopt", "Open the repository with the recovery key and read its backups", no_undo("an additional key does no harm")),
+    Catalogue = db("catalogue", "Add the backups to the list", no_undo("what was found stays listed")),
+}
+
+pub struct RecoverCluster;
+
+impl Operation for RecoverCluster {
+    type World = App;
+    type State = State;
+    type Steps = Chain<Steps, restore_new::Steps>;
+    const KIND: &'static str = "recover_cluster";
+    const VERSION: i64 = 2;
+
+    async fn effect(&self, step: Chain<Effect, restore_new::Effect>, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Chain::Own(Effect::Adopt) => adopt(cx, s).await,
+            Chain::Then(step) => RestoreNew.effect(step, cx, &mut s.new).await,
+        }
+    }
+
+    async fn db(&self, step: Chain<Db, restore_new::Db>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Chain::Own(Db::Catalogue) => catalogue(cx, tx, s).await,
+            Chain::Then(step) => RestoreNew.db(step, cx, tx, &mut s.new).await,
+        }
+    }
+
+    async fn undo(&self, step: Chain<UndoEffect, restore_new::UndoEffect>, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let Chain::Then(step) = step;
+        RestoreNew.undo(step, cx, &mut s.new).await
+    }
+
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if !matches!(end, End::Stuck(_)) {
+            store::secrets::delete_owner(tx, &recovery_keys::key_owner(&s.new.restore)).await?;
+        }
+        RestoreNew.finished(end, cx, tx, &mut s.new).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        let newest_first = s.found.iter().filter(|_| !s.exactly).flat_map(|f| f.backups.iter().rev());
+        let newer = newest_first.take_while(|b| b.backup != s.new.backup);
+        let skipped = newer.filter_map(|b| Some(output::SkippedBackup { backup: b.backup.clone(), doubt: b.error.clone()? }));
+        output::RestoredToNew { passed_over: skipped.collect(), ..s.new.output() }
+    }
+}
+
+async fn adopt(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let key = recovery_keys::key(&cx.world, &s.new.restore).await?;
+    let found = act(cx, AdoptRepository { repository: repository(cx, s).await?, recovery: key.clone() }).await?;
+    if !found.takes_keys {
+        repositories::keep_only_key(&cx.world, &s.cluster, &s.storage, &key).await?;
+    }
+    if let Some(why) = &found.error {
+        return Err(Error::integrity(format!("the repository was opened, but its backups cannot be listed: {why}")));
+    }
+    s.new.backup = choose(&found, s)?.backup.clone();
+    s.found = Some(found);
+    Ok(())
+}
+
+async fn repository(cx: &Cx<App>, s: &State) -> Result<RepositoryRef> {
+    let app = &cx.world;
+    let row = store::storages::get(&mut *app.store.read().await?, &s.storage).await?;
+    let keys = RepositoryKeys {
+        own: repositories::own_key(app, &s.cluster).await?,
+        recovery: recovery_keys::recovery_keys(app, &row.project).await?,
+    };
+    Ok(RepositoryRef {
+        storage: storages::spec(&app.store, &row).await?,
+        project: s.project.clone(),
+        cluster: s.cluster.clone(),
+        // Ignored: an existing repository keeps the chunking that it was made with.
+        chunking: Chunking::ContentDefined,
+        keys,
+    })
+}
+
+/// The backup that was requested, or the latest complete one. If that one is suspicious, the user has to choose.
+fn choose<'a>(found: &'a FoundRepository, s: &State) -> Result<&'a FoundBackup> {
+    if !s.exactly {
+        let none = || Error::integrity("the repository has no complete backup; try another storage");
+        return suspicious::chosen(&found.backups, &found.name)?.ok_or_else(none);
+    }
+    let named = found.backups.iter().find(|b| b.backup == s.new.backup);
+    let named = named.ok_or_else(|| Error::not_found("backup", s.new.backup.as_str()))?;
+    match &named.error {
+        None => Ok(named),
+        Some(why) => Err(Error::integrity(format!("backup {} is not complete: {why}; choose another one", named.backup))),
+    }
+}
+
+async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+    let (storage, new) = (store::storages::get(tx, &s.storage).await?, store::clusters::get(tx, &s.new.create.cluster).await?);
+    let found = s.found.as_ref().ok_or_else(|| Error::internal("no backups were found to list"))?;
+    let source = Cluster { id: s.cluster.clone(), name: ClusterName::parse(&found.name)?, ..new };
+    let mut doubts = suspicious::doubts(&found.backups);
+    for backup in found.backups.iter().filter(|b| b.error.is_none()) {
+        let Ok(kind) = serde_json::from_value::<BackupKind>(backup.kind.clone().into()) else { continue };
+        let mut row = backups::adopted(cx.world.now(), &source, kind, backup, &storage);
+        if let Some(why) = doubts.remove(&row.id) {
+            row.proof = Proof::Suspicious;
+            row.checks.push(Check::new(suspicious::PLAUSIBLE, false, why));
+        }
+        match store::backups::get(tx, &row.id).await.optional()? {
+            None => store::backups::insert(tx, &row).await?,
+            // The backup is known and has a copy here, or had one that expired.
+            Some(known) if known.copies.iter().any(|c| c.storage == storage.id && (c.is_good() || c.is_let_go())) => {}
+            Some(mut known) => {
+                known.copies.retain(|c| c.storage != storage.id);
+                known.copies.extend(row.copies);
+                back_up::settle(&mut known);
+                store::backups::update(tx, &known).await?;
+            }
+        }
+    }
+    wal_archive::take_found(tx, &s.cluster, &s.storage, found.log.clone()).await?;
+    store::kv::put(tx, &repositories::path_of(&s.cluster), s.project.as_str()).await?;
+    let mut restore = store::restores::get(tx, &s.new.restore).await?;
+    restore.backup = s.new.backup.clone();
+    store::restores::update(tx, &restore).await
+}

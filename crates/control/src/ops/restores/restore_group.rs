@@ -1,0 +1,110 @@
+//! Restore a group: clients see either all members at the point of the group's backup, or all as they were.
+//!
+//! Each member's restore is an operation with its own cluster lock. All are submitted in one transaction and
+//! synchronized by [`super::group_barrier`]. Until this operation has recorded that all continue, every member can be
+//! undone. New clusters keep their endpoints closed until then, and are deleted if another member fails.
+
+use crate::{
+    App,
+    ops::restores::group_barrier::{self, GATHER, MEET},
+};
+use futures::future::try_join_all;
+use mainstay_model::{Error, ErrorCode, GroupBackupId, OperationId, RestoreId, Result, output};
+use mainstay_operations::{Cx, End, Operation, Status, Tx, steps};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct One {
+    pub restore: RestoreId,
+    pub target: String,
+    pub operation: OperationId,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub backup: GroupBackupId,
+    /// The ID that the restores of the group share.
+    #[serde(rename = "party")]
+    pub group: String,
+    pub restores: Vec<One>,
+}
+
+const DECIDED: &str = "members turn back with the step before";
+
+steps! {
+    Beside = effect("beside", "Restore every member next to its current data", undo),
+    MaySwap = db("may_swap", "Allow all members to switch to the restored data, with client connections paused", no_undo(DECIDED)),
+    Swapped = effect("swapped", "Wait until every member has switched", undo),
+    GoOn = db("go_on", "Resume client connections of all members", no_undo(DECIDED)).no_return(),
+    Members = effect("members", "Wait until every member is running", no_undo("past the point of no return")),
+}
+
+pub struct RestoreGroup;
+
+impl Operation for RestoreGroup {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "restore_group";
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Beside => group_barrier::all_at(cx, &operations(s), GATHER).await,
+            Effect::Swapped => group_barrier::all_at(cx, &operations(s), MEET).await,
+            Effect::Members => {
+                let all = try_join_all(s.restores.iter().map(|one| outcome(cx, one)));
+                group_barrier::waiting(cx, &operations(s), all).await.map(drop)
+            }
+        }
+    }
+
+    async fn db(&self, step: Db, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::MaySwap => group_barrier::may_swap(tx, &s.group).await,
+            Db::GoOn => group_barrier::must_go_on(tx, &s.group).await,
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::Beside | UndoEffect::Swapped => try_join_all(s.restores.iter().map(|one| turn_back(cx, one))).await.map(drop),
+        }
+    }
+
+    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match end {
+            // A stuck operation may be retried: the members keep waiting.
+            End::Succeeded | End::Stuck(_) => Ok(()),
+            End::Failed(_) | End::Cancelled | End::Abandoned => group_barrier::give_up(tx, &s.group).await,
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::GroupRestored { group_backup: s.backup.clone(), restores: s.restores.iter().map(|r| r.restore.clone()).collect() }
+    }
+}
+
+fn operations(s: &State) -> Vec<OperationId> {
+    s.restores.iter().map(|one| one.operation.clone()).collect()
+}
+
+async fn outcome(cx: &Cx<App>, one: &One) -> Result<()> {
+    let view = cx.world.runner.wait(&one.operation).await?;
+    if view.status == Status::Succeeded {
+        return Ok(());
+    }
+    let sentence = format!("the restore into {} ({}) failed: {}", one.target, one.operation, view.sentence);
+    Err(Error::failed(ErrorCode::MemberFailed, sentence))
+}
+
+async fn turn_back(cx: &Cx<App>, one: &One) -> Result<()> {
+    let view = group_barrier::end(cx, &one.operation).await?;
+    if view.status != Status::Stuck {
+        return Ok(());
+    }
+    let sentence = format!(
+        "the restore into {} ({}) is stuck: {}; resolve that operation first, then retry this one",
+        one.target, one.operation, view.sentence
+    );
+    Err(Error::failed(ErrorCode::MemberStuck, sentence))
+}

@@ -1,0 +1,373 @@
+//! Restore into an existing cluster: make a safety backup, restore and check the data next to the current data, switch
+//! over, and rebuild the replicas. The previous data is kept.
+//!
+//! Until clients can connect again, everything can be undone by renaming the previous data back.
+
+use crate::{
+    App,
+    app::act,
+    ops::{
+        backups::{child_backup, last_wal, restore_test::Refused},
+        clusters::create_cluster,
+        nodes::{cold_start, node_steps, shard_steps},
+        restores::{
+            group_barrier::{self, GATHER, MEET},
+            restore_new,
+        },
+        submit::label,
+    },
+    plan::{self, backups::damage},
+    state::{
+        backups::{self, wal_archive},
+        clusters::{
+            routes::{self, Lead},
+            topology::Topology,
+        },
+        hosts,
+        monitoring::probe,
+        nodes::shards,
+        restores::db_users,
+    },
+};
+use mainstay_drivers::engine::NodePlan;
+use mainstay_model::{
+    BackupId, ClusterId, NodeId, RestoreId, Result, StorageId, Time,
+    backup::{BackupKind, ReadFrom},
+    cluster::{Cluster, ClusterStatus, Release, Wanted},
+    db_user::DbUser,
+    node::Node,
+    output,
+    restore::Restore,
+    shard::{HashSlots, Shard},
+};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
+use mainstay_rpc::verbs::{DropBeside, ReclaimNode, RestoreBeside, StopNode, SwapBack, SwapData};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub restore: RestoreId,
+    pub backup: BackupId,
+    pub storage: StorageId,
+    /// The point in time to restore to.
+    #[serde(default)]
+    pub until: Option<Time>,
+    /// The node whose data is replaced: the primary when the operation began.
+    pub node: NodeId,
+    pub safety: Option<BackupId>,
+    /// The ID that the restores of a group share; `None` without a group.
+    #[serde(default, rename = "party")]
+    pub group: Option<String>,
+    pub away_from: Option<Time>,
+    pub away_until: Option<Time>,
+    /// Whether the cluster was stopped before. It runs after the restore.
+    #[serde(default)]
+    pub was_stopped: bool,
+    /// The damage that the restore found in the backup.
+    #[serde(default)]
+    pub refused: Option<Refused>,
+    /// A sentence about tables that are empty after the restore.
+    #[serde(default)]
+    pub emptied: Option<String>,
+    /// Whether a copy of another cluster gets newer data. What it replaces is not kept.
+    #[serde(default)]
+    pub refresh: bool,
+    /// The other nodes that keep their previous data.
+    #[serde(default)]
+    pub voters: Vec<NodeId>,
+    /// The counts that differ, if a user accepts such differences.
+    #[serde(default)]
+    pub accepted: Option<Vec<String>>,
+    /// What the user should know of the restored data, a sentence each.
+    #[serde(default)]
+    pub notes: Vec<String>,
+    /// From and to, if a copy gets the newer version of its source together with the data.
+    #[serde(default)]
+    pub upgrade: Option<(Release, Release)>,
+    /// Database users that come with the data, and that the cluster did not have.
+    #[serde(default)]
+    pub returning: Vec<DbUser>,
+    /// Of a sharded cluster: the nodes that get the data in place of `node`, with their slots. All shards switch, or none.
+    #[serde(default)]
+    pub shards: Vec<(NodeId, HashSlots)>,
+}
+
+impl State {
+    fn receivers(&self) -> Vec<NodeId> {
+        shard_steps::receivers(&self.node, &self.shards).into_iter().map(|(node, _)| node).collect()
+    }
+}
+
+const FORWARD: &str = "past the point of no return; `restore undo` brings the old data back";
+
+steps! {
+    SafetyBackup = effect("safety_backup", "Back up the current data", no_undo("a good backup stays")),
+    Restore = effect("restore", "Restore next to the current data and check it", undo),
+    Gather = effect(GATHER, "Wait for the other members of the group", no_undo("only waits")),
+    Mark = db("mark", "Mark the cluster as restoring", undo),
+    Hold = effect("hold", "Pause client connections", undo),
+    Stop = effect("stop", "Stop the nodes", undo),
+    Swap = effect("swap", "Switch to the restored data", undo),
+    Start = effect("start", "Start the primary with the current credentials", undo),
+    Meet = effect(MEET, "Wait for the other members of a group", undo),
+    Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)),
+    Finish = db("finish", "Keep the replaced data for a while", no_undo(FORWARD)),
+}
+
+pub struct RestoreInPlace;
+
+impl Operation for RestoreInPlace {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "restore_in_place";
+    /// During an undo the previous data may be in another directory, and only this operation knows which.
+    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        match step {
+            Effect::SafetyBackup => safety_backup(cx, s, &topology).await,
+            Effect::Restore => {
+                crate::state::hosts::placement::place_anew(&cx.world, &topology, |_| true).await?;
+                restore(cx, s, &Topology::load(&cx.world, &s.cluster).await?).await
+            }
+            Effect::Gather => group_barrier::wait(cx, s.group.as_deref(), GATHER).await,
+            Effect::Meet => group_barrier::wait(cx, s.group.as_deref(), MEET).await,
+            Effect::Hold => {
+                s.away_from.get_or_insert(cx.world.now());
+                routes::lead(cx, &topology, &Lead::HoldAndCut).await?;
+                routes::check_address(cx, &s.cluster).await
+            }
+            Effect::Stop => last_wal::archive_and_stop(cx, &topology).await,
+            Effect::Swap => swap(cx, s, &topology).await,
+            Effect::Start if !s.shards.is_empty() => shard_steps::form(cx, &topology, &s.shards).await,
+            Effect::Start => node_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
+            Effect::Serve => {
+                routes::lead(cx, &topology, &Lead::PrimaryOnly).await?;
+                s.away_until.get_or_insert(cx.world.now());
+                Ok(())
+            }
+            Effect::Reseed => {
+                s.voters = voters(cx, &topology, std::slice::from_ref(&s.node)).await?;
+                if s.voters.is_empty() { reseed(cx, &topology).await } else { create_cluster::seed_replicas(cx, &s.cluster).await }
+            }
+            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+        }
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::Mark => {
+                let sentence = "a backup is being restored; client connections are paused";
+                s.was_stopped = node_steps::set_wanted(tx, &s.cluster, Wanted::Running).await? == Wanted::Stopped;
+                db_users::add(&cx.world, tx, &s.cluster, &mut s.returning).await?;
+                make_primaries(tx, s).await?;
+                node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Restoring, sentence))).await
+            }
+            Db::Finish => finish(cx, tx, s).await,
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        if step == UndoEffect::Swap {
+            set_release(cx, &s.cluster, s.upgrade.as_ref().map(|(from, _)| from)).await?;
+        }
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let plan = topology.plan_of(&s.node)?;
+        let (new, old) = (label("restored", &cx.operation), label("previous", &cx.operation));
+        match step {
+            UndoEffect::Meet => group_barrier::may_turn_back(cx, s.group.as_deref()).await,
+            UndoEffect::Restore => {
+                if s.upgrade.is_some() {
+                    // The agent has recorded the new version for the node.
+                    act(cx, ReclaimNode { plan }).await?;
+                }
+                for node in s.receivers() {
+                    act(cx, DropBeside { node, label: new.clone() }).await?;
+                }
+                Ok(())
+            }
+            UndoEffect::Hold if s.was_stopped => routes::lead(cx, &topology, &Lead::Closed).await,
+            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Stop if s.was_stopped => Ok(()),
+            UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
+            UndoEffect::Swap => {
+                let others = voters(cx, &topology, &s.receivers()).await?.into_iter().map(|voter| (voter, String::new()));
+                for (node, label) in others.chain(s.receivers().into_iter().map(|node| (node, new.clone()))) {
+                    act(cx, SwapBack { plan: topology.plan_of(&node)?, label, aside: old.clone() }).await?;
+                }
+                Ok(())
+            }
+            UndoEffect::Start => node_steps::stop_nodes(cx, topology.nodes.iter().filter(|node| s.receivers().contains(&node.id))).await,
+        }
+    }
+
+    async fn undo_db(&self, UndoDb::Mark: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        db_users::take_back(&cx.world, tx, &s.cluster, &s.returning).await?;
+        if s.was_stopped {
+            node_steps::set_wanted(tx, &s.cluster, Wanted::Stopped).await?;
+        }
+        node_steps::set_phase(tx, &s.cluster, None).await
+    }
+
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if end == End::Abandoned {
+            node_steps::set_phase(tx, &s.cluster, None).await?;
+        }
+        let row = store::restores::get(tx, &s.restore).await?;
+        store::restores::update(tx, &Restore { safety_backup: s.safety.clone(), ..row }).await?;
+        restore_new::end_restore(end, cx, tx, &s.restore, &s.storage, s.refused.as_ref(), s.accepted.clone()).await
+    }
+
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        match step {
+            Steps::SafetyBackup => !s.refresh,
+            Steps::Gather | Steps::Meet => s.group.is_some(),
+            _ => true,
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        let away_seconds = s.away_until.zip(s.away_from).map(|(u, f)| u.seconds_since(f));
+        output::RestoredInPlace {
+            restore: s.restore.clone(),
+            cluster: s.cluster.clone(),
+            away_seconds,
+            safety_backup: s.safety.clone(),
+            emptied: s.emptied.clone(),
+            notes: s.notes.clone(),
+        }
+    }
+}
+
+/// Backs up the current data. If the database does not run, its data files are kept instead.
+async fn safety_backup(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
+    probe::look(&cx.world, topology).await?;
+    let cluster = shards::as_seen(&cx.world, topology.cluster.clone());
+    let is_readable = match cluster.is_sharded() {
+        true => plan::nodes::shards::unreadable(&cluster, &shards::looks(&cx.world, &topology.nodes)).is_none(),
+        false => cx.world.observed(&s.node).serves(),
+    };
+    if !is_readable {
+        cx.progress(None, "the database cannot be read, so its data files are kept instead of a safety backup");
+        return Ok(());
+    }
+    let description = "before a restore replaced the data".to_string();
+    let days = Some(cx.world.options.final_backup_days);
+    let id = child_backup::child(cx, &s.cluster, "safety", BackupKind::PreRestore, description, days, ReadFrom::Primary).await?;
+    s.safety = Some(id);
+    Ok(())
+}
+
+async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
+    let plan = restored_plan(s, topology, &s.node)?;
+    let backup = backups::get(&cx.world, &s.backup).await?;
+    let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
+    let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
+    s.emptied = backup.facts.as_ref().and_then(damage::emptied_by_restore);
+    let (restored, accept_differences, mut checks) = (label("restored", &cx.operation), s.accepted.is_some(), vec![]);
+    let verb =
+        RestoreBeside { plan: plan.clone(), repository, snapshot, label: restored, drill: None, replay, accept_differences, slots: None };
+    for (node, slots) in shard_steps::receivers(&s.node, &s.shards) {
+        let plan = restored_plan(s, topology, &node)?;
+        act(cx, ReclaimNode { plan: plan.clone() }).await?;
+        let done = act(cx, RestoreBeside { plan, slots, ..verb.clone() }).await;
+        s.refused = Refused::by(&done, &s.storage, s.until);
+        checks.extend(done?.checks);
+    }
+    s.notes = restore_new::findings(checks, &mut s.accepted);
+    s.returning = db_users::returning(&cx.world, &backup, s.until, &topology.accounts).await?;
+    s.notes.extend(plan::restores::db_users::returning(topology.cluster.name.as_str(), &s.returning));
+    s.notes.extend(s.refresh.then(|| format!("the data is that of the newest good backup, from {}", backup.data_as_of())));
+    s.notes.extend(restore_new::run_script(cx, topology, &backup, plan, label("restored", &cx.operation)).await?);
+    Ok(())
+}
+
+/// The node as it is with the restored data.
+fn restored_plan(s: &State, topology: &Topology, node: &NodeId) -> Result<NodePlan> {
+    let plan = topology.plan_of(node)?;
+    Ok(match &s.upgrade {
+        Some((_, to)) => NodePlan { version: to.version.clone(), settings: to.settings.clone(), ..plan },
+        None => plan,
+    })
+}
+
+async fn set_release(cx: &Cx<App>, cluster: &ClusterId, release: Option<&Release>) -> Result<()> {
+    let Some(release) = release else { return Ok(()) };
+    let mut tx = cx.world.store.begin_write().await?;
+    let row = store::clusters::get(&mut tx, cluster).await?;
+    store::clusters::update(&mut tx, &Cluster { version: release.version.clone(), settings: release.settings.clone(), ..row }).await?;
+    store::commit(tx).await
+}
+
+async fn swap(cx: &Cx<App>, s: &State, topology: &Topology) -> Result<()> {
+    set_release(cx, &s.cluster, s.upgrade.as_ref().map(|(_, to)| to)).await?;
+    let aside = label("previous", &cx.operation);
+    for voter in voters(cx, topology, &s.receivers()).await? {
+        let plan = topology.plan_of(&voter)?;
+        act(cx, ReclaimNode { plan: plan.clone() }).await?;
+        act(cx, SwapData { plan, label: String::new(), aside: aside.clone() }).await?;
+    }
+    for node in s.receivers() {
+        act(cx, SwapData { plan: restored_plan(s, topology, &node)?, label: label("restored", &cx.operation), aside: aside.clone() })
+            .await?;
+    }
+    Ok(())
+}
+
+/// The nodes that got the data are the primaries of their shards, whichever the engine has elected meanwhile.
+async fn make_primaries(tx: &mut Tx, s: &State) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    let shards = cluster.setup.shards.iter().zip(&s.shards).map(|(shard, (node, _))| Shard { primary: node.clone(), ..shard.clone() });
+    cluster.set_shards(shards.collect());
+    store::clusters::update(tx, &cluster).await
+}
+
+/// The other nodes, where nodes vote or form shards. The previous data of one is of no use without theirs, so they keep it too.
+async fn voters(cx: &Cx<App>, topology: &Topology, except: &[NodeId]) -> Result<Vec<NodeId>> {
+    let vote = topology.cluster.is_sharded() || crate::state::nodes::multi_primary::vote(&cx.world, &topology.cluster).await?;
+    Ok(topology.nodes.iter().map(|n| n.id.clone()).filter(|id| vote && !except.contains(id)).collect())
+}
+
+/// Rebuilds every replica: their data has another history now. A replica's old data is kept until the new copy is
+/// complete.
+pub(crate) async fn reseed(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+    if topology.cluster.is_multi_primary() {
+        // All at once: should all nodes go down before the end, the old data of one would be taken for the newest.
+        for node in topology.replicas() {
+            put_aside(cx, topology, node).await?;
+        }
+        cold_start::ensure_first(cx, topology).await?;
+    }
+    for replica in topology.replicas() {
+        put_aside(cx, topology, replica).await?;
+        act(cx, hosts::joining(&cx.world, topology, replica).await?).await?;
+        act(cx, DropBeside { node: replica.id.clone(), label: label("old", &cx.operation) }).await?;
+    }
+    Ok(())
+}
+
+async fn put_aside(cx: &Cx<App>, topology: &Topology, node: &Node) -> Result<()> {
+    let plan = topology.plan(node)?;
+    act(cx, StopNode { node: node.id.clone() }).await?;
+    act(cx, ReclaimNode { plan: plan.clone() }).await?;
+    act(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) }).await.map(drop)
+}
+
+async fn finish(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+    let mut row = store::restores::get(tx, &s.restore).await?;
+    row.previous_label = Some(label("previous", &cx.operation));
+    row.previous_node = Some(s.node.clone());
+    row.previous_voters.clone_from(&s.voters);
+    row.previous_until = Some(cx.world.now().plus_days(if s.refresh { 0 } else { cx.world.options.previous_days }));
+    store::restores::update(tx, &row).await?;
+    wal_archive::end_line(tx, &s.cluster, cx.world.now(), "the data was replaced by a restore").await?;
+    node_steps::set_phase(tx, &s.cluster, None).await
+}

@@ -1,0 +1,261 @@
+//! Restore to a new cluster with credentials of its own, and a single node or one for each shard.
+
+use crate::{
+    App,
+    app::act,
+    ops::{
+        backups::restore_test::{self, Refused},
+        clusters::{addresses::Placing, create_cluster},
+        nodes::{node_steps, shard_steps},
+        restores::group_barrier::{self, MEET},
+    },
+    plan::{backups::damage, nodes::slot_map},
+    state::{
+        backups::{self, wal_archive},
+        clusters::{routes, topology::Topology},
+        restores::db_users,
+    },
+};
+use mainstay_drivers::engine::NodePlan;
+use mainstay_model::{
+    BackupId, ClusterId, NodeId, RestoreId, Result, StorageId, Time,
+    backup::{Backup, COLLATIONS, Check},
+    output,
+    restore::RestoreStatus,
+    shard::HashSlots,
+};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::{DropBeside, MaskBeside, RestoreBeside, SwapData};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub create: create_cluster::State,
+    pub restore: RestoreId,
+    pub backup: BackupId,
+    pub storage: StorageId,
+    /// The point in time to restore to.
+    #[serde(default)]
+    pub until: Option<Time>,
+    pub node: NodeId,
+    /// The ID that the restores of a group share; `None` without a group.
+    #[serde(default, rename = "party")]
+    pub group: Option<String>,
+    /// The damage that the restore found in the backup.
+    #[serde(default)]
+    pub refused: Option<Refused>,
+    /// A sentence about tables that are empty after the restore.
+    #[serde(default)]
+    pub emptied: Option<String>,
+    /// The counts that differ, if a user accepts such differences.
+    #[serde(default)]
+    pub accepted: Option<Vec<String>>,
+    /// What the user should know of the restored data, a sentence each.
+    #[serde(default)]
+    pub notes: Vec<String>,
+    /// The primaries of a sharded cluster, with the slots that they got.
+    #[serde(default)]
+    pub shards: Vec<(NodeId, HashSlots)>,
+}
+
+const GOES: &str = "removed with the node";
+
+steps! {
+    TakeAddresses = db("take_addresses", "Assign addresses to the node and the endpoint", no_undo("given back when the operation ends")),
+    FindPorts = effect("find_ports", "Find free ports", no_undo("only looks")),
+    RecordAddresses = db("record_addresses", "Record the addresses", no_undo("removed when the operation ends")),
+    PrepareNode = effect("prepare_node", "Create the node's directory", undo),
+    Restore = effect("restore", "Restore the data and check it", no_undo(GOES)),
+    SwapIn = effect("swap_in", "Switch to the restored data", no_undo(GOES)),
+    Start = effect("start", "Start the node with the new cluster's credentials", no_undo(GOES)),
+    Meet = effect(MEET, "Wait for the other members of a group", undo),
+    OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
+    Ready = db("ready", "Mark the cluster as running", no_undo("removed when the operation ends")),
+}
+
+pub struct RestoreNew;
+
+impl Operation for RestoreNew {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "restore_new";
+    const VERSION: i64 = 2;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::FindPorts => s.create.placing.find_ports(cx).await,
+            Effect::PrepareNode => create_cluster::prepare(cx, &s.create.cluster).await,
+            Effect::Restore => restore(cx, s).await,
+            Effect::SwapIn => swap_in(cx, s).await,
+            Effect::Start => start(cx, s).await,
+            Effect::Meet => group_barrier::wait(cx, s.group.as_deref(), MEET).await,
+            Effect::OpenEndpoint => create_cluster::open_endpoint(cx, &s.create).await,
+        }
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::TakeAddresses => create_cluster::take(cx, tx, &mut s.create).await,
+            Db::RecordAddresses => {
+                inherit_users(&cx.world, tx, s).await?;
+                create_cluster::record(tx, &s.create).await
+            }
+            Db::Ready => create_cluster::ready(tx, &s.create).await,
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::PrepareNode => create_cluster::remove_nodes(cx, &s.create).await,
+            UndoEffect::Meet => group_barrier::may_turn_back(cx, s.group.as_deref()).await,
+            UndoEffect::OpenEndpoint => routes::close(cx, &s.create.cluster).await,
+        }
+    }
+
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        end_restore(end, cx, tx, &s.restore, &s.storage, s.refused.as_ref(), s.accepted.clone()).await?;
+        match end {
+            End::Failed(_) | End::Cancelled | End::Abandoned => create_cluster::forget(tx, &s.create).await,
+            End::Succeeded | End::Stuck(_) => Ok(()),
+        }
+    }
+
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        step != Steps::Meet || s.group.is_some()
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        s.output()
+    }
+}
+
+/// Records the end of the restore. If the backup was damaged, it fails at once.
+pub(crate) async fn end_restore(
+    end: End<'_>,
+    cx: &Cx<App>,
+    tx: &mut Tx,
+    id: &RestoreId,
+    storage: &StorageId,
+    refused: Option<&Refused>,
+    accepted: Option<Vec<String>>,
+) -> Result<()> {
+    let mut row = store::restores::get(tx, id).await?;
+    row.differences = accepted.unwrap_or_default();
+    row.finished_at = Some(cx.world.now());
+    row.error = end.failure();
+    row.status = if row.error.is_none() { RestoreStatus::Completed } else { RestoreStatus::Failed };
+    store::restores::update(tx, &row).await?;
+    match refused.filter(|_| matches!(end, End::Failed(_) | End::Abandoned)) {
+        Some(refused) => restore_test::refused(cx, tx, &row.backup, refused).await,
+        None if end == End::Succeeded && row.differences.is_empty() => restore_test::restored(tx, &row.backup, storage).await,
+        None => Ok(()),
+    }
+}
+
+impl State {
+    pub fn new(cluster: ClusterId, node: NodeId, default_port: u16, restore: RestoreId, backup: BackupId, storage: StorageId) -> Self {
+        let create = create_cluster::State { cluster, default_port, placing: Placing::default(), with_read_only: false };
+        State {
+            create,
+            restore,
+            backup,
+            storage,
+            until: None,
+            node,
+            group: None,
+            refused: None,
+            emptied: None,
+            accepted: None,
+            notes: vec![],
+            shards: vec![],
+        }
+    }
+
+    pub(crate) fn output(&self) -> output::RestoredToNew {
+        output::RestoredToNew {
+            restore: self.restore.clone(),
+            cluster: self.create.cluster.clone(),
+            emptied: self.emptied.clone(),
+            notes: self.notes.clone(),
+            passed_over: vec![],
+        }
+    }
+
+    pub fn until(self, until: Option<Time>) -> Self {
+        State { until, ..self }
+    }
+}
+
+/// With new passwords. On a masked copy they are disabled: it is meant for other people.
+async fn inherit_users(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
+    let (backup, cluster) = (store::backups::get(tx, &s.backup).await?, store::clusters::get(tx, &s.create.cluster).await?);
+    let accounts = store::accounts::get(tx, app.store.sealer(), &cluster.id).await?;
+    let users = db_users::of_backup(app, tx, &backup, s.until, &accounts).await?;
+    let is_masked = cluster.setup.copy.is_some_and(|copy| copy.script.is_some());
+    db_users::add(app, tx, &cluster.id, &mut if is_masked { db_users::disabled(users) } else { users }).await
+}
+
+const LABEL: &str = "restored";
+
+pub(crate) async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.create.cluster).await?;
+    let backup = backups::get(&cx.world, &s.backup).await?;
+    let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
+    let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
+    s.emptied = backup.facts.as_ref().and_then(damage::emptied_by_restore);
+    s.shards = slot_map::for_restore(&topology.cluster, backup.facts.as_ref());
+    let (plan, accept_differences, mut checks) = (topology.primary_plan()?, s.accepted.is_some(), vec![]);
+    let verb = RestoreBeside { plan, repository, snapshot, label: LABEL.into(), drill: None, replay, accept_differences, slots: None };
+    for (node, slots) in shard_steps::receivers(&s.node, &s.shards) {
+        let done = act(cx, RestoreBeside { plan: topology.plan_of(&node)?, slots, ..verb.clone() }).await;
+        s.refused = Refused::by(&done, &s.storage, s.until);
+        checks.extend(done?.checks);
+    }
+    s.notes = findings(checks, &mut s.accepted);
+    s.notes.extend(run_script(cx, &topology, &backup, verb.plan, LABEL.into()).await?);
+    Ok(())
+}
+
+/// Records the differences that were accepted, and returns the warnings and how far a log was replayed.
+pub(crate) fn findings(checks: Vec<Check>, accepted: &mut Option<Vec<String>>) -> Vec<String> {
+    if let Some(differences) = accepted {
+        *differences = checks.iter().filter(|c| c.failed()).map(|c| format!("{}: {}", c.name, c.detail)).collect();
+    }
+    checks.into_iter().filter(|c| c.name == COLLATIONS && !c.ok || c.name == "replay").map(|c| c.detail).collect()
+}
+
+/// If the cluster is a copy, its script changes the restored data before anybody can connect. Data of other clusters is left
+/// as it is. Returns what was left out.
+pub(crate) async fn run_script(cx: &Cx<App>, topology: &Topology, backup: &Backup, plan: NodePlan, label: String) -> Result<Vec<String>> {
+    let copy = topology.cluster.setup.copy.as_ref().filter(|copy| copy.source == backup.cluster);
+    match copy.and_then(|copy| Some((copy.script.clone()?, copy.keep_databases.clone()))) {
+        Some((script, keep_databases)) => act(cx, MaskBeside { plan, label, script, keep_databases }).await,
+        None => Ok(vec![]),
+    }
+}
+
+/// The name for the new node's empty directory, which the restored data replaces.
+const EMPTY: &str = "before-restore";
+
+pub(crate) async fn swap_in(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.create.cluster).await?;
+    for node in topology.primaries() {
+        act(cx, SwapData { plan: topology.plan(node)?, label: LABEL.into(), aside: EMPTY.into() }).await?;
+    }
+    Ok(())
+}
+
+/// The empty directory is deleted only here: a repeated `swap_in` step recognizes by it that the switch is done.
+pub(crate) async fn start(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.create.cluster).await?;
+    for node in topology.primaries() {
+        act(cx, DropBeside { node: node.id.clone(), label: EMPTY.into() }).await?;
+    }
+    if s.shards.is_empty() {
+        node_steps::start_restored(cx, topology.primary_plan()?).await
+    } else {
+        shard_steps::form(cx, &topology, &s.shards).await
+    }
+}

@@ -1,0 +1,95 @@
+//! Apply a project's recovery keys to all its repositories: only these keys can open them.
+//!
+//! If a storage does not respond, the others still get the keys. The operation then fails with the name of that storage
+//! and is retried automatically.
+
+use crate::{
+    App,
+    app::act,
+    state::{backups::self_backup, restores::recovery_keys, storages::repositories},
+};
+use mainstay_drivers::storage::{RepositoryKeys, RepositoryRef};
+use mainstay_model::{Error, Kind, ProjectId, Result, backup::Backup, output};
+use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_rpc::verbs::EnsureKeys;
+use mainstay_store::{self as store, Paging, backups::BackupFilter};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub project: ProjectId,
+    /// Identifies the set of keys that was applied.
+    pub mark: String,
+    pub repositories: u64,
+}
+
+steps! {
+    Bring = effect("bring", "Add the keys to every repository", no_undo("what is wanted stays wanted")),
+    Record = db("record", "Record that the keys are in use", no_undo("they are")),
+}
+
+pub struct SetRecoveryKeys;
+
+impl Operation for SetRecoveryKeys {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "set_recovery_keys";
+
+    async fn effect(&self, Effect::Bring: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        bring(cx, s).await
+    }
+
+    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        recovery_keys::note_applied(tx, &s.project, &s.mark, cx.world.now()).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::RecoveryKeysSet { project: s.project.clone(), repositories: s.repositories }
+    }
+}
+
+async fn bring(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    s.mark = recovery_keys::current_mark(&cx.world, &s.project).await?;
+    s.repositories = 0;
+    let wanted = recovery_keys::recovery_keys(&cx.world, &s.project).await?;
+    let mut failed: Vec<(String, Error)> = Vec::new();
+    for repository in repositories(&cx.world, &s.project).await? {
+        let (storage, own) = (repository.storage.name.clone(), repository.keys.own.clone());
+        let keys = RepositoryKeys { own, recovery: wanted.clone() };
+        match act(cx, EnsureKeys { repository, keys }).await {
+            Ok(_) => s.repositories += 1,
+            // The repository was deleted with its backups.
+            Err(e) if e.kind == Kind::NotFound => {}
+            Err(e) => failed.push((storage, e)),
+        }
+    }
+    let Some((storage, first)) = failed.first() else { return Ok(()) };
+    let others = if failed.len() > 1 { format!(" ({} repositories in all)", failed.len()) } else { String::new() };
+    Err(first.clone().context(format!("storage {storage} does not have the new recovery keys yet; Mainstay will retry{others}")))
+}
+
+/// All repositories of the project, including that of the control plane's own backups.
+pub(crate) async fn repositories(app: &App, project: &ProjectId) -> Result<Vec<RepositoryRef>> {
+    let mut of: BTreeMap<(String, String), (Backup, mainstay_model::StorageId)> = BTreeMap::new();
+    let mut paging = Paging::default();
+    let filter = BackupFilter { project: Some(project.clone()), ..BackupFilter::default() };
+    loop {
+        let page = store::backups::list(&mut *app.store.read().await?, &filter, &paging).await?;
+        for backup in page.items {
+            for copy in backup.copies.iter().filter(|c| c.snapshot.is_some()) {
+                let at = (backup.cluster.to_string(), copy.storage.to_string());
+                of.entry(at).or_insert_with(|| (backup.clone(), copy.storage.clone()));
+            }
+        }
+        let Some(next) = page.next else { break };
+        paging.cursor = Some(next);
+    }
+    let mut all = Vec::new();
+    for (backup, storage) in of.into_values() {
+        all.push(repositories::repository_of(app, &backup, &storage).await?);
+    }
+    all.extend(self_backup::repositories(app, project).await?);
+    Ok(all)
+}

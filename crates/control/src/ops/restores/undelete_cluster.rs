@@ -1,0 +1,145 @@
+//! Restore a deleted cluster from the recycle bin: its data comes from the latest good backup. It gets as many nodes as
+//! before, and its own ID, address, settings, allow list, credentials and schedules.
+//!
+//! The cluster's row is restored together with the submission, so that a taken name is refused at once. If the
+//! operation fails, the cluster returns to the recycle bin.
+
+use crate::{
+    App,
+    ops::{
+        clusters::{addresses, create_cluster},
+        restores::restore_new,
+    },
+    state::clusters::routes,
+};
+use mainstay_model::{ClusterId, NodeId, Result, Time, cluster::Cluster, output};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub restore: restore_new::State,
+    /// The cluster's row in the recycle bin.
+    pub was: Box<Cluster>,
+}
+
+const GOES: &str = "removed with the node";
+
+steps! {
+    TakeAddresses = db("take_addresses", "Assign addresses to the nodes and endpoints", no_undo("given back when the operation ends")),
+    FindPorts = effect("find_ports", "Find free ports", no_undo("only looks")),
+    RecordAddresses = db("record_addresses", "Record the addresses", no_undo("removed when the operation ends")),
+    PrepareNodes = effect("prepare_nodes", "Create the nodes' directories", undo),
+    Restore = effect("restore", "Restore the latest good backup and check the data", no_undo(GOES)),
+    SwapIn = effect("swap_in", "Switch to the restored data", no_undo(GOES)),
+    Start = effect("start", "Start the primary with the cluster's credentials", no_undo(GOES)),
+    SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo(GOES)),
+    OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
+    Ready = db("ready", "Mark the cluster as running and resume its schedules", no_undo("put back when the operation ends")),
+}
+
+pub struct UndeleteCluster;
+
+impl Operation for UndeleteCluster {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "undelete_cluster";
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let create = &mut s.restore.create;
+        match step {
+            Effect::FindPorts => create.placing.find_ports(cx).await,
+            Effect::PrepareNodes => create_cluster::prepare(cx, &create.cluster).await,
+            Effect::Restore => restore_new::restore(cx, &mut s.restore).await,
+            Effect::SwapIn => restore_new::swap_in(cx, &s.restore).await,
+            Effect::Start => restore_new::start(cx, &s.restore).await,
+            Effect::SeedReplicas => create_cluster::seed_replicas(cx, &create.cluster).await,
+            Effect::OpenEndpoint => create_cluster::open_endpoint(cx, create).await,
+        }
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::TakeAddresses => {
+                let create = &mut s.restore.create;
+                create.placing.nodes = store::nodes::of_cluster(tx, &s.was.id).await?.into_iter().map(|n| (n.id, None)).collect();
+                create.placing.take_again(cx, tx, &s.was, create.default_port).await
+            }
+            Db::RecordAddresses => create_cluster::record(tx, &s.restore.create).await,
+            Db::Ready => ready(cx, tx, s).await,
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::PrepareNodes => create_cluster::remove_nodes(cx, &s.restore.create).await,
+            UndoEffect::OpenEndpoint => routes::close(cx, &s.restore.create.cluster).await,
+        }
+    }
+
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        restore_new::end_restore(end, cx, tx, &s.restore.restore, &s.restore.storage, s.restore.refused.as_ref(), None).await?;
+        match end {
+            End::Failed(_) | End::Cancelled | End::Abandoned => return_to_bin(tx, s).await,
+            End::Succeeded => {
+                cx.world.signals.schedules_changed.notify_one();
+                Ok(())
+            }
+            End::Stuck(_) => Ok(()),
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        let restore_new::State { restore, create, .. } = &s.restore;
+        let address = create.placing.read_write.as_ref().map(ToString::to_string);
+        let address_before = s.was.read_write.to_string();
+        output::ClusterUndeleted { restore: restore.clone(), cluster: create.cluster.clone(), address, address_before }
+    }
+}
+
+async fn ready(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+    create_cluster::ready(tx, &s.restore.create).await?;
+    let cluster = store::clusters::get(tx, &s.was.id).await?;
+    if cluster.name != s.was.name {
+        rename(tx, &cluster).await?;
+    }
+    wake_schedules(tx, &cluster.id, cx.world.now()).await
+}
+
+/// Updates the rows that repeat the cluster's name.
+async fn rename(tx: &mut Tx, cluster: &Cluster) -> Result<()> {
+    for mut backup in store::backups::of_cluster(tx, &cluster.id).await? {
+        backup.cluster_name.clone_from(&cluster.name);
+        store::backups::update(tx, &backup).await?;
+    }
+    for mut schedule in store::schedules::of_cluster(tx, &cluster.id).await? {
+        schedule.owner = cluster.into();
+        store::schedules::update(tx, &schedule).await?;
+    }
+    Ok(())
+}
+
+/// Schedules continue from now: runs from the time in the recycle bin are not made up for.
+async fn wake_schedules(tx: &mut Tx, cluster: &ClusterId, now: Time) -> Result<()> {
+    for mut schedule in store::schedules::of_cluster(tx, cluster).await? {
+        if schedule.enabled {
+            (schedule.done_until, schedule.next_at) = (now, Some(now));
+            store::schedules::update(tx, &schedule).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the cluster to the recycle bin. Node numbers are not used again.
+async fn return_to_bin(tx: &mut Tx, s: &State) -> Result<()> {
+    let nodes: Vec<NodeId> = store::nodes::of_cluster(tx, &s.was.id).await?.into_iter().map(|n| n.id).collect();
+    for node in &nodes {
+        store::nodes::delete(tx, node).await?;
+    }
+    addresses::release(tx, &s.was.id, &nodes, &[]).await?;
+    let now = store::clusters::get(tx, &s.was.id).await?;
+    let back = Cluster { next_node: now.next_node, generation: now.generation, ..(*s.was).clone() };
+    store::clusters::update(tx, &back).await
+}

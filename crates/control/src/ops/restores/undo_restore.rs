@@ -1,0 +1,158 @@
+//! Undo a restore: return to the data that it replaced. The restored data is kept as well, so that the undo can be
+//! undone.
+
+use crate::{
+    App,
+    app::act,
+    ops::{
+        backups::last_wal,
+        nodes::{cold_start, node_steps, shard_steps},
+        restores::restore_in_place,
+        submit::label,
+    },
+    state::{
+        backups::wal_archive,
+        clusters::{
+            routes::{self, Lead},
+            topology::Topology,
+        },
+        restores::db_users,
+    },
+};
+use mainstay_drivers::engine::NodePlan;
+use mainstay_model::{ClusterId, NodeId, RestoreId, Result, cluster::ClusterStatus, db_user::DbUser, output, restore::RestoreStatus};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
+use mainstay_rpc::verbs::{EnsureAccounts, SwapBack, SwapData};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub restore: RestoreId,
+    pub node: NodeId,
+    /// The directory of the previous data.
+    pub aside: String,
+    /// The other nodes, where nodes vote: each returns to its own previous data.
+    #[serde(default)]
+    pub voters: Vec<NodeId>,
+    /// Database users that come with the data, and that the cluster did not have.
+    #[serde(default)]
+    pub returning: Vec<DbUser>,
+}
+
+impl State {
+    fn plans(&self, topology: &Topology) -> Result<Vec<NodePlan>> {
+        std::iter::once(&self.node).chain(&self.voters).map(|node| topology.plan_of(node)).collect()
+    }
+}
+
+const FORWARD: &str = "past the point of no return";
+
+steps! {
+    Mark = db("mark", "Mark the cluster as restoring", undo),
+    Hold = effect("hold", "Pause client connections", undo),
+    Stop = effect("stop", "Stop the nodes", undo),
+    Swap = effect("swap", "Switch back to the old data", undo),
+    Start = effect("start", "Start the primary with the current credentials", undo),
+    Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)),
+    Finish = db("finish", "Record that the restore was undone", no_undo(FORWARD)),
+}
+
+pub struct UndoRestore;
+
+impl Operation for UndoRestore {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "undo_restore";
+    /// During an undo the previous data may be in another directory, and only this operation knows which.
+    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let plan = topology.plan_of(&s.node)?;
+        match step {
+            Effect::Hold => routes::lead(cx, &topology, &Lead::HoldAndCut).await,
+            Effect::Stop => last_wal::archive_and_stop(cx, &topology).await,
+            Effect::Swap => {
+                for plan in s.plans(&topology)? {
+                    act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside: s.aside.clone() }).await?;
+                }
+                Ok(())
+            }
+            Effect::Start if topology.cluster.is_sharded() => cold_start::start_all(cx, &topology).await,
+            Effect::Start if s.voters.is_empty() => node_steps::start_restored(cx, plan).await,
+            Effect::Start => {
+                cold_start::start(cx, &topology, topology.node(&s.node)?).await?;
+                act(cx, EnsureAccounts { plan }).await.map(drop)
+            }
+            Effect::Serve => {
+                if topology.cluster.is_sharded() {
+                    shard_steps::settled(cx, &s.cluster).await?;
+                }
+                routes::lead(cx, &topology, &Lead::PrimaryOnly).await
+            }
+            Effect::Reseed if s.voters.is_empty() => restore_in_place::reseed(cx, &topology).await,
+            Effect::Reseed => cold_start::start_all(cx, &topology).await,
+            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+        }
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::Mark => {
+                db_users::add(&cx.world, tx, &s.cluster, &mut s.returning).await?;
+                let sentence = "a restore is being undone; client connections are paused";
+                node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Restoring, sentence))).await
+            }
+            Db::Finish => {
+                let mut row = store::restores::get(tx, &s.restore).await?;
+                row.status = match row.status {
+                    RestoreStatus::Undone => RestoreStatus::Completed,
+                    _ => RestoreStatus::Undone,
+                };
+                row.previous_label = Some(label("undone", &cx.operation));
+                row.previous_until = Some(cx.world.now().plus_days(cx.world.options.previous_days));
+                store::restores::update(tx, &row).await?;
+                wal_archive::end_line(tx, &s.cluster, cx.world.now(), "a restore was undone").await?;
+                node_steps::set_phase(tx, &s.cluster, None).await
+            }
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        match step {
+            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
+            UndoEffect::Swap => {
+                for plan in s.plans(&topology)? {
+                    act(cx, SwapData { plan, label: label("undone", &cx.operation), aside: s.aside.clone() }).await?;
+                }
+                Ok(())
+            }
+            UndoEffect::Start => node_steps::stop_nodes(cx, topology.replicas_first()).await,
+        }
+    }
+
+    async fn undo_db(&self, UndoDb::Mark: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        db_users::take_back(&cx.world, tx, &s.cluster, &s.returning).await?;
+        node_steps::set_phase(tx, &s.cluster, None).await
+    }
+
+    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if end == End::Abandoned {
+            node_steps::set_phase(tx, &s.cluster, None).await?;
+        }
+        Ok(())
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::RestoreUndone { restore: s.restore.clone(), cluster: s.cluster.clone() }
+    }
+}

@@ -1,0 +1,5 @@
+//! Operations on backup storages.
+
+pub mod rekey_storage;
+pub mod repair_storage;
+pub mod undelete_storage;

@@ -1,0 +1,283 @@
+//! Repair a storage: read all its data, rebuild what it can rebuild itself, and copy the rest from other storages.
+//!
+//! Each finding is recorded at once, so an operation that is cancelled or fails leaves the catalogue no less true than before.
+
+use crate::{
+    App,
+    app::act,
+    ops::{
+        backups::copy_backup::{self, CopyBackup},
+        submit,
+    },
+    plan::backups::pitr,
+    state::{
+        backups::{
+            self,
+            damage::{self, Found, Scrub, Which},
+        },
+        storages::repositories,
+    },
+};
+use mainstay_drivers::storage::{Depth, Scrubbed};
+use mainstay_model::{
+    BackupId, Error, ErrorCode, Kind, OptionalExtension, Result, StorageId,
+    backup::{BackupStatus, Copy},
+    cluster::Cluster,
+    log::Part,
+    output,
+    text::count,
+};
+use mainstay_operations::{Cx, Filter, Operation, Status, View, steps};
+use mainstay_rpc::verbs::{CopyLog, DeleteSnapshots, RepairRepository};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, time::Duration};
+
+/// So many losses are named in the error.
+const NAMED: usize = 50;
+/// More than there are at a time.
+const ACTIVE_COPIES: usize = 1000;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub storage: StorageId,
+    /// The files that were found damaged or missing.
+    pub files: BTreeSet<String>,
+    /// The backups and parts of archives that were found damaged.
+    pub damaged: BTreeSet<BackupId>,
+    /// Which of them are parts.
+    pub parts: BTreeSet<BackupId>,
+    /// Those of them that still are, each with a description.
+    pub lost: Vec<(BackupId, String)>,
+    /// What could not be checked or repaired for another reason.
+    pub failures: Vec<String>,
+}
+
+impl State {
+    pub fn new(storage: &StorageId) -> State {
+        State {
+            storage: storage.clone(),
+            files: BTreeSet::new(),
+            damaged: BTreeSet::new(),
+            parts: BTreeSet::new(),
+            lost: vec![],
+            failures: vec![],
+        }
+    }
+
+    fn note(&mut self, damaged: &[Found]) {
+        self.damaged.extend(damaged.iter().map(|found| found.backup.clone()));
+        self.parts.extend(damaged.iter().filter(|found| found.part_of.is_some()).map(|found| found.backup.clone()));
+    }
+}
+
+steps! {
+    Repair = effect("repair", "Read all data, rebuild the index, and copy damaged data from other storages",
+        no_undo("what was repaired stays repaired")),
+    Conclude = effect("conclude", "List what stays damaged", no_undo("changes nothing")),
+}
+
+pub struct RepairStorage;
+
+impl Operation for RepairStorage {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "repair_storage";
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Repair => repair_all(cx, s).await,
+            Effect::Conclude => conclude(s),
+        }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        let lost: Vec<BackupId> = s.lost.iter().map(|(id, _)| id.clone()).collect();
+        let (parts, repaired): (Vec<_>, Vec<_>) =
+            s.damaged.iter().filter(|id| !lost.contains(id)).cloned().partition(|id| s.parts.contains(id));
+        let summary = output::StorageRepair { damaged_files: s.files.iter().cloned().collect(), repaired, repaired_wal_parts: parts.len() };
+        output::StorageRepaired { storage: s.storage.clone(), summary, lost }
+    }
+}
+
+async fn repair_all(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    (s.lost, s.failures) = (vec![], vec![]);
+    wait_for_own_copy(cx).await?;
+    let ids = store::clusters::ids(&mut *cx.world.store.read().await?).await?;
+    for id in ids {
+        let cluster = store::clusters::get(&mut *cx.world.store.read().await?, &id).await?;
+        if !damage::in_storage(&cx.world, &id, &s.storage, Which::All).await?.is_empty() {
+            let repaired = repair(cx, &cluster, s).await;
+            note_failure(s, &cluster, repaired)?;
+        }
+        copy_missing(cx, &cluster, s).await?;
+        for found in damage::in_storage(&cx.world, &id, &s.storage, Which::Damaged).await? {
+            match describe(&cx.world, &cluster, &found).await? {
+                Some(what) => s.lost.push((found.backup, what)),
+                None => drop(s.damaged.remove(&found.backup)),
+            }
+        }
+    }
+    let mut tx = cx.world.store.begin_write().await?;
+    damage::update_health(&mut tx, &s.storage).await?;
+    store::commit(tx).await
+}
+
+/// One failure does not keep the rest from being repaired.
+fn note_failure(s: &mut State, cluster: &Cluster, result: Result<()>) -> Result<()> {
+    match result {
+        Err(e) if e.is_transient() || matches!(e.code, ErrorCode::Cancelled | ErrorCode::Stuck) => return Err(e),
+        Err(e) => s.failures.push(format!("cluster {}: {}", cluster.name, e.message)),
+        Ok(()) => {}
+    }
+    Ok(())
+}
+
+async fn repair(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
+    let (app, storage) = (&cx.world, s.storage.clone());
+    let damaged = || damage::in_storage(app, &cluster.id, &storage, Which::Damaged);
+    s.note(&damaged().await?);
+    let scrubbed = scrub(cx, cluster, &storage, Which::All, Depth::Data).await?;
+    let found = damaged().await?;
+    if scrubbed.damaged_files.is_empty() && found.is_empty() {
+        return Ok(());
+    }
+    s.files.extend(scrubbed.damaged_files);
+    s.note(&found);
+    for one in &found {
+        acquit(app, one).await?;
+    }
+    let mended = mend(cx, cluster, &storage).await;
+    note_failure(s, cluster, mended)?;
+    let left = damaged().await?;
+    for one in &left {
+        let copied = if one.part_of.is_some() { copy_part(cx, cluster, one).await } else { copy_backup(cx, one).await };
+        note_failure(s, cluster, copied)?;
+    }
+    // The damaged packs that the new copies have replaced are removed.
+    if damaged().await?.len() < left.len() { mend(cx, cluster, &storage).await } else { Ok(()) }
+}
+
+async fn scrub(cx: &Cx<App>, cluster: &Cluster, storage: &StorageId, which: Which, depth: Depth) -> Result<Scrubbed> {
+    let scrub = Scrub::new(&cx.world, &cluster.id, storage, which, depth).await?;
+    let scrubbed = match act(cx, scrub.verb.clone()).await {
+        // The whole repository is gone, and copies from other storages begin a new one.
+        Err(e) if e.kind == Kind::NotFound => {
+            Scrubbed { damaged: scrub.verb.snapshots.iter().map(|id| (id.clone(), e.message.clone())).collect(), ..Scrubbed::default() }
+        }
+        scrubbed => scrubbed?,
+    };
+    scrub.record(&cx.world, &scrubbed).await.map(|()| scrubbed)
+}
+
+/// Lets the storage repair what it can without others.
+async fn mend(cx: &Cx<App>, cluster: &Cluster, storage: &StorageId) -> Result<()> {
+    act(cx, RepairRepository { repository: repositories::repository(&cx.world, cluster, storage).await? }).await.optional()?;
+    scrub(cx, cluster, storage, Which::Damaged, Depth::Unread).await.map(drop)
+}
+
+async fn acquit(app: &App, damaged: &Found) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    if let Some(mut backup) = store::backups::get(&mut tx, &damaged.backup).await.optional()? {
+        damage::acquit(&mut tx, &mut backup, &damaged.storage).await?;
+        backups::update(&mut tx, &backup).await?;
+    }
+    store::commit(tx).await
+}
+
+/// Makes the copies that were never stored here, or were lost together with the storage's content.
+async fn copy_missing(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
+    let all = store::backups::of_cluster(&mut *cx.world.store.read().await?, &cluster.id).await?;
+    for backup in all {
+        let Some(copy) = backup.copies.iter().find(|copy| copy.storage == s.storage) else { continue };
+        let is_missing = copy.status == BackupStatus::Failed && copy.snapshot.is_none();
+        if is_missing && backup.is_restorable() && copy.expires_at.is_none_or(|end| end > cx.world.now()) {
+            let copied = copy_from_another(cx, backup.id.clone(), &s.storage).await;
+            s.damaged.extend(copied.is_ok().then_some(backup.id));
+            note_failure(s, cluster, copied)?;
+        }
+    }
+    Ok(())
+}
+
+/// Waits for a copy that this operation began before a restart. While it runs, its backup does not show as damaged.
+async fn wait_for_own_copy(cx: &Cx<App>) -> Result<()> {
+    let copies = || Filter { kind: Some(CopyBackup::KIND.into()), active_only: true, ..Filter::default() };
+    let is_own = |copy: &View| copy.parent.as_ref() == Some(&cx.operation) && copy.status != Status::Stuck;
+    while !cx.is_cancelled() {
+        let active = cx.world.runner.list(copies(), None, ACTIVE_COPIES).await?.items;
+        let Some(copy) = active.into_iter().find(is_own) else { break };
+        cx.progress(None, &copy.sentence);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(())
+}
+
+async fn copy_backup(cx: &Cx<App>, damaged: &Found) -> Result<()> {
+    let Some(backup) = backups::get(&cx.world, &damaged.backup).await.optional()? else { return Ok(()) };
+    // The copy of an earlier backup may have stored the data again.
+    let is_still_damaged = |copy: &Copy| copy.storage == damaged.storage && copy.is_damaged();
+    if !backup.is_restorable() || !backup.copies.iter().any(is_still_damaged) {
+        return Ok(());
+    }
+    copy_from_another(cx, backup.id, &damaged.storage).await
+}
+
+async fn copy_from_another(cx: &Cx<App>, backup: BackupId, storage: &StorageId) -> Result<()> {
+    let key = backup.to_string();
+    let state = copy_backup::State { backup, storage: storage.clone(), before: None, stored: None, siblings: vec![] };
+    submit::child::<CopyBackup>(cx, &key, &state).await.map(drop)
+}
+
+/// Storages cut their archives into parts at different places, so all parts of another one that overlap are copied.
+async fn copy_part(cx: &Cx<App>, cluster: &Cluster, damaged: &Found) -> Result<()> {
+    let app = &cx.world;
+    let parts = store::log::parts(&mut *app.store.read().await?, &cluster.id).await?;
+    let Some(part) = parts.iter().find(|part| part.id == damaged.backup && part.damage.is_some()) else { return Ok(()) };
+    let Some(sources) = pitr::replacements(&parts, part) else { return Ok(()) };
+    let to = repositories::repository(app, cluster, &part.storage).await?;
+    for source in sources {
+        let from = repositories::repository(app, cluster, &source.storage).await?;
+        let id = BackupId::new();
+        let stored = act(cx, CopyLog { from, snapshot: source.snapshot.clone(), to: to.clone(), part: id.clone() }).await?;
+        let copy = Part { id, storage: part.storage.clone(), snapshot: stored.snapshot, lock: None, ..source.clone() };
+        let mut tx = app.store.begin_write().await?;
+        store::log::put_part(&mut tx, &copy).await?;
+        store::commit(tx).await?;
+    }
+    act(cx, DeleteSnapshots { repository: to, snapshots: vec![part.snapshot.clone()], prune: false }).await?;
+    let mut tx = app.store.begin_write().await?;
+    store::log::remove_part(&mut tx, &part.id).await?;
+    store::commit(tx).await
+}
+
+/// `None` for a backup that has expired, which is no loss.
+async fn describe(app: &App, cluster: &Cluster, lost: &Found) -> Result<Option<String>> {
+    let mut conn = app.store.read().await?;
+    if let Some(part) = store::log::parts(&mut conn, &cluster.id).await?.into_iter().find(|part| part.id == lost.backup) {
+        return Ok(Some(format!("the WAL archive of {} from about {} to {}", cluster.name, part.stored_at, part.until)));
+    }
+    let backup = store::backups::get(&mut conn, &lost.backup).await.optional()?;
+    let Some(backup) = backup.filter(|backup| backup.status != BackupStatus::Deleting) else { return Ok(None) };
+    let other = backup.copies.iter().find(|copy| copy.is_good()).map(|copy| format!(", good in storage {}", copy.storage_name));
+    Ok(Some(format!("backup {} ({}, {}{})", backup.id, cluster.name, backup.created_at, other.unwrap_or_default())))
+}
+
+fn conclude(s: &State) -> Result<()> {
+    let failures = s.failures.join("; ");
+    if s.lost.is_empty() {
+        let incomplete = Error::failed(ErrorCode::CopyUnreadable, format!("the repair is incomplete: {failures}"));
+        return if failures.is_empty() { Ok(()) } else { Err(incomplete) };
+    }
+    let mut lost: Vec<String> = s.lost.iter().take(NAMED).map(|(_, what)| what.clone()).collect();
+    lost.extend((s.lost.len() > NAMED).then(|| format!("and {} more", s.lost.len() - NAMED)));
+    let repaired = s.damaged.iter().filter(|id| s.lost.iter().all(|(lost, _)| lost != *id)).count();
+    let why = if failures.is_empty() { String::new() } else { format!(" What failed: {failures}.") };
+    Err(Error::integrity(format!(
+        "{repaired} of {} could be repaired. Still damaged: {}.{why} Make a new backup; it stores the damaged data again if the \
+         database still has it. Then repeat the repair, and delete the backups that are good in no storage with `mainstay backup delete`",
+        count(repaired + s.lost.len(), "damaged item"),
+        lost.join("; "),
+    )))
+}

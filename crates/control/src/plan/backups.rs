@@ -1,0 +1,13 @@
+//! Decisions about backups: making, checking and keeping them, and point-in-time recovery.
+
+pub mod base_backup;
+pub mod count_forecast;
+pub mod damage;
+pub mod overdue;
+pub mod pitr;
+pub mod preflight;
+pub mod recoverability;
+pub mod retention;
+pub mod schedule;
+pub mod suspicious;
+pub mod test_schedule;

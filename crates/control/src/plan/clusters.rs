@@ -1,0 +1,12 @@
+//! Decisions about clusters: their life, settings, versions, databases and users.
+
+pub mod collations;
+pub mod migration;
+pub mod plans_file;
+pub mod resize;
+pub mod settings;
+pub mod sizes;
+pub mod slots;
+pub mod status;
+pub mod topology;
+pub mod version_notes;

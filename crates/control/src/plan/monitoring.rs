@@ -1,0 +1,14 @@
+//! Decisions about monitoring: health, metrics, alerts and notifications.
+
+pub mod activity;
+pub mod alert_delays;
+pub mod certificate;
+pub mod damaged_nodes;
+pub mod delivery;
+pub mod disk_alerts;
+pub mod health;
+pub mod metrics;
+pub mod node_limits;
+pub mod notices;
+pub mod transactions;
+pub mod usage_alerts;

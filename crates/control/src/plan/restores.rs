@@ -1,0 +1,4 @@
+//! Decisions about restores and recovery.
+
+pub mod db_users;
+pub mod restore;

@@ -1,0 +1,9 @@
+//! Decisions about backup storages.
+
+pub mod deletions;
+pub mod drift;
+pub mod place;
+pub mod regions;
+pub mod scrub;
+pub mod traffic;
+pub mod write_queue;

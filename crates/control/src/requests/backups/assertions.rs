@@ -1,0 +1,79 @@
+//! Assertions: queries with an expected result, which users define for a cluster. Every restore test runs them; users
+//! can also run them on the live data.
+
+use crate::{
+    App,
+    state::clusters::{self, topology::Topology},
+};
+use mainstay_model::{
+    Error, ErrorCode, Result,
+    assertion::{Assertion, MOST},
+    backup::Check,
+    cluster::Cluster,
+};
+use mainstay_rpc::verbs::{Assert, CheckAssertions};
+use mainstay_store as store;
+
+/// A requested assertion.
+#[derive(Debug, Clone)]
+pub struct Wish {
+    pub name: String,
+    pub query: String,
+    pub expect: String,
+}
+
+pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<Assertion>> {
+    store::assertions::of_cluster(&mut *app.store.read().await?, &cluster.id).await
+}
+
+/// Describes how a query is written for this engine.
+pub async fn form(app: &App, cluster: &Cluster) -> Result<String> {
+    let description = app.description().await?;
+    let facts = description.facts.get(&cluster.engine);
+    let none = || Error::conflict(ErrorCode::NoQuestions, format!("{} does not support assertions", cluster.engine));
+    facts.and_then(|f| f.questions.clone()).ok_or_else(none)
+}
+
+/// An error if an assertion is invalid or a name is used twice.
+pub async fn checked(app: &App, cluster: &Cluster, wishes: &[Wish]) -> Result<Vec<Assertion>> {
+    form(app, cluster).await?;
+    if wishes.len() > MOST {
+        return Err(Error::invalid("assertions", format!("at most {MOST} assertions per cluster")));
+    }
+    let mut all: Vec<Assertion> = Vec::new();
+    for wish in wishes {
+        let named = |e: Error| Error { message: format!("assertion {}: {}", mainstay_model::error::shown(&wish.name), e.message), ..e };
+        let one = Assertion::new(&wish.name, &wish.query, &wish.expect).map_err(named)?;
+        if all.iter().any(|a| a.name == one.name) {
+            return Err(Error::invalid("name", format!("two assertions have the name {}", one.name)));
+        }
+        all.push(one);
+    }
+    Ok(all)
+}
+
+/// Replaces the cluster's assertions. New ones are checked by the server, if it runs.
+pub async fn set(app: &App, cluster: &Cluster, assertions: &[Assertion]) -> Result<()> {
+    clusters::alive(cluster)?;
+    let known = list(app, cluster).await?;
+    let new: Vec<Assertion> = assertions.iter().filter(|a| !known.iter().any(|k| k.query == a.query)).cloned().collect();
+    if !new.is_empty()
+        && clusters::running(cluster).is_ok()
+        && let Ok(plan) = Topology::load(app, &cluster.id).await?.primary_plan()
+        && let Err(e) = app.agent.look(&CheckAssertions { plan, assertions: new }).await
+        && e.field.as_deref() == Some("query")
+    {
+        return Err(e);
+    }
+    let mut tx = app.store.begin_write().await?;
+    store::assertions::put(&mut tx, &cluster.id, assertions).await?;
+    store::commit(tx).await
+}
+
+/// Runs the assertions on the live data and returns one check for each, in order. Nothing is saved.
+pub async fn try_now(app: &App, cluster: &Cluster, assertions: Vec<Assertion>) -> Result<Vec<Check>> {
+    clusters::running(cluster)?;
+    let topology = Topology::load(app, &cluster.id).await?;
+    let plan = topology.plan(topology.primary()?)?;
+    app.agent.look(&Assert { plan, assertions }).await
+}

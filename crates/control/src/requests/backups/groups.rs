@@ -1,0 +1,276 @@
+//! Groups: clusters that are backed up and restored as a whole.
+
+use crate::{
+    Actor, App,
+    ops::{backups::back_up_group, restores::restore_group, submit},
+    plan::backups::overdue::GroupSummary,
+    requests::{
+        self,
+        restores::{self, Planned, RestoreRequest},
+    },
+    state::{
+        self,
+        backups::{
+            copies,
+            group_backups::{self, GroupBackupView},
+            groups::{self, LOOKS_BACK},
+            new_backup::NewBackup,
+        },
+    },
+};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, GroupBackupId, GroupId, Kind, Name, OperationId, ProjectId, RestoreId, Result,
+    backup::Backup,
+    cluster::Cluster,
+    group::{Group, GroupBackup, GroupBackupStatus, MOST_MEMBERS},
+    schedule::Schedule,
+};
+use mainstay_operations::{Lock, Tx};
+use mainstay_store as store;
+use mainstay_store::{Page, Paging};
+
+/// A group with its current members.
+#[derive(Debug, Clone)]
+pub struct GroupView {
+    pub group: Group,
+    /// Without deleted ones.
+    pub members: Vec<Cluster>,
+    pub newest: Option<GroupBackupView>,
+}
+
+pub async fn create(app: &App, project: &ProjectId, name: &str, members: &[String]) -> Result<GroupView> {
+    let name = Name::parse(name)?;
+    let members = chosen(app, project, members).await?;
+    let group = Group { id: GroupId::new(), project: project.clone(), name, members, created_at: app.now() };
+    let mut tx = app.store.begin_write().await?;
+    store::groups::insert(&mut tx, &group).await?;
+    store::commit(tx).await?;
+    view(app, group).await
+}
+
+/// Changes the members. Existing backups of the group keep theirs.
+pub async fn set_members(app: &App, group: &Group, members: &[String]) -> Result<GroupView> {
+    let members = chosen(app, &group.project, members).await?;
+    let mut tx = app.store.begin_write().await?;
+    let group = Group { members, ..store::groups::get(&mut tx, &group.id).await? };
+    store::groups::update(&mut tx, &group).await?;
+    store::commit(tx).await?;
+    view(app, group).await
+}
+
+/// The clusters with these names, if they can be members of one group.
+async fn chosen(app: &App, project: &ProjectId, members: &[String]) -> Result<Vec<ClusterId>> {
+    if !(2..=MOST_MEMBERS).contains(&members.len()) {
+        return Err(Error::invalid("members", format!("a group must have 2 to {MOST_MEMBERS} members")));
+    }
+    let mut ids: Vec<ClusterId> = vec![];
+    for member in members {
+        let cluster = requests::clusters::resolve(app, project, member).await.map_err(|e| e.with_field("members"))?;
+        state::clusters::alive(&cluster).map_err(|e| e.with_field("members"))?;
+        if ids.contains(&cluster.id) {
+            return Err(Error::invalid("members", format!("cluster {} is listed twice", cluster.name)));
+        }
+        able(app, &cluster).await?;
+        ids.push(cluster.id);
+    }
+    Ok(ids)
+}
+
+/// An error unless the cluster's engine supports group backups.
+async fn able(app: &App, cluster: &Cluster) -> Result<()> {
+    if app.description().await?.facts.get(&cluster.engine).is_some_and(|f| f.consistent) {
+        return Ok(());
+    }
+    let why = format!("{} uses the engine {}, which does not support group backups", cluster.name, cluster.engine);
+    Err(Error::invalid("members", why).with_code(ErrorCode::NoGroup))
+}
+
+async fn view(app: &App, group: Group) -> Result<GroupView> {
+    let mut conn = app.store.read().await?;
+    let mut members = vec![];
+    for id in &group.members {
+        members.extend(store::clusters::get(&mut conn, id).await.ok().filter(|c| state::clusters::alive(c).is_ok()));
+    }
+    let one = Paging { limit: 1, ..Paging::default() };
+    let newest = store::groups::backups(&mut conn, &group.project, Some(&group.id), &one).await?.items.pop();
+    drop(conn);
+    let newest = match newest {
+        Some(whole) => Some(backup_view(app, whole).await?),
+        None => None,
+    };
+    Ok(GroupView { group, members, newest })
+}
+
+pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result<Group> {
+    let mut conn = app.store.read().await?;
+    let group = match GroupId::parse(id_or_name) {
+        Some(id) => store::groups::get(&mut conn, &id).await?,
+        None => store::groups::by_name(&mut conn, project, id_or_name).await?,
+    };
+    if &group.project == project { Ok(group) } else { Err(Error::not_found("group", id_or_name)) }
+}
+
+pub async fn show(app: &App, project: &ProjectId, id_or_name: &str) -> Result<GroupView> {
+    view(app, resolve(app, project, id_or_name).await?).await
+}
+
+pub async fn list(app: &App, project: &ProjectId) -> Result<Vec<GroupView>> {
+    let groups = store::groups::list(&mut *app.store.read().await?, project).await?;
+    let mut views = vec![];
+    for group in groups {
+        views.push(view(app, group).await?);
+    }
+    Ok(views)
+}
+
+/// Deletes the group and its schedules. Its backups stay.
+pub async fn delete(app: &App, group: &Group) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    store::schedules::delete_of_group(&mut tx, &group.id).await?;
+    store::groups::delete(&mut tx, &group.id).await?;
+    store::commit(tx).await
+}
+
+/// Backs up all members at the same point in time. An error names a member that is in use.
+pub async fn back_up(app: &App, by: &Actor, group: &Group, new: NewBackup) -> Result<(GroupBackup, OperationId)> {
+    let mut whole = group_backups::row(app, group, new.description);
+    (whole.retention_days, whole.storages, whole.copy_retention) = (new.retention_days, new.storages, new.copy_retention);
+    if new.dual_region {
+        whole.storages = copies::places(app, &group.project, &whole.storages, true).await?;
+    }
+    let rows = groups::rows(app, group, &whole).await?;
+    let mut tx = app.store.begin_write().await?;
+    let operation = begin(app, &mut tx, &mut whole, rows, &by.name).await?;
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok((whole, operation))
+}
+
+/// Starts a scheduled backup, in the transaction that marks the run as used.
+pub(crate) async fn begin_scheduled(app: &App, tx: &mut Tx, group: &GroupId, schedule: &Schedule) -> Result<GroupBackupId> {
+    let group = store::groups::get(tx, group).await?;
+    let mut whole = group_backups::row(app, &group, format!("schedule {}", schedule.name));
+    (whole.schedule, whole.retention) = (Some(schedule.id.clone()), Some(schedule.retention.clone()));
+    (whole.retention_days, whole.storages) = (schedule.retention.days, schedule.storages.iter().map(ToString::to_string).collect());
+    whole.copy_retention = schedule.copy_retention.iter().map(|(id, days)| (id.to_string(), *days)).collect();
+    let mut rows = vec![];
+    for cluster in groups::members(tx, &group).await? {
+        let backup = requests::backups::scheduled(app, tx, &cluster, schedule).await?;
+        rows.push((cluster, backup));
+    }
+    begin(app, tx, &mut whole, rows, &format!("schedule {}", schedule.name)).await?;
+    Ok(whole.id)
+}
+
+/// Submits the members' backups and the group's operation in one transaction.
+async fn begin(app: &App, tx: &mut Tx, whole: &mut GroupBackup, rows: Vec<(Cluster, Backup)>, by: &str) -> Result<OperationId> {
+    back_up_group::begin_parts(app, tx, whole, rows, by).await?;
+    store::groups::insert_backup(tx, whole).await?;
+    let state = back_up_group::State { backup: whole.id.clone() };
+    let subject = submit::subject_of(&whole.project, whole.group_name.as_str(), whole.group.as_str());
+    let submit = submit::submission::<back_up_group::BackUpGroup>(&state, Some(subject), Lock::Exclusive, by)?;
+    app.runner.submit_in(tx, submit).await
+}
+
+pub async fn resolve_backup(app: &App, project: &ProjectId, id: &str) -> Result<GroupBackupView> {
+    let missing = || Error::no_such_id("group backup", id, "group backups GROUP");
+    let id = GroupBackupId::parse(id).ok_or_else(missing)?;
+    let whole = store::groups::backup(&mut *app.store.read().await?, &id).await?;
+    if &whole.project == project { backup_view(app, whole).await } else { Err(missing()) }
+}
+
+async fn backup_view(app: &App, whole: GroupBackup) -> Result<GroupBackupView> {
+    group_backups::with_status(&mut *app.store.read().await?, whole).await
+}
+
+/// The group's latest backups, for alerts.
+pub(crate) async fn found(conn: &mut Tx, group: &Group) -> Result<GroupSummary> {
+    let some = Paging { limit: LOOKS_BACK, ..Paging::default() };
+    let (mut found, mut is_newest) = (GroupSummary::default(), true);
+    for whole in store::groups::backups(conn, &group.project, Some(&group.id), &some).await?.items {
+        let view = group_backups::with_status(conn, whole).await?;
+        if view.is_restorable() {
+            found.last_good = Some(view.whole.created_at);
+            break;
+        }
+        if is_newest && view.whole.status == GroupBackupStatus::Failed {
+            let why = view.whole.error.unwrap_or_else(|| "some parts are missing".into());
+            found.failed = (!matches!(why.as_str(), "cancelled" | "abandoned")).then_some((view.whole.id, why));
+        }
+        is_newest = is_newest && view.whole.status == GroupBackupStatus::Running;
+    }
+    Ok(found)
+}
+
+/// Pins or unpins the backups of all members.
+pub async fn set_pinned(app: &App, whole: &GroupBackupView, pinned: bool) -> Result<GroupBackupView> {
+    let mut tx = app.store.begin_write().await?;
+    for (part, _) in &whole.parts {
+        match store::backups::get(&mut tx, &part.backup).await {
+            Ok(backup) => state::backups::pin_in(&mut tx, backup, pinned).await.map(drop)?,
+            Err(e) if e.kind == Kind::NotFound && !pinned => {}
+            Err(e) => return Err(e),
+        }
+    }
+    store::commit(tx).await?;
+    backup_view(app, whole.whole.clone()).await
+}
+
+pub async fn backups(app: &App, project: &ProjectId, group: Option<&GroupId>, paging: &Paging) -> Result<Page<GroupBackupView>> {
+    let page = store::groups::backups(&mut *app.store.read().await?, project, group, paging).await?;
+    let mut items = vec![];
+    for whole in page.items {
+        items.push(backup_view(app, whole).await?);
+    }
+    Ok(Page { items, next: page.next })
+}
+
+/// Where to restore a group backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Into {
+    /// Into the members, replacing their data.
+    Members,
+    /// Into new clusters. Each has the member's name with this suffix.
+    New { suffix: String },
+}
+
+/// Plans the restore of each member. An error unless all their backups are good and of the same point in time.
+pub async fn plan_restore(app: &App, project: &ProjectId, from: &GroupBackupView, into: &Into) -> Result<Vec<Planned>> {
+    if !from.is_restorable() {
+        let why = from.whole.error.clone().unwrap_or_else(|| "one of its backups was deleted or is damaged".into());
+        let sentence =
+            format!("group backup {} cannot be restored as a group: {why}; restore its backups one by one instead", from.whole.id);
+        return Err(Error::conflict(ErrorCode::NotRestorable, sentence));
+    }
+    let mut plans = vec![];
+    for (part, _) in &from.parts {
+        let mut request = RestoreRequest { backup: Some(part.backup.to_string()), ..RestoreRequest::default() };
+        match into {
+            Into::Members => request.to = Some(part.cluster.to_string()),
+            Into::New { suffix } => request.new = Some(format!("{}{suffix}", part.cluster_name)),
+        }
+        plans.push(restores::plan(app, project, &request).await.map_err(|e| e.context(part.cluster_name.clone()))?);
+    }
+    Ok(plans)
+}
+
+/// Restores all members together. An error names a member that is in use.
+pub async fn restore(app: &App, by: &Actor, from: &GroupBackupView, plans: Vec<Planned>) -> Result<OperationId> {
+    let (mut prepared, group) = (vec![], RestoreId::new().to_string());
+    for planned in plans {
+        prepared.push(restores::prepare(app, by, &from.whole.project, planned, Some(&group)).await?);
+    }
+    let mut tx = app.store.begin_write().await?;
+    let mut all = vec![];
+    for one in prepared {
+        let (restore, target) = (one.row.id.clone(), one.row.target_name.clone());
+        all.push(restore_group::One { restore, target, operation: one.write(app, &mut tx).await? });
+    }
+    let state = restore_group::State { backup: from.whole.id.clone(), group, restores: all };
+    let subject = submit::subject_of(&from.whole.project, from.whole.group_name.as_str(), from.whole.group.as_str());
+    let submit = submit::submission::<restore_group::RestoreGroup>(&state, Some(subject), Lock::Exclusive, &by.name)?;
+    let operation = app.runner.submit_in(&mut tx, submit).await?;
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok(operation)
+}

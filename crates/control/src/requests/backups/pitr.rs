@@ -1,0 +1,168 @@
+//! Point-in-time recovery: settings, state and recovery window of a cluster.
+
+use crate::{
+    Actor, App,
+    ops::backups::set_pitr,
+    plan::backups::pitr::{self, Span},
+    requests::{backups::retention, submit},
+    state::{
+        backups::{
+            copies,
+            wal_archive::{self, Catalogue},
+        },
+        clusters,
+        storages::{self, repositories, undeletable},
+    },
+};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, OperationId, Result, StorageId, Time,
+    cluster::Cluster,
+    log::{Break, Keeping, Part},
+};
+use mainstay_rpc::verbs::{DeleteSnapshots, Deleted};
+use mainstay_store as store;
+use std::collections::BTreeMap;
+
+/// The default length of the recovery window.
+pub const DEFAULT_KEEP_DAYS: i64 = 7;
+
+/// The state of point-in-time recovery of a cluster.
+#[derive(Debug, Clone)]
+pub struct View {
+    pub keeping: Option<Keeping>,
+    pub spans: Vec<Span>,
+    pub places: Vec<PlaceView>,
+    /// Why the latest moments cannot be restored yet, and when that changes.
+    pub waiting: Option<String>,
+    /// Why WAL archiving does not work right now.
+    pub trouble: Option<String>,
+    pub breaks: Vec<Break>,
+}
+
+#[derive(Debug, Clone)]
+pub struct PlaceView {
+    pub storage_name: String,
+    /// The end of the WAL in this storage.
+    pub to: Option<Time>,
+    pub trouble: Option<String>,
+}
+
+impl View {
+    pub fn window(&self) -> Option<Span> {
+        Some(Span { from: self.spans.first()?.from, to: self.spans.last()?.to })
+    }
+    pub fn gaps(&self) -> Vec<Span> {
+        pitr::gaps(&self.spans)
+    }
+}
+
+pub async fn view(app: &App, cluster: &Cluster) -> Result<View> {
+    let view = view_of(app, &cluster.id, cluster.log.clone()).await?;
+    // Nothing is archived while the cluster is stopped or deleted.
+    let waiting = view.waiting.filter(|_| clusters::running(cluster).is_ok());
+    Ok(View { waiting, ..view })
+}
+
+/// The same for a cluster that may exist only in backups.
+pub(crate) async fn view_of(app: &App, cluster: &ClusterId, keeping: Option<Keeping>) -> Result<View> {
+    let mut conn = app.store.read().await?;
+    let all = Catalogue::load(&mut conn, cluster).await?;
+    let archive = all.archive.unwrap_or_default();
+    let mut places = Vec::new();
+    for storage in keeping.iter().flat_map(|k| &k.storages) {
+        let row = store::storages::get(&mut conn, storage).await?;
+        let to = all.parts.iter().filter(|p| &p.storage == storage).map(|p| p.until).max();
+        let trouble = archive.places.get(storage).and_then(|p| p.trouble.as_ref()).map(|t| t.sentence.clone());
+        places.push(PlaceView { storage_name: row.name.to_string(), to, trouble });
+    }
+    let waiting = keeping.as_ref().and_then(|_| pitr::awaited(&all.bases, &all.parts, archive.line.as_ref()));
+    let trouble = archive.trouble.filter(|_| keeping.is_some()).map(|t| t.sentence);
+    Ok(View { spans: pitr::spans(&all.bases, &all.parts), keeping, places, waiting, trouble, breaks: archive.breaks })
+}
+
+/// The options of `cluster pitr`.
+#[derive(Debug, Clone, Default)]
+pub struct Wanted {
+    pub on: bool,
+    /// Names or IDs. Empty keeps the current ones, or means the storage `local`.
+    pub storages: Vec<String>,
+    pub keep_days: Option<i64>,
+}
+
+/// The settings that the request leads to.
+pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Option<Keeping>> {
+    clusters::running(cluster)?;
+    if cluster.log.is_none() {
+        wal_archive::has_moments(app, &cluster.engine).await?;
+    }
+    if !wanted.on {
+        if wanted.keep_days.is_some() || !wanted.storages.is_empty() {
+            return Err(Error::invalid("on", "storages and days can only be set when point-in-time recovery is turned on"));
+        }
+        return Ok(None);
+    }
+    if cluster.is_multi_primary() {
+        let why = "point-in-time recovery is not available in the mode multi-primary; schedule frequent backups instead";
+        return Err(Error::conflict(ErrorCode::NoPointInTime, why));
+    }
+    let before = cluster.log.as_ref();
+    let keep_days = wanted.keep_days.or(before.map(|k| k.keep_days)).unwrap_or(DEFAULT_KEEP_DAYS);
+    if !(1..=3650).contains(&keep_days) {
+        return Err(Error::invalid("keep_days", "1 to 3650 days"));
+    }
+    let mut chosen: Vec<StorageId> = Vec::new();
+    if let (true, Some(before)) = (wanted.storages.is_empty(), before) {
+        chosen.clone_from(&before.storages);
+    } else {
+        for name in &copies::places(app, &cluster.project, &wanted.storages, false).await? {
+            let row = storages::resolve(app, &cluster.project, name).await.map_err(|e| e.with_field("storage"))?;
+            storages::takes_backups(&row)?;
+            if chosen.contains(&row.id) {
+                return Err(Error::invalid("storage", format!("storage {} is listed twice", row.name)));
+            }
+            chosen.push(row.id);
+        }
+    }
+    Ok(Some(Keeping { storages: chosen, keep_days }))
+}
+
+pub async fn set(app: &App, by: &Actor, cluster: &Cluster, asked: &Wanted) -> Result<OperationId> {
+    let keeping = wanted(app, cluster, asked).await?;
+    let state = set_pitr::State { cluster: cluster.id.clone(), keeping, before: None, began: false, base: None };
+    submit::submit::<set_pitr::SetLog>(app, by, cluster, &state).await
+}
+
+/// Deletes the parts that end before the oldest backup that is kept, as no restore needs them.
+pub async fn expire(app: &App, cluster: &Cluster) -> Result<usize> {
+    let (catalogue, parts) = {
+        let mut conn = app.store.read().await?;
+        if wal_archive::in_use(&mut conn, &cluster.id).await? {
+            return Ok(0);
+        }
+        let parts = store::log::parts(&mut conn, &cluster.id).await?;
+        (retention::Catalogue::load(&mut conn, &cluster.id, app.now()).await?, parts)
+    };
+    let Some(from) = catalogue.log_from(app.now()) else { return Ok(0) };
+    let mut gone: BTreeMap<StorageId, Vec<Part>> = BTreeMap::new();
+    for part in parts.into_iter().filter(|p| p.until < from && !p.is_locked(app.now())) {
+        gone.entry(part.storage.clone()).or_default().push(part);
+    }
+    let mut count = 0;
+    for (storage, parts) in gone {
+        let snapshots = parts.iter().map(|p| p.snapshot.clone()).collect();
+        let deleted = match repositories::repository_there(app, cluster, &storage).await? {
+            Some(repository) => app.agent.look(&DeleteSnapshots { repository, snapshots, prune: true }).await?,
+            None => Deleted::default(),
+        };
+        let mut tx = app.store.begin_write().await?;
+        for part in &parts {
+            if let Some(why) = &deleted.stays {
+                store::left_behind::put(&mut tx, &undeletable::of_part(part, cluster.name.as_str(), why, app.now())).await?;
+            }
+            store::log::remove_part(&mut tx, &part.id).await?;
+        }
+        store::commit(tx).await?;
+        count += parts.len();
+    }
+    Ok(count)
+}

@@ -1,0 +1,236 @@
+//! Retention for users: why backups are kept, what a change would delete, and cancelled deletions.
+//! [`crate::plan::backups::retention`] makes the decisions.
+
+pub mod catalogue;
+pub mod copies;
+pub mod marks;
+pub mod sweep;
+
+pub use catalogue::Catalogue;
+
+use crate::{
+    App,
+    plan::backups::retention::{self, Clock, CopyPlan, Kept, Plan},
+    requests::backups::retention::{catalogue::rules, marks::Marked},
+    state::backups::{self, group_backups},
+};
+use mainstay_model::{
+    BackupId, ClusterId, Error, ErrorCode, GroupBackupId, OptionalExtension, Result, StorageId, Time,
+    backup::{Backup, BackupStatus, Copy, Deleting},
+    cluster::Cluster,
+    retention::BackupPolicy,
+};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+use std::collections::{BTreeMap, HashMap};
+
+// ---- what people are told ----
+
+/// Why a backup is kept, and until when.
+#[derive(Debug, Clone, Default)]
+pub struct Explained {
+    pub keep_reason: String,
+    pub expires_at: Option<Time>,
+    pub deleting_until: Option<Time>,
+    /// For copies with a shorter retention, by storage: why they are still kept, or that they were deleted.
+    pub copies: BTreeMap<StorageId, String>,
+}
+
+impl Explained {
+    /// The explanation without a comparison with other backups.
+    pub fn alone(b: &Backup) -> Explained {
+        let keep_reason = match (b.pinned, b.expires_at) {
+            _ if b.status == BackupStatus::Running => Kept::Running.to_string(),
+            _ if b.deleting.is_some() => leaving(b),
+            (true, _) => Kept::Pinned.to_string(),
+            (false, Some(t)) => format!("kept at least until {t}, unless the cluster's policy is different"),
+            (false, None) => "kept by the cluster's retention policy".into(),
+        };
+        let deleting_until = b.deleting.as_ref().map(|d| d.until);
+        Explained { keep_reason, expires_at: b.expires_at, deleting_until, copies: copies::explained(b, None) }
+    }
+}
+
+/// An exact explanation needs all backups of a cluster. For a list with backups of more clusters than this, it would
+/// take too long.
+const EXPLAINED: usize = 8;
+
+/// Explains each backup, in the same order.
+pub async fn explain(app: &App, all: &[Backup]) -> Result<Vec<Explained>> {
+    let mut conn = app.store.read().await?;
+    let mut said: HashMap<BackupId, Explained> = HashMap::new();
+    let mut clusters: Vec<&ClusterId> = all.iter().map(|b| &b.cluster).collect();
+    clusters.sort();
+    clusters.dedup();
+    if clusters.len() > EXPLAINED {
+        return Ok(all.iter().map(Explained::alone).collect());
+    }
+    let now = app.now();
+    for id in clusters {
+        if let Some(catalogue) = Catalogue::load(&mut conn, id, now).await.optional()? {
+            said.extend(explained(&catalogue, now));
+        }
+    }
+    let unknown = |b: &Backup| {
+        let found = b.checks.iter().any(|c| c.name == backups::ADOPTED);
+        let keep_reason = if found { "kept until deleted: found in a storage, its cluster is not here" } else { "kept until deleted" };
+        Explained { keep_reason: keep_reason.into(), expires_at: b.expires_at, deleting_until: None, copies: BTreeMap::new() }
+    };
+    Ok(all.iter().map(|b| said.remove(&b.id).unwrap_or_else(|| unknown(b))).collect())
+}
+
+fn explained(catalogue: &Catalogue, now: Time) -> Vec<(BackupId, Explained)> {
+    let plan = catalogue.plan(Clock { now, last: Some(now) });
+    let copies = catalogue.copies(&catalogue.policy, &plan, Clock { now, last: Some(now) });
+    let waits =
+        if plan.to_confirm.is_some() { "a user to confirm that this many backups are deleted at once" } else { "the next retention run" };
+    let kept = plan.keep.iter().map(|(id, why)| (id, kept_words(catalogue, id, why)));
+    let gone = plan.delete.iter().map(|(id, why)| (id, format!("to be deleted: {why}; waiting for {waits}")));
+    let of = |(id, keep_reason): (&BackupId, String)| Some((id.clone(), of_backup(catalogue, catalogue.get(id)?, keep_reason, &copies)));
+    kept.chain(gone).filter_map(of).collect()
+}
+
+fn of_backup(catalogue: &Catalogue, b: &Backup, keep_reason: String, going: &CopyPlan) -> Explained {
+    let in_bin = catalogue.cluster.bin.as_ref().filter(|_| !catalogue.is_held()).and_then(|bin| bin.until);
+    let expires_at = in_bin.or(rules(b, &catalogue.policy).until);
+    let deleting_until = b.deleting.as_ref().map(|d| d.until);
+    Explained { keep_reason, expires_at, deleting_until, copies: copies::explained(b, Some(going)) }
+}
+
+fn leaving(b: &Backup) -> String {
+    let of = |d: &Deleting| format!("being deleted: {}; `backup undelete` cancels this until {}", d.reason, d.until);
+    b.deleting.as_ref().map(of).unwrap_or_else(|| Kept::Leaving.to_string())
+}
+
+fn kept_words(catalogue: &Catalogue, id: &BackupId, why: &Kept) -> String {
+    let Some(backup) = catalogue.get(id) else { return why.to_string() };
+    match &backup.deleting {
+        Some(_) if why == &Kept::Leaving => leaving(backup),
+        _ => why.words(catalogue.schedule_of(backup)),
+    }
+}
+
+// ---- what a change would do ----
+
+/// Backups that would be deleted, newest first, with the reason.
+#[derive(Debug, Clone, Default)]
+pub struct Preview {
+    pub deletes: Vec<(Backup, String)>,
+    pub of: usize,
+    /// Single copies that would be deleted, of backups that stay.
+    pub copies: Vec<(Backup, Copy)>,
+}
+
+impl Preview {
+    pub fn is_empty(&self) -> bool {
+        self.deletes.is_empty() && self.copies.is_empty()
+    }
+}
+
+/// What the next run would delete with `policy`, but not with the current policy.
+pub async fn preview(app: &App, cluster: &ClusterId, policy: &BackupPolicy) -> Result<Preview> {
+    let catalogue = Catalogue::load(&mut *app.store.read().await?, cluster, app.now()).await?;
+    let now = app.now();
+    let plan = catalogue.plan_under(policy, Clock { now, last: Some(now) });
+    let copies = catalogue.copies(policy, &plan, Clock { now, last: Some(now) });
+    Ok(previewed(&catalogue, plan, copies))
+}
+
+fn previewed(catalogue: &Catalogue, plan: Plan, copies: CopyPlan) -> Preview {
+    let of = catalogue.backups.iter().filter(|b| b.is_good()).count();
+    let deletes = plan.delete.iter().filter_map(|(id, why)| Some((catalogue.get(id)?.clone(), why.to_string()))).collect();
+    let copy = |(id, storage): &retention::CopyId| {
+        let backup = catalogue.get(id)?;
+        Some((backup.clone(), backup.copies.iter().find(|c| &c.storage == storage)?.clone()))
+    };
+    Preview { deletes, of, copies: copies.delete.iter().filter_map(copy).collect() }
+}
+
+pub async fn policy(app: &App, cluster: &ClusterId) -> Result<BackupPolicy> {
+    store::retention::policy(&mut *app.store.read().await?, cluster).await
+}
+
+/// How long a manual backup is kept by default.
+pub async fn manual_default(app: &App, cluster: &ClusterId) -> Result<String> {
+    let days = || format!("{} days", backups::DEFAULT_RETENTION_DAYS);
+    Ok(policy(app, cluster).await?.manual_keep_last.map_or_else(days, |n| format!("while it is one of the newest {n}")))
+}
+
+pub fn check(policy: &BackupPolicy) -> Result<()> {
+    let range = 1..=1000;
+    if policy.manual_keep_last.is_some_and(|n| !range.contains(&n)) {
+        return Err(Error::invalid("manual_keep_last", "must be 1 to 1000, or empty"));
+    }
+    if !range.contains(&policy.min_keep) {
+        return Err(Error::invalid("min_keep", "1 to 1000"));
+    }
+    Ok(())
+}
+
+/// Saves the policy and applies it at once: the user has seen and confirmed what it deletes.
+pub async fn set_policy(app: &App, cluster: &Cluster, policy: &BackupPolicy) -> Result<()> {
+    check(policy)?;
+    let mut tx = app.store.begin_write().await?;
+    store::retention::put_policy(&mut tx, &cluster.id, policy).await?;
+    store::commit(tx).await?;
+    // If a storage does not respond, the hourly run does it later.
+    if let Err(e) = apply(app, cluster).await {
+        tracing::warn!(inside = e.inside, "retention did not run for {} after a policy change: {e}", cluster.name);
+    }
+    Ok(())
+}
+
+/// Announces the deletions, without a limit on their number.
+pub async fn apply(app: &App, cluster: &Cluster) -> Result<Marked> {
+    sweep::confirmed(app, &cluster.id).await
+}
+
+/// What would be deleted now.
+pub async fn due(app: &App, cluster: &ClusterId) -> Result<Preview> {
+    let policy = store::retention::policy(&mut *app.store.read().await?, cluster).await?;
+    preview(app, cluster, &policy).await
+}
+
+/// Cancels the announced deletion of a backup and pins it, as the policy would delete it again. For a member of a group
+/// backup, the other members' backups too. If only copies were to be deleted, they stay as long as the backup.
+pub async fn undelete(app: &App, backup: &Backup) -> Result<Backup> {
+    let mut tx = app.store.begin_write().await?;
+    let row = store::backups::get(&mut tx, &backup.id).await?;
+    let Some(row) = cancel_deletion(app, &mut tx, row.clone()).await? else {
+        if let Some(row) = copies::cancel_deletion(app, &mut tx, row.clone()).await? {
+            store::commit(tx).await?;
+            return Ok(row);
+        }
+        let why = if row.status == BackupStatus::Deleting { "it is too late to cancel its deletion" } else { "it is not being deleted" };
+        return Err(Error::conflict(ErrorCode::NothingToUndelete, format!("cannot undelete backup {}: {why}", row.id)));
+    };
+    for other in other_parts(&mut tx, &row).await? {
+        cancel_deletion(app, &mut tx, other).await?;
+    }
+    store::commit(tx).await?;
+    Ok(row)
+}
+
+async fn cancel_deletion(app: &App, tx: &mut Tx, mut row: Backup) -> Result<Option<Backup>> {
+    let Some(deleting) = row.deleting.take().filter(|d| d.until > app.now()) else { return Ok(None) };
+    (row.status, row.pinned) = (deleting.was, true);
+    row.bring_copies_back();
+    store::backups::update(tx, &row).await?;
+    Ok(Some(row))
+}
+
+/// The group backup that the backup belongs to, if that can be restored completely.
+pub async fn whole_of(app: &App, backup: &Backup) -> Result<Option<GroupBackupId>> {
+    let Some(id) = &backup.part_of else { return Ok(None) };
+    let whole = group_backups::find_backup(&mut *app.store.read().await?, id).await?;
+    let is_part = |v: &group_backups::GroupBackupView| v.is_restorable() && v.parts.iter().any(|(part, _)| part.backup == backup.id);
+    Ok(whole.filter(is_part).map(|v| v.whole.id))
+}
+
+/// The other members' backups of the same group backup.
+async fn other_parts(tx: &mut Tx, backup: &Backup) -> Result<Vec<Backup>> {
+    let Some(id) = &backup.part_of else { return Ok(vec![]) };
+    let parts = group_backups::find_backup(tx, id).await?.map(|v| v.parts).unwrap_or_default();
+    let is_part = parts.iter().any(|(part, _)| part.backup == backup.id);
+    Ok(parts.into_iter().filter_map(|(_, b)| b).filter(|b| is_part && b.id != backup.id).collect())
+}

@@ -1,0 +1,367 @@
+//! Schedules: create, change, pause and list them. A task starts the backups.
+//!
+//! After a change of the times, runs that were due by the old times are not made up for. Existing backups are not
+//! affected.
+
+use crate::{
+    App,
+    plan::backups::schedule,
+    state::{
+        backups::{copies, group_backups},
+        clusters, storages,
+    },
+};
+use jiff::tz::TimeZone;
+use mainstay_model::{
+    BackupId, ClusterId, Error, ErrorCode, Name, OptionalExtension, ProjectId, Result, ScheduleId, StorageId, Time,
+    backup::BackupStatus,
+    cluster::Cluster,
+    retention::{Gfs, Retention},
+    schedule::{Overlap, Owner, Schedule, ScheduleRun, TimeOfDay, Timing, Weekday},
+};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+use mainstay_store::{Page, Paging};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The default name, also that of a new cluster's schedule.
+pub const DEFAULT: &str = "default";
+/// The default time and retention of backups.
+const DEFAULT_HOUR: u8 = 3;
+const DEFAULT_DAYS_KEPT: i64 = 7;
+/// The most schedules of a cluster.
+const MOST: usize = 20;
+/// How many upcoming and past runs are shown.
+const NEXT: usize = 5;
+const LAST: i64 = 10;
+
+/// The options of `schedule set`. `None` keeps the current value, or means the default for a new schedule.
+#[derive(Debug, Clone, Default)]
+pub struct SetSchedule {
+    pub name: Option<String>,
+    pub days: Option<BTreeSet<Weekday>>,
+    pub times: Option<Times>,
+    pub time_zone: Option<String>,
+    /// Replaces the whole retention. The next two options change parts of it.
+    pub retention: Option<Retention>,
+    pub retention_days: Option<i64>,
+    pub keep_last: Option<u32>,
+    /// Names or IDs.
+    pub storages: Option<Vec<String>>,
+    /// Replaces all values. `None` keeps the current ones, as far as they still apply.
+    pub copy_retention: Option<BTreeMap<String, i64>>,
+    pub overlap: Option<Overlap>,
+}
+
+/// Times of day: with minutes, or only hours for older clients.
+#[derive(Debug, Clone)]
+pub enum Times {
+    All(BTreeSet<TimeOfDay>),
+    Hours(BTreeSet<u8>),
+}
+
+/// A schedule with its runs.
+#[derive(Debug, Clone)]
+pub struct ScheduleView {
+    pub schedule: Schedule,
+    /// Names. A deleted storage is shown by its ID.
+    pub storages: Vec<String>,
+    /// In days, by storage name.
+    pub copy_retention: BTreeMap<String, i64>,
+    pub next_runs: Vec<Time>,
+    /// Newest first, each with the status of its backup.
+    pub last_runs: Vec<(ScheduleRun, Option<BackupStatus>)>,
+}
+
+pub(crate) fn rules(app: &App) -> schedule::Rules {
+    schedule::Rules { catch_up_seconds: app.options.schedule_catch_up_seconds, jitter_seconds: app.options.schedule_jitter_seconds }
+}
+
+/// The time zone of the server's machine; UTC if it has none.
+pub fn machine_zone() -> String {
+    let zone = TimeZone::try_system().ok();
+    let name = zone.as_ref().and_then(TimeZone::iana_name).filter(|n| schedule::zone(n).is_ok());
+    // Debian's name for UTC.
+    name.filter(|n| *n != "Etc/UTC").unwrap_or("UTC").into()
+}
+
+/// The schedule of a new cluster.
+pub fn default_timing() -> Timing {
+    Timing { days: Timing::every_day(), hours: [DEFAULT_HOUR].into(), between: BTreeSet::new(), time_zone: machine_zone() }
+}
+
+/// The schedule a new cluster would get, for the summary of its creation.
+pub(crate) async fn first_sentence(app: &App, cluster: &Cluster, wish: SetSchedule) -> Result<String> {
+    // Never committed.
+    let mut tx = app.store.begin_write().await?;
+    let (schedule, _) = merged(app, &mut tx, &cluster.project, cluster.into(), wish).await?;
+    drop(tx);
+    let ScheduleView { schedule, storages, .. } = view(app, schedule).await?;
+    let kept = schedule.retention.days.map_or("backups are kept".into(), |days| format!("each backup is kept {days} days"));
+    Ok(format!("backed up {}; {kept} in storage {}", schedule.timing, storages.join(" and ")))
+}
+
+/// The schedule a new cluster gets, in the write that makes the cluster.
+pub(crate) async fn insert_first(app: &App, tx: &mut Tx, cluster: &Cluster, wish: SetSchedule) -> Result<()> {
+    let (schedule, _) = merged(app, tx, &cluster.project, cluster.into(), wish).await?;
+    store::schedules::insert(tx, &schedule).await
+}
+
+/// Copies the schedules and assertions to a restored cluster. The schedules are paused, so that a temporary cluster
+/// does not fill the storages. If the source was deleted, the new cluster gets the default schedule.
+pub(crate) async fn insert_copies(app: &App, tx: &mut Tx, from: &ClusterId, cluster: &Cluster) -> Result<()> {
+    let is_gone = store::clusters::get(tx, from).await.optional()?.is_none_or(|source| source.deleted_at.is_some());
+    if is_gone {
+        return insert_first(app, tx, cluster, SetSchedule::default()).await;
+    }
+    for source in store::schedules::of_cluster(tx, from).await? {
+        let mut copy = row(app, &cluster.project, cluster.into(), source.name, source.storages);
+        (copy.enabled, copy.timing, copy.retention, copy.overlap) = (false, source.timing, source.retention, source.overlap);
+        copy.copy_retention = source.copy_retention;
+        store::schedules::insert(tx, &copy).await?;
+    }
+    match store::assertions::of_cluster(tx, from).await? {
+        none if none.is_empty() => Ok(()),
+        asserted => store::assertions::put(tx, &cluster.id, &asserted).await,
+    }
+}
+
+fn row(app: &App, project: &ProjectId, owner: Owner, name: Name, storages: Vec<StorageId>) -> Schedule {
+    Schedule {
+        id: ScheduleId::new(),
+        project: project.clone(),
+        owner,
+        name,
+        enabled: true,
+        timing: default_timing(),
+        retention: Retention::days(DEFAULT_DAYS_KEPT),
+        storages,
+        copy_retention: BTreeMap::new(),
+        overlap: Overlap::default(),
+        done_until: app.now(),
+        next_at: None,
+        waiting: None,
+        created_at: app.now(),
+    }
+}
+
+// ---- verbs ----
+
+/// Creates or changes the schedule with this name.
+pub async fn set(app: &App, owner: impl Into<Owner>, wish: SetSchedule) -> Result<ScheduleView> {
+    let owner = owner.into();
+    let mut tx = app.store.begin_write().await?;
+    let project = project_of(&mut tx, &owner).await?;
+    let (schedule, is_new) = merged(app, &mut tx, &project, owner, wish).await?;
+    match is_new {
+        true => store::schedules::insert(&mut tx, &schedule).await?,
+        false => store::schedules::update(&mut tx, &schedule).await?,
+    }
+    store::commit(tx).await?;
+    app.signals.schedules_changed.notify_one();
+    view(app, schedule).await
+}
+
+/// The owner's project. An error if the owner does not exist.
+async fn project_of(tx: &mut Tx, owner: &Owner) -> Result<ProjectId> {
+    match owner {
+        Owner::Cluster { cluster, .. } => {
+            let cluster = store::clusters::get(tx, cluster).await?;
+            clusters::alive(&cluster)?;
+            Ok(cluster.project)
+        }
+        Owner::Group { group, .. } => Ok(store::groups::get(tx, group).await?.project),
+    }
+}
+
+/// The next `count` runs of a schedule that is not saved.
+pub async fn preview(app: &App, owner: impl Into<Owner>, wish: SetSchedule, count: usize) -> Result<(Schedule, Vec<Time>)> {
+    if !(1..=100).contains(&count) {
+        return Err(Error::invalid("count", "1 to 100 runs"));
+    }
+    // This transaction is never committed.
+    let owner = owner.into();
+    let mut tx = app.store.begin_write().await?;
+    let project = project_of(&mut tx, &owner).await?;
+    let (schedule, _) = merged(app, &mut tx, &project, owner, wish).await?;
+    drop(tx);
+    let runs = schedule::upcoming(&schedule.timing, app.now(), count)?;
+    Ok((schedule, runs))
+}
+
+/// The new state of the schedule, and whether it is new.
+async fn merged(app: &App, tx: &mut Tx, project: &ProjectId, owner: Owner, wish: SetSchedule) -> Result<(Schedule, bool)> {
+    let name = Name::parse(wish.name.as_deref().unwrap_or(DEFAULT))?;
+    let all = store::schedules::of(tx, owner.id()).await?;
+    let old = all.iter().find(|s| s.name == name).cloned();
+    if old.is_none() && all.len() >= MOST {
+        return Err(Error::conflict(ErrorCode::TooManySchedules, format!("{owner} already has {MOST} schedules")));
+    }
+    let named = match (wish.storages, &old) {
+        (None, Some(_)) => None,
+        (None, None) => Some(vec![storages::DEFAULT.into()]),
+        (Some(named), _) => Some(named),
+    };
+    let is_new = old.is_none();
+    let mut schedule = old.unwrap_or_else(|| row(app, project, owner, name, vec![]));
+    if let Some(named) = named {
+        schedule.storages = ids(tx, project, &named).await?;
+    }
+    let before = schedule.timing.clone();
+    let days = wish.days.unwrap_or_else(|| before.days.clone());
+    let zone = wish.time_zone.as_deref().unwrap_or(&before.time_zone);
+    schedule.timing = match wish.times {
+        Some(Times::All(times)) => Timing::at(days, times, zone)?,
+        // An older client that sends back the hours that it has read does not mean to remove the minutes.
+        Some(Times::Hours(hours)) if hours != before.hours => Timing::new(days, hours, zone)?,
+        _ => Timing::at(days, before.times(), zone)?,
+    };
+    schedule.overlap = wish.overlap.unwrap_or(schedule.overlap);
+    if let Some(retention) = wish.retention {
+        schedule.retention = retention;
+    }
+    schedule.retention.days = wish.retention_days.or(schedule.retention.days);
+    schedule.retention.keep_last = wish.keep_last.or(schedule.retention.keep_last);
+    check(&schedule.retention)?;
+    schedule.copy_retention = shorter(tx, &schedule, wish.copy_retention).await?;
+    // Always checked, as a time zone may have been removed from the database.
+    schedule::zone(&schedule.timing.time_zone)?;
+    if is_new || schedule.timing != before {
+        schedule::afresh(&mut schedule, app.now(), rules(app))?;
+    }
+    Ok((schedule, is_new))
+}
+
+/// The retention of copies, where it is shorter than that of the backups.
+async fn shorter(tx: &mut Tx, of: &Schedule, wish: Option<BTreeMap<String, i64>>) -> Result<BTreeMap<StorageId, i64>> {
+    let mut places = vec![];
+    for id in &of.storages {
+        places.extend(store::storages::get(tx, id).await.optional()?);
+    }
+    let named = wish.unwrap_or_else(|| {
+        // Values that no longer apply after a change of storages or retention are dropped.
+        let says =
+            |(id, days): &(&StorageId, &i64)| of.storages.contains(id) && copies::at_most(&of.retention).is_none_or(|most| **days < most);
+        of.copy_retention.iter().filter(says).map(|(id, days)| (id.to_string(), *days)).collect()
+    });
+    copies::shorter(&places.iter().collect::<Vec<_>>(), &named, Some(&of.retention))
+}
+
+async fn ids(tx: &mut Tx, project: &ProjectId, named: &[String]) -> Result<Vec<StorageId>> {
+    if named.is_empty() {
+        return Err(Error::invalid("storages", "choose at least one storage"));
+    }
+    let mut ids = Vec::new();
+    for name in named {
+        let found = match StorageId::parse(name) {
+            Some(id) => store::storages::get(tx, &id).await,
+            None => store::storages::by_name(tx, project, name).await,
+        };
+        let storage = found.map_err(|e| e.with_field("storages"))?;
+        storages::takes_backups(&storage).map_err(|e| e.with_field("storages"))?;
+        if &storage.project != project {
+            return Err(Error::not_found("storage", name).with_field("storages"));
+        }
+        if ids.contains(&storage.id) {
+            return Err(Error::invalid("storages", format!("storage {} is listed twice", storage.name)));
+        }
+        ids.push(storage.id);
+    }
+    Ok(ids)
+}
+
+fn check(retention: &Retention) -> Result<()> {
+    if retention.days.is_some_and(|d| !(1..=36_500).contains(&d)) {
+        return Err(Error::invalid("retention_days", "1 to 36500 days"));
+    }
+    if retention.keep_last.is_some_and(|n| !(1..=100_000).contains(&n)) {
+        return Err(Error::invalid("keep_last", "1 to 100000 backups"));
+    }
+    if retention.gfs.is_some_and(|g| g == Gfs::default() || [g.hourly, g.daily, g.weekly, g.monthly, g.yearly].iter().any(|n| *n > 10_000))
+    {
+        return Err(Error::invalid(
+            "retention.gfs",
+            "at least one of hourly, daily, weekly, monthly and yearly must be 1 or more, and none above 10000",
+        ));
+    }
+    if retention.max_bytes.is_some_and(|n| n < 1 << 20) {
+        return Err(Error::invalid("retention.max_bytes", "must be 1 MiB or more"));
+    }
+    Ok(())
+}
+
+/// Pauses or resumes the schedule. Runs during a pause are not made up for.
+pub async fn set_enabled(app: &App, schedule: &Schedule, enabled: bool) -> Result<ScheduleView> {
+    let mut tx = app.store.begin_write().await?;
+    let mut schedule = store::schedules::get(&mut tx, &schedule.id).await?;
+    project_of(&mut tx, &schedule.owner).await?;
+    if schedule.enabled != enabled {
+        schedule.enabled = enabled;
+        schedule::afresh(&mut schedule, app.now(), rules(app))?;
+        store::schedules::update(&mut tx, &schedule).await?;
+    }
+    store::commit(tx).await?;
+    app.signals.schedules_changed.notify_one();
+    view(app, schedule).await
+}
+
+/// Deletes the schedule. Its backups stay, with their retention.
+pub async fn remove(app: &App, schedule: &Schedule) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    store::schedules::delete(&mut tx, &schedule.id).await?;
+    store::commit(tx).await
+}
+
+// ---- looks ----
+
+/// Finds a schedule of the project by ID.
+pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Schedule> {
+    let missing = || Error::not_found("schedule", id);
+    let id = ScheduleId::parse(id).ok_or_else(missing)?;
+    let schedule = store::schedules::get(&mut *app.store.read().await?, &id).await?;
+    if &schedule.project == project { Ok(schedule) } else { Err(missing()) }
+}
+
+/// The schedules of the project, or of one cluster or group.
+pub async fn list(app: &App, project: &ProjectId, owner: Option<&Owner>, paging: &Paging) -> Result<Page<ScheduleView>> {
+    let page = store::schedules::list(&mut *app.store.read().await?, project, owner.map(Owner::id), paging).await?;
+    let mut items = Vec::with_capacity(page.items.len());
+    for schedule in page.items {
+        items.push(view(app, schedule).await?);
+    }
+    Ok(Page { items, next: page.next })
+}
+
+pub async fn view(app: &App, schedule: Schedule) -> Result<ScheduleView> {
+    let mut conn = app.store.read().await?;
+    let (mut names, mut copy_retention) = (Vec::new(), BTreeMap::new());
+    for id in &schedule.storages {
+        let name = store::storages::get(&mut conn, id).await.optional()?.map_or(id.to_string(), |row| row.name.to_string());
+        copy_retention.extend(schedule.copy_retention.get(id).map(|days| (name.clone(), *days)));
+        names.push(name);
+    }
+    let mut last_runs = Vec::new();
+    for run in store::schedules::runs(&mut conn, &schedule.id, LAST).await? {
+        let status = backup_status(&mut conn, &run).await?;
+        last_runs.push((run, status));
+    }
+    let next_runs = match schedule.enabled {
+        // An invalid time zone is reported by the run, not by the list.
+        true => schedule::upcoming(&schedule.timing, app.now(), NEXT).unwrap_or_default(),
+        false => vec![],
+    };
+    Ok(ScheduleView { schedule, storages: names, copy_retention, next_runs, last_runs })
+}
+
+/// The status of the backup that the run started, if it still exists.
+pub(crate) async fn backup_status(conn: &mut sqlx::AnyConnection, run: &ScheduleRun) -> Result<Option<BackupStatus>> {
+    match (&run.backup, &run.group_backup) {
+        (Some(id), _) => status_of(conn, id).await,
+        (None, Some(id)) => Ok(group_backups::find_backup(conn, id).await?.map(|v| v.as_backup())),
+        (None, None) => Ok(None),
+    }
+}
+
+async fn status_of(conn: &mut sqlx::AnyConnection, id: &BackupId) -> Result<Option<BackupStatus>> {
+    Ok(store::backups::get(conn, id).await.optional()?.map(|backup| backup.status))
+}

@@ -1,0 +1,148 @@
+//! Database users, databases and replication slots of a cluster.
+
+use crate::{
+    Actor, App, app,
+    ops::clusters::{
+        set_database::{self, SetDatabase},
+        set_db_user::{self, Change, SetDbUser},
+    },
+    requests::submit::submit,
+    state::{
+        clusters::{managed, serving, slots, topology::Topology},
+        hosts::engines,
+    },
+};
+use mainstay_model::{
+    Error, ErrorCode, OperationId, Result,
+    cluster::Cluster,
+    credentials::Accounts,
+    db_user::{Account, Database, DbUser, MAX_USERS, ReplicationSlot, check_name},
+    error::{nearest, shown},
+};
+use mainstay_rpc::verbs::{CheckDatabase, CheckUser, CheckUserRemoval, ListDatabases, RemoveSlot};
+
+pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<DbUser>> {
+    managed(cluster)?;
+    Ok(Topology::load(app, &cluster.id).await?.accounts.users.into_iter().map(|account| account.user).collect())
+}
+
+fn missing<'a>(noun: &str, name: &str, known: impl Iterator<Item = &'a String>) -> Error {
+    match nearest(name, known.map(String::as_str)) {
+        Some(near) => Error::not_found(noun, name).with_hint(format!("did you mean {}?", shown(near))),
+        None => Error::not_found(noun, name),
+    }
+}
+
+pub(crate) fn find<'a>(cluster: &Cluster, accounts: &'a Accounts, name: &str) -> Result<&'a Account> {
+    if name == accounts.user.user {
+        let sentence = format!(
+            "{name} is the cluster's own user; see `mainstay cluster credentials {0}` and `mainstay cluster rotate {0}`",
+            cluster.name
+        );
+        return Err(Error::invalid("name", sentence));
+    }
+    accounts.find(name).ok_or_else(|| missing("user", name, accounts.users.iter().map(|account| &account.user.name)))
+}
+
+/// Each node has rules of its own, so all hosts must answer.
+async fn with_all_hosts(app: &App, cluster: &Cluster) -> Result<Topology> {
+    let topology = serving(app, cluster).await?;
+    for node in topology.primary_first() {
+        app.agent.agent(node.host.as_ref())?;
+        app.agent.require(node.host.as_ref(), mainstay_rpc::verbs::since(<CheckUser as mainstay_rpc::Verb>::NAME))?;
+    }
+    Ok(topology)
+}
+
+pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<set_db_user::State> {
+    user.check()?;
+    let topology = with_all_hosts(app, cluster).await?;
+    if user.name == topology.accounts.user.user || topology.accounts.find(&user.name).is_some() {
+        return Err(set_db_user::exists(&user.name));
+    }
+    if topology.accounts.users.len() >= MAX_USERS {
+        return Err(Error::conflict(ErrorCode::TooManyUsers, format!("a cluster can have at most {MAX_USERS} users; delete one first")));
+    }
+    app.agent.look(&CheckUser { plan: topology.primary_plan()?, user: user.clone() }).await?;
+    let needed = engines::facts(app, &cluster.engine).await?.map(|facts| facts.replication_settings).filter(|_| user.replicates());
+    let state = set_db_user::State { cluster: cluster.id.clone(), user, change: Change::Create, configure: None };
+    Ok(match needed.filter(|needed| !needed.is_empty()) {
+        Some(needed) => state.with_settings(cluster, needed),
+        None => state,
+    })
+}
+
+/// With what changes besides the user.
+pub async fn plan_change(app: &App, cluster: &Cluster, name: &str, change: Change) -> Result<(set_db_user::State, Vec<String>)> {
+    let topology = with_all_hosts(app, cluster).await?;
+    let user = find(cluster, &topology.accounts, name)?.user.clone();
+    let notes = match change {
+        Change::Delete => app.agent.look(&CheckUserRemoval { plan: topology.primary_plan()?, name: name.into() }).await?,
+        _ => vec![],
+    };
+    Ok((set_db_user::State { cluster: cluster.id.clone(), user, change, configure: None }, notes))
+}
+
+pub async fn set(app: &App, by: &Actor, cluster: &Cluster, state: &set_db_user::State, confirm: Option<&str>) -> Result<OperationId> {
+    if state.change == Change::Delete {
+        app::confirmed(confirm, &state.user.name)?;
+    }
+    submit::<SetDbUser>(app, by, cluster, state).await
+}
+
+pub async fn databases(app: &App, cluster: &Cluster) -> Result<Vec<Database>> {
+    app.agent.look(&ListDatabases { plan: serving(app, cluster).await?.primary_plan()? }).await
+}
+
+pub async fn check_new_database(app: &App, cluster: &Cluster, name: &str) -> Result<()> {
+    check_name("name", name)?;
+    if databases(app, cluster).await?.iter().any(|database| database.name == name) {
+        let sentence = format!("the cluster has a database \"{}\" already", shown(name));
+        return Err(Error::conflict(ErrorCode::DatabaseExists, sentence).with_field("name"));
+    }
+    app.agent.look(&CheckDatabase { plan: serving(app, cluster).await?.primary_plan()?, name: name.into() }).await.map(drop)
+}
+
+/// Returns the database, and the users that are limited to it.
+pub async fn removable_database(app: &App, cluster: &Cluster, name: &str) -> Result<(Database, Vec<String>)> {
+    let all = databases(app, cluster).await?;
+    let found = all.iter().find(|database| database.name == name).ok_or_else(|| missing("database", name, all.iter().map(|d| &d.name)))?;
+    if found.default {
+        let sentence = format!("{} is the database in the cluster's connection URL and cannot be deleted", shown(name));
+        return Err(Error::conflict(ErrorCode::DefaultDatabase, sentence));
+    }
+    let users = list(app, cluster).await?.into_iter().filter(|user| user.databases.contains(&found.name));
+    Ok((found.clone(), users.map(|user| user.name).collect()))
+}
+
+pub async fn create_database(app: &App, by: &Actor, cluster: &Cluster, name: &str) -> Result<OperationId> {
+    let state = set_database::State { cluster: cluster.id.clone(), name: name.into(), wanted: true, backup: None, skips_backup: false };
+    submit::<SetDatabase>(app, by, cluster, &state).await
+}
+
+pub async fn delete_database(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    name: &str,
+    skips_backup: bool,
+    confirm: Option<&str>,
+) -> Result<OperationId> {
+    app::confirmed(confirm, name)?;
+    let state = set_database::State { cluster: cluster.id.clone(), name: name.into(), wanted: false, backup: None, skips_backup };
+    submit::<SetDatabase>(app, by, cluster, &state).await
+}
+
+pub async fn slots(app: &App, cluster: &Cluster) -> Result<Vec<ReplicationSlot>> {
+    slots::list(app, &serving(app, cluster).await?).await
+}
+
+pub async fn remove_slot(app: &App, cluster: &Cluster, name: &str, confirm: Option<&str>) -> Result<()> {
+    let all = slots(app, cluster).await?;
+    if all.iter().all(|slot| slot.name != name) {
+        return Err(missing("replication slot", name, all.iter().map(|slot| &slot.name)));
+    }
+    app::confirmed(confirm, name)?;
+    app.agent.look(&RemoveSlot { plan: serving(app, cluster).await?.primary_plan()?, name: name.into() }).await?;
+    slots::forget(app, &cluster.id, name).await
+}

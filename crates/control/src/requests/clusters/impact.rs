@@ -1,0 +1,68 @@
+//! Estimates the impact of an operation: closed connections, bytes to copy, remaining replicas.
+
+use crate::{
+    App,
+    requests::nodes,
+    state::{clusters::topology::Topology, monitoring::probe},
+};
+use mainstay_model::{ClusterId, NodeId, Result, backup::BackupStatus, cluster::Cluster, group::Group, route::RouteStatus};
+use mainstay_rpc::verbs::RouteStatuses;
+use mainstay_store as store;
+
+/// A sentence for each group that cannot be backed up after this member is deleted.
+pub async fn broken_groups(app: &App, cluster: &Cluster) -> Result<Vec<String>> {
+    let mut groups = store::groups::list(&mut *app.store.read().await?, &cluster.project).await?;
+    groups.retain(|group| group.members.contains(&cluster.id));
+    let sentence = |group: &Group| {
+        format!("{} is a member of group {}, which cannot be backed up until you change its members", cluster.name, group.name)
+    };
+    Ok(groups.iter().map(sentence).collect())
+}
+
+/// The sessions of the cluster's endpoints, on all hosts that answer.
+pub async fn route(app: &App, cluster: &ClusterId) -> Option<RouteStatus> {
+    let hosts = app.agent.answering();
+    let mut each =
+        futures::future::join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).look(&RouteStatuses {}))).await.into_iter();
+    let mut all = each.next()?.ok()?.remove(cluster.as_str())?;
+    for statuses in each {
+        let Some(other) = statuses.ok()?.remove(cluster.as_str()) else { continue };
+        all.read_write_sessions += other.read_write_sessions;
+        all.read_only_sessions += other.read_only_sessions;
+        all.peers = all.peers.zip(other.peers).map(|(mut peers, more)| {
+            more.into_iter().for_each(|(peer, sessions)| *peers.entry(peer).or_default() += sessions);
+            peers
+        });
+    }
+    Some(all)
+}
+
+/// Open connections on both endpoints, or only on the one for writes.
+pub async fn sessions(app: &App, cluster: &ClusterId, writers_only: bool) -> Option<u64> {
+    let status = route(app, cluster).await?;
+    Some(status.read_write_sessions + if writers_only { 0 } else { status.read_only_sessions })
+}
+
+/// How many bytes are copied to build this many replicas.
+pub async fn seed_bytes(app: &App, topology: &Topology, nodes: usize) -> Option<u64> {
+    let primary = topology.primary().ok()?;
+    let usage = nodes::usage(app, &topology.cluster, primary.id.as_str()).await.ok()?;
+    Some(usage.data_bytes * nodes as u64)
+}
+
+/// Connections to these nodes, as their engines count them.
+pub async fn clients(app: &App, topology: &Topology, nodes: &[NodeId]) -> Option<u64> {
+    probe::look(app, topology).await.ok()?;
+    nodes.iter().map(|n| app.observed(n).connections).sum()
+}
+
+/// The number of replicas without this node, in its shard if there are shards.
+pub fn replicas_without(topology: &Topology, node: &NodeId) -> u64 {
+    topology.replicas().filter(|n| &n.id != node && topology.cluster.shard_of(&n.id) == topology.cluster.shard_of(node)).count() as u64
+}
+
+/// The number of backups that can be restored.
+pub async fn restorable(app: &App, cluster: &ClusterId) -> Result<u64> {
+    let all = store::backups::of_cluster(&mut *app.store.read().await?, cluster).await?;
+    Ok(all.iter().filter(|b| b.is_restorable() && b.status != BackupStatus::Deleting).count() as u64)
+}

@@ -1,0 +1,144 @@
+//! The size of a cluster's nodes, and restarts and resizes that wait for a maintenance window.
+
+use crate::{
+    Actor, App,
+    ops::clusters::{configure, resize},
+    plan::{
+        self,
+        clusters::{resize::SizeWish, sizes},
+    },
+    requests::{clusters::settings, submit::submit},
+    state::{
+        clusters::{plans, running, topology::Topology},
+        hosts::{self, engines},
+    },
+};
+use mainstay_model::{
+    Error, ErrorCode, HostId, OperationId, Result,
+    cluster::{Cluster, Maintenance, NodeSize},
+    engine::{RecommendedSetting, Tuning},
+    size_plan::SizePlan,
+    timing::Window,
+};
+use mainstay_rpc::verbs::{CheckSize, Measure};
+use mainstay_store as store;
+use std::collections::BTreeMap;
+
+pub struct Planned {
+    pub size: SizePlan,
+    /// `name=value` of the settings that change, for people.
+    pub changes: String,
+    pub needs_restart: bool,
+    pub is_single: bool,
+    pub warnings: Vec<String>,
+    state: resize::State,
+}
+
+pub async fn choose(app: &App, cluster: &Cluster, wish: &SizeWish) -> Result<SizePlan> {
+    running(cluster)?;
+    wish.choose(plans::offered(app).await?.plans, cluster.setup.plan.as_ref())
+}
+
+/// An error unless the hosts have room for the size, and the size has room for the data.
+pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planned> {
+    running(cluster)?;
+    let topology = Topology::load(app, &cluster.id).await?;
+    let on: Vec<Option<HostId>> = topology.nodes.iter().map(|node| node.host.clone()).collect();
+    let others = topology.nodes.iter().filter(|node| cluster.setup.node_sizes.contains_key(&node.id));
+    let mut warnings: Vec<_> = others.map(|node| format!("{} has a size of its own now, and gets the new one too", node.name)).collect();
+    for host in hosts::all(app).await?.iter().filter(|host| !size.shared && on.contains(&host.key())) {
+        let facts = app.agent.on(host.key().as_ref()).look(&Measure { nodes: vec![], with_traffic: false }).await?.host;
+        let Some(facts) = facts else { continue };
+        if let Some(why) = sizes::lacks(&size, &facts) {
+            let sentence = format!("host {} is too small: a node of this size {why}; choose a smaller size", host.name);
+            return Err(Error::invalid("plan", sentence).with_code(ErrorCode::MachineTooSmall));
+        }
+        warnings.extend(sizes::together(&size, on.iter().filter(|other| **other == host.key()).count() as u32, &facts));
+    }
+    let (mut settings, mut reasons) = (cluster.settings.clone(), cluster.setup.reasons.clone());
+    for (name, recommended) in changes(app, cluster, &size, &on).await? {
+        settings.remove(&name);
+        reasons.remove(&name);
+        if let Some(RecommendedSetting { value, reason, .. }) = recommended {
+            settings.insert(name.clone(), value);
+            reasons.insert(name, reason);
+        }
+    }
+    check(app, &topology, &size, &settings).await?;
+    let parameters = engines::get(app, &cluster.engine).await?.parameters;
+    let differs = |name: &String| topology.nodes.iter().any(|node| cluster.settings_of(&node.id).get(name) != settings.get(name));
+    let needs_restart = parameters.iter().any(|p| p.needs_restart && differs(&p.name)) || !settings::waiting(app, cluster).is_empty();
+    let tuning = |settings: &BTreeMap<String, String>| Tuning { settings: settings.clone(), server_defaults: false };
+    let changes = tuning(&settings).changes_from(&tuning(&cluster.settings));
+    let state = resize::State {
+        cluster: cluster.id.clone(),
+        size: Some(size.clone()).filter(|size| !size.shared),
+        configure: configure::State { settings, reasons: Some(reasons), ..configure::State::of(cluster) },
+        configured_before: configure::State { reasons: Some(cluster.setup.reasons.clone()), ..configure::State::of(cluster) },
+        size_before: None,
+        node_sizes_before: BTreeMap::new(),
+        maintenance_before: None,
+        primary_before: None,
+        restart_needed: false,
+    };
+    Ok(Planned { size, changes, needs_restart, is_single: on.len() == 1, warnings, state })
+}
+
+async fn changes(
+    app: &App,
+    cluster: &Cluster,
+    size: &SizePlan,
+    on: &[Option<HostId>],
+) -> Result<BTreeMap<String, Option<RecommendedSetting>>> {
+    let (engine, version) = (cluster.engine.as_str(), cluster.version.as_str());
+    let old = settings::recommended(app, (engine, version, cluster.setup.plan.as_ref()), on, false).await?;
+    let new = settings::recommended(app, (engine, version, Some(size).filter(|size| !size.shared)), on, false).await?;
+    Ok(plan::clusters::resize::changes(cluster, &old, &new))
+}
+
+async fn check(app: &App, topology: &Topology, size: &SizePlan, settings: &BTreeMap<String, String>) -> Result<()> {
+    let plan = mainstay_drivers::engine::NodePlan { settings: settings.clone(), ..topology.primary_plan()? };
+    if size.shared { Ok(()) } else { app.agent.look(&CheckSize { plan, size: size.clone() }).await.map(drop) }
+}
+
+pub async fn resize(app: &App, by: &Actor, cluster: &Cluster, planned: Planned) -> Result<OperationId> {
+    submit::<resize::Resize>(app, by, cluster, &planned.state).await
+}
+
+/// For one more node. `None` if it is like the others.
+pub async fn of_new_node(app: &App, cluster: &Cluster, wish: &SizeWish) -> Result<Option<NodeSize>> {
+    if wish.is_empty() {
+        return Ok(None);
+    }
+    of_size(app, cluster, choose(app, cluster, wish).await?).await.map(Some)
+}
+
+pub(crate) async fn of_size(app: &App, cluster: &Cluster, size: SizePlan) -> Result<NodeSize> {
+    let topology = Topology::load(app, &cluster.id).await?;
+    let shared = engines::facts(app, &cluster.engine).await?.map(|facts| facts.shared_settings).unwrap_or_default();
+    let own =
+        changes(app, cluster, &size, &[topology.primary()?.host.clone()]).await?.into_iter().filter(|(name, _)| !shared.contains(name));
+    let own = NodeSize { plan: size, settings: own.map(|(name, recommended)| (name, recommended.map(|r| r.value))).collect() };
+    let (mut with_node, node) = (cluster.clone(), mainstay_model::NodeId::new());
+    with_node.setup.node_sizes.insert(node.clone(), own.clone());
+    check(app, &topology, &own.plan, &with_node.settings_of(&node)).await.map(|()| own)
+}
+
+/// Replaces what was planned before. Without a size it is a restart.
+pub async fn plan_maintenance(app: &App, by: &Actor, cluster: &Cluster, window: Window, size: Option<SizePlan>) -> Result<()> {
+    running(cluster)?;
+    set_maintenance(app, cluster, Some(Maintenance { window, size, requested_by: by.name.clone(), problem: None })).await
+}
+
+pub async fn cancel_maintenance(app: &App, cluster: &Cluster) -> Result<()> {
+    match cluster.setup.maintenance {
+        Some(_) => set_maintenance(app, cluster, None).await,
+        None => Err(Error::conflict(ErrorCode::NothingPlanned, format!("cluster {} has no planned restart or resize", cluster.name))),
+    }
+}
+
+pub(crate) async fn set_maintenance(app: &App, cluster: &Cluster, maintenance: Option<Maintenance>) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    resize::change(&mut tx, &cluster.id, |setup| setup.maintenance = maintenance).await?;
+    store::commit(tx).await
+}

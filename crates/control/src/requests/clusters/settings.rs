@@ -1,0 +1,183 @@
+//! Settings of a cluster: check, change and show them.
+
+use crate::{
+    Actor, App,
+    ops::{clusters::configure, submit},
+    plan,
+    state::{
+        self,
+        clusters::{running, topology::Topology, unchanged, unlogged},
+        hosts::engines,
+        monitoring::probe,
+    },
+};
+use mainstay_model::{
+    ErrorCode, HostId, OperationId, Result,
+    cluster::{Cluster, Wanted},
+    engine::{Parameter, RecommendedSetting, WaitingSetting},
+    size_plan::SizePlan,
+};
+use mainstay_operations::{Lock, Operation, Status, Submit};
+use mainstay_rpc::verbs::{CheckSettings, RecommendSettings, ShowSettings};
+use mainstay_store as store;
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
+
+type Settings = BTreeMap<String, String>;
+
+/// The requested changes.
+#[derive(Debug, Clone, Default)]
+pub struct Change {
+    /// `None` resets the setting to its default.
+    pub settings: BTreeMap<String, Option<String>>,
+    /// Whether all other settings get the values recommended for the machine.
+    pub recommended: bool,
+}
+
+/// The settings of a cluster with their state.
+#[derive(Debug, Clone)]
+pub struct View {
+    pub parameters: Vec<Parameter>,
+    /// The primary's current values; empty if it does not respond.
+    pub in_force: Settings,
+    pub waiting: Vec<WaitingSetting>,
+    /// Recommendations that differ from the current values.
+    pub recommended: Vec<RecommendedSetting>,
+}
+
+pub async fn view(app: &App, cluster: &Cluster) -> Result<View> {
+    let parameters = engines::get(app, &cluster.engine).await?.parameters;
+    let mut in_force = Settings::new();
+    if cluster.wanted == Wanted::Running {
+        let topology = Topology::load(app, &cluster.id).await?;
+        probe::look(app, &topology).await?;
+        if let Ok(plan) = topology.primary_plan() {
+            let shown = tokio::time::timeout(unlogged::ANSWERS, app.agent.look(&ShowSettings { plan })).await;
+            in_force = shown.ok().and_then(Result::ok).unwrap_or_default();
+        }
+    }
+    let mut recommended = recommended_for(app, cluster).await?;
+    recommended.retain(|r| cluster.settings.get(&r.name) != Some(&r.value));
+    Ok(View { parameters, in_force, waiting: waiting(app, cluster), recommended })
+}
+
+/// Settings that wait for a restart, by the last probe of the primary.
+pub fn waiting(app: &App, cluster: &Cluster) -> Vec<WaitingSetting> {
+    cluster.primary.iter().flat_map(|primary| app.observed(primary).waiting).collect()
+}
+
+/// Recommendations for nodes of this plan, or without one for the smallest of their hosts. With `are_new`, the nodes have no rows yet.
+pub async fn recommended(
+    app: &App,
+    (engine, version, plan): (&str, &str, Option<&SizePlan>),
+    hosts: &[Option<HostId>],
+    are_new: bool,
+) -> Result<Vec<RecommendedSetting>> {
+    let host = crate::state::hosts::smallest(app, hosts).await?;
+    let there = {
+        let mut conn = app.store.read().await?;
+        let alive: BTreeSet<_> = store::clusters::all_alive(&mut conn).await?.into_iter().map(|c| c.id).collect();
+        store::nodes::all(&mut conn).await?.iter().filter(|n| alive.contains(&n.cluster) && n.host == host).count()
+    };
+    let nodes = u32::try_from(there + hosts.iter().filter(|other| are_new && **other == host).count()).unwrap_or(u32::MAX);
+    app.agent
+        .on(host.as_ref())
+        .look(&RecommendSettings { engine: engine.into(), version: version.into(), nodes, plan: plan.cloned() })
+        .await
+}
+
+async fn recommended_for(app: &App, cluster: &Cluster) -> Result<Vec<RecommendedSetting>> {
+    recommended(app, (&cluster.engine, &cluster.version, cluster.setup.plan.as_ref()), &hosts_of(app, cluster).await?, false).await
+}
+
+async fn hosts_of(app: &App, cluster: &Cluster) -> Result<Vec<Option<HostId>>> {
+    Ok(store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?.into_iter().map(|node| node.host).collect())
+}
+
+/// An error if the smallest of the hosts does not have the resources for these settings.
+pub async fn check(app: &App, (engine, version): (&str, &str), hosts: &[Option<HostId>], all: &Settings, changed: &Settings) -> Result<()> {
+    let changed = changed.keys().cloned().collect();
+    let verb = CheckSettings { engine: engine.into(), version: version.into(), settings: all.clone(), changed };
+    app.agent.on(crate::state::hosts::smallest(app, hosts).await?.as_ref()).look(&verb).await.map(drop)
+}
+
+/// How the values without a unit are read.
+pub async fn assumed_units(app: &App, engine: &str, settings: &Settings) -> Result<Vec<String>> {
+    Ok(plan::clusters::settings::assumed_units(&engines::get(app, engine).await?.parameters, settings))
+}
+
+/// The settings after the change.
+pub async fn planned(app: &App, cluster: &Cluster, change: &Change) -> Result<configure::State> {
+    running(cluster)?;
+    let engine = engines::get(app, &cluster.engine).await?;
+    let mut reasons = cluster.setup.reasons.clone();
+    let mut changes = change.settings.clone();
+    reasons.retain(|name, _| !changes.contains_key(name));
+    if change.recommended {
+        for r in recommended_for(app, cluster).await? {
+            if let Entry::Vacant(free) = changes.entry(r.name) {
+                reasons.insert(free.key().clone(), r.reason);
+                free.insert(Some(r.value));
+            }
+        }
+    }
+    let mut settings = cluster.settings.clone();
+    settings.retain(|name, _| !changes.contains_key(name));
+    let set = changes.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let set = plan::clusters::settings::read(&engine, &set)?;
+    settings.extend(set.clone());
+    check(app, (&cluster.engine, &cluster.version), &hosts_of(app, cluster).await?, &settings, &set).await?;
+    let server_defaults = change.recommended.then_some(true);
+    Ok(configure::State { settings, server_defaults, reasons: Some(reasons), ..configure::State::of(cluster) })
+}
+
+/// What the planned settings would do to the data. Settings can also be changed while the primary does not answer.
+pub async fn data_warnings(app: &App, planned: &configure::State) -> Vec<String> {
+    let asking = state::clusters::settings::data_warnings(app, &planned.cluster, &planned.settings);
+    tokio::time::timeout(unlogged::ANSWERS, asking).await.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+pub async fn change(app: &App, by: &Actor, cluster: &Cluster, change: &Change) -> Result<OperationId> {
+    let state = planned(app, cluster, change).await?;
+    let submission = |lock| submit::submission::<configure::Configure>(&state, Some(submit::subject(cluster)), lock, &by.name);
+    let submitted = submit(app, cluster, submission(configure::Configure::LOCK)?).await;
+    let is_held = submitted.as_ref().is_err_and(|e| e.code == ErrorCode::OperationInProgress);
+    if is_held && start_is_stuck(app, cluster).await? {
+        // Wrong settings may be the reason why it is stuck, and nothing else works on the nodes.
+        return submit(app, cluster, submission(Lock::None)?).await;
+    }
+    submitted
+}
+
+async fn submit(app: &App, cluster: &Cluster, submission: Submit) -> Result<OperationId> {
+    let mut tx = app.store.begin_write().await?;
+    let operation = app.runner.submit_in(&mut tx, submission).await?;
+    unchanged(&mut tx, cluster).await?;
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok(operation)
+}
+
+/// Whether the cluster is locked only by a start that is stuck.
+async fn start_is_stuck(app: &App, cluster: &Cluster) -> Result<bool> {
+    const STARTS: [&str; 3] = ["restart_cluster", "restart_node", "start_cluster"];
+    let key = cluster.id.as_str();
+    let Some(holder) = app.runner.holder(key).await?.filter(|h| STARTS.contains(&h.kind.as_str())) else { return Ok(false) };
+    let stuck = mainstay_operations::Filter { cluster_key: Some(key.into()), status: Some(Status::Stuck), ..Default::default() };
+    let stuck = app.runner.list(stuck, None, 10).await?.items;
+    Ok(stuck.iter().any(|o| o.id == holder.id || o.parent.as_ref() == Some(&holder.id)))
+}
+
+/// Warnings about the settings, each with what to do.
+pub fn notes(cluster: &Cluster, waiting: &[WaitingSetting]) -> Vec<String> {
+    let restart = format!("mainstay cluster restart {}", cluster.name);
+    let wait = |w: &WaitingSetting| {
+        let now = match w.in_force.as_str() {
+            "" | "none" if w.name == mainstay_model::engine::PRELOAD => "not loaded yet".into(),
+            "" => "not set now".into(),
+            value => format!("{value} now"),
+        };
+        format!("{}={} needs a restart to take effect ({now}): {restart}", w.name, w.value)
+    };
+    let refused = cluster.setup.refused.as_ref().map(|refused| state::clusters::settings::refusal(cluster, refused));
+    refused.into_iter().chain(waiting.iter().map(wait)).collect()
+}

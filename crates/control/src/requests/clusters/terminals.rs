@@ -1,0 +1,110 @@
+//! Terminals: limits, and the connection to the agent.
+//!
+//! Input and output are neither stored nor logged. Dropping a terminal ends it: the agent notices, cancels the
+//! statement and closes the connection.
+
+use crate::{
+    Actor, App,
+    app::terminals::Seat,
+    requests::nodes,
+    state::{
+        clusters::{self, topology::Topology},
+        hosts::engines,
+    },
+};
+use futures::StreamExt;
+use mainstay_model::{
+    Error, ErrorCode, Result,
+    cluster::Cluster,
+    console::{ConsoleOpened, ConsoleSaid},
+    node::Node,
+};
+use mainstay_rpc::{
+    Chunks,
+    verbs::{InterruptConsole, OpenConsole, TellConsole},
+};
+
+/// An open terminal.
+pub struct Terminal {
+    pub opened: ConsoleOpened,
+    said: Chunks,
+    pub line: Line,
+    _seat: Seat,
+}
+
+/// Sends input to a terminal.
+#[derive(Clone)]
+pub struct Line {
+    agent: mainstay_rpc::Agent,
+    console: String,
+}
+
+/// The node to open a terminal on, or why that is not possible.
+pub async fn check(app: &App, cluster: &Cluster, node: &str) -> Result<(Topology, Node)> {
+    let topology = Topology::load(app, &cluster.id).await?;
+    let node = nodes::find(&topology, node)?.clone();
+    clusters::running(cluster)?;
+    let engine = engines::get(app, &cluster.engine).await?;
+    if !engine.capabilities.iter().any(|c| c == "terminal") {
+        return Err(Error::conflict(ErrorCode::NoTerminal, format!("{} does not support terminals", engine.title)));
+    }
+    Ok((topology, node))
+}
+
+/// How a client uses its terminal.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Use {
+    /// Statements that delete a table or more need a confirmation.
+    pub asks: bool,
+    /// Results are sent in full.
+    pub full: bool,
+}
+
+/// Returns when the engine has accepted the login.
+pub async fn open(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    node: &str,
+    database: Option<&str>,
+    Use { asks, full }: Use,
+) -> Result<Terminal> {
+    let (topology, node) = check(app, cluster, node).await?;
+    let seat = app.terminals.take(&by.name, &node)?;
+    let mut plan = topology.plan(&node)?;
+    if let Some(database) = database {
+        mainstay_model::db_user::check_name("database", database)?;
+        let unnamed = || Error::invalid("database", "this engine has no named databases; use SELECT in the terminal");
+        *plan.accounts.user.database.as_mut().ok_or_else(unnamed)? = database.into();
+    }
+    let mut said = app.agent.chunks(&OpenConsole { plan, console: seat.id.clone(), asks, full }).await?;
+    let ConsoleSaid::Opened(opened) = next(&mut said).await?.ok_or_else(silent)? else { return Err(silent()) };
+    let line = Line { agent: app.agent.agent(node.host.as_ref())?, console: seat.id.clone() };
+    Ok(Terminal { opened, said, line, _seat: seat })
+}
+
+fn silent() -> Error {
+    Error::unavailable(ErrorCode::EngineUnreachable, "the console closed before it was ready")
+}
+
+async fn next(said: &mut Chunks) -> Result<Option<ConsoleSaid>> {
+    let Some(chunk) = said.next().await else { return Ok(None) };
+    serde_json::from_slice(&chunk?).map(Some).map_err(|e| Error::internal(format!("the console's answer is not readable: {e}")))
+}
+
+impl Terminal {
+    /// The next output; `None` when the terminal has ended.
+    pub async fn next(&mut self) -> Result<Option<ConsoleSaid>> {
+        next(&mut self.said).await
+    }
+}
+
+impl Line {
+    pub async fn tell(&self, line: String) -> Result<()> {
+        self.agent.look(&TellConsole { console: self.console.clone(), line }).await.map(drop)
+    }
+
+    pub async fn interrupt(&self) -> Result<()> {
+        self.agent.look(&InterruptConsole { console: self.console.clone() }).await.map(drop)
+    }
+}

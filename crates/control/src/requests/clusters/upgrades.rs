@@ -1,0 +1,221 @@
+//! Upgrades of clusters: what they would do, and their start.
+
+use crate::{
+    Actor, App,
+    ops::clusters::upgrade::{major, minor, rehearse, release_of, undo},
+    requests::submit::{submit, submit_to, submit_with},
+    state::{
+        clusters::{running, topology::Topology},
+        hosts::{builds, engines},
+    },
+};
+use mainstay_drivers::upgrade::{UpgradePlan, order, same_series};
+use mainstay_model::{
+    Error, ErrorCode, NodeId, OperationId, Result,
+    backup::Backup,
+    build::{OTHER_VERSIONS, Wanted, is_pinned, plain, summary},
+    cluster::{Cluster, PreviousVersion, Release},
+    engine::EngineEntry,
+    error::shown,
+    schedule::Window,
+};
+use mainstay_operations::{Filter, Lock, Operation, Status};
+use mainstay_rpc::verbs::PlanUpgrade;
+use mainstay_store as store;
+
+/// An upgrade that was checked.
+#[derive(Debug, Clone)]
+pub struct Planned {
+    pub to: Release,
+    pub warnings: Vec<String>,
+    pub how: How,
+}
+
+#[derive(Debug, Clone)]
+pub enum How {
+    /// The nodes restart one by one.
+    Restart,
+    /// A copy of the data is upgraded, after a rehearsal with this backup.
+    Copy { node: NodeId, backup: Box<Backup> },
+}
+
+/// `version` may be only the beginning of one. `None` is the newest version that serves the same data.
+pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result<Planned> {
+    running(cluster)?;
+    let topology = Topology::load(app, &cluster.id).await?;
+    let node = topology.primary()?.id.clone();
+    let found = target(app, &topology, version).await?;
+    if found.version == cluster.version {
+        return Err(same_version(cluster, &engines::get(app, &cluster.engine).await?));
+    }
+    let how = match found.restart_only {
+        true => How::Restart,
+        false => How::Copy { node, backup: Box::new(newest_backup(app, cluster).await?) },
+    };
+    Ok(Planned { to: Release { version: found.version, settings: found.settings }, warnings: found.warnings, how })
+}
+
+/// A cluster that runs on packages stays with packages wherever one matches.
+async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<UpgradePlan> {
+    let (cluster, plan) = (&topology.cluster, topology.primary_plan()?);
+    let ask = |version: Option<&str>| PlanUpgrade { plan: plan.clone(), version: version.map(Into::into) };
+    if !is_pinned(&cluster.version) && !typed.is_some_and(|typed| typed.contains('+')) {
+        match app.agent.look(&ask(typed)).await {
+            Err(e) if e.code == ErrorCode::EngineNotInstalled && typed.is_some() => {}
+            found => return found,
+        }
+    }
+    let entry = engines::get(app, &cluster.engine).await?;
+    let Some(version) = crate::plan::hosts::builds::for_upgrade(&entry, &cluster.version, typed) else {
+        if typed.is_some_and(|typed| typed.contains('+')) {
+            return Err(no_build(&entry, cluster, typed));
+        }
+        return app.agent.look(&ask(typed.or(Some(&cluster.version)))).await.map_err(|e| match e.code {
+            ErrorCode::EngineNotInstalled if !entry.builds.is_empty() => Error { message: no_build(&entry, cluster, typed).message, ..e },
+            _ => e,
+        });
+    };
+    if order(&version, &cluster.version).is_lt() {
+        let (to, from) = (plain(&version), plain(&cluster.version));
+        return Err(Error::invalid("to", format!("version {to} is older than {from}; only an upgrade can be undone")));
+    }
+    // Checked before the download that it would waste.
+    if engines::facts(app, &cluster.engine).await?.is_some_and(|facts| !same_series(&cluster.version, &version, facts.series_numbers)) {
+        newest_backup(app, cluster).await?;
+    }
+    builds::require(app, &version, &Vec::from_iter(topology.primary_first().map(|node| node.host.clone()))).await?;
+    app.agent.look(&ask(Some(&version))).await
+}
+
+fn no_build(entry: &EngineEntry, cluster: &Cluster, typed: Option<&str>) -> Error {
+    let Wanted { version, tags } = Wanted::parse(typed.unwrap_or_default());
+    let version = if version.is_empty() { cluster.version.split('.').next().unwrap_or_default() } else { &version };
+    let with = if tags.is_empty() { String::new() } else { format!(" with {}", shown(&tags.join(", "))) };
+    let hint = match entry.builds.is_empty() {
+        true => entry.install_hint.clone(),
+        false => format!("with --to you can choose from {}; a cluster keeps its extensions, and {OTHER_VERSIONS}", summary(&entry.builds)),
+    };
+    Error::invalid("to", format!("{} {}{with} is not installed, and Mainstay has no such build; {hint}", entry.title, shown(version)))
+}
+
+fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
+    let (name, has) = (&cluster.name, plain(&cluster.version));
+    let extensions = entry.builds.iter().find(|build| build.pinned() == cluster.version).map(|build| build.extensions.join(" and "));
+    let with = extensions.filter(|names| !names.is_empty()).map(|names| format!(" with {names}")).unwrap_or_default();
+    let mut installed = entry.plain_versions();
+    installed.extend(entry.builds.iter().map(|build| build.version.clone()));
+    installed.sort_by(|a, b| order(b, a));
+    installed.dedup();
+    let newer: Vec<_> = installed.iter().filter(|version| order(version, has).is_gt()).map(|version| format!("`--to {version}`")).collect();
+    let sentence = match newer.is_empty() {
+        true => format!("cluster {name} already has version {has}{with}, and no newer one is installed"),
+        false => format!("cluster {name} has version {has}{with}; to upgrade, choose a newer one: {}", newer.join(" or ")),
+    };
+    Error::conflict(ErrorCode::SameVersion, sentence)
+}
+
+async fn newest_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
+    let name = &cluster.name;
+    let sentence = format!("an upgrade is rehearsed with a backup, and {name} has none; run `mainstay backup create {name}` first");
+    let good = store::backups::last_good(&mut *app.store.read().await?, &cluster.id).await?;
+    good.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, sentence))
+}
+
+/// With `rehearse` the upgrade is first tried with the backup. Other work on the cluster goes on meanwhile.
+pub async fn upgrade(app: &App, by: &Actor, cluster: &Cluster, planned: Planned, rehearse: bool) -> Result<OperationId> {
+    let (id, from, to) = (cluster.id.clone(), release_of(cluster), planned.to);
+    match planned.how {
+        How::Restart => submit::<minor::UpdateCluster>(app, by, cluster, &minor::State { cluster: id, from, to }).await,
+        How::Copy { node, backup } => {
+            refuse_second(app, cluster).await?;
+            let rehearsal = rehearse.then(|| rehearse::State::new(&id, &backup.id, &to));
+            let (away_from, away_until, warnings, backup) = (None, None, planned.warnings, None);
+            let lock = if rehearse { Lock::None } else { major::UpgradeCluster::LOCK };
+            let state = major::State { cluster: id, node, from, to, rehearsal, away_from, away_until, warnings, broken: vec![], backup };
+            submit_with::<major::UpgradeCluster>(app, by, cluster, &state, lock).await
+        }
+    }
+}
+
+/// A second one would rehearse for nothing.
+async fn refuse_second(app: &App, cluster: &Cluster) -> Result<()> {
+    let kind = Some(major::UpgradeCluster::KIND.into());
+    let others = Filter { kind, cluster_key: Some(cluster.id.to_string()), active_only: true, ..Filter::default() };
+    match app.runner.list(others, None, 10).await?.items.iter().find(|other| other.status != Status::Stuck) {
+        None => Ok(()),
+        Some(other) => {
+            let sentence = format!("cluster {} is already being upgraded ({}); wait for that, or cancel it", cluster.name, other.id);
+            Err(Error::conflict(ErrorCode::OperationInProgress, sentence).with_operation(other.id.as_str()))
+        }
+    }
+}
+
+/// Only the rehearsal. If that succeeds, the cluster is upgraded in the next `window`. A minor version needs neither.
+pub async fn rehearse(app: &App, by: &Actor, cluster: &Cluster, planned: &Planned, window: Option<Window>) -> Result<OperationId> {
+    let How::Copy { backup, .. } = &planned.how else { return Err(nothing_to_rehearse(&planned.to)) };
+    let state = rehearse::State { window, ..rehearse::State::new(&cluster.id, &backup.id, &planned.to) };
+    submit::<rehearse::RehearseUpgrade>(app, by, cluster, &state).await
+}
+
+pub fn nothing_to_rehearse(to: &Release) -> Error {
+    let sentence = format!("version {} uses the same data, so a restart is enough: upgrade without a rehearsal or a window", to.version);
+    Error::conflict(ErrorCode::NothingToRehearse, sentence)
+}
+
+/// The upgrade that waits for its window does not start any more.
+pub async fn cancel(app: &App, cluster: &Cluster) -> Result<()> {
+    if cluster.setup.planned_upgrade.is_none() {
+        return Err(Error::conflict(ErrorCode::NothingPlanned, format!("no upgrade of cluster {} waits for its window", cluster.name)));
+    }
+    let mut tx = app.store.begin_write().await?;
+    let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
+    row.setup.planned_upgrade = None;
+    store::clusters::update(&mut tx, &row).await?;
+    store::commit(tx).await
+}
+
+/// What an undo would return to, or why there is nothing.
+pub async fn undoable(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
+    running(cluster)?;
+    let missing = || {
+        let sentence = format!(
+            "cluster {} has no upgrade that can be undone: one that only restarts the nodes cannot, and others only for 3 days",
+            cluster.name
+        );
+        Error::conflict(ErrorCode::NothingToUndo, sentence)
+    };
+    let previous = cluster.setup.previous_version.clone().ok_or_else(missing)?;
+    if cluster.primary.as_ref() != Some(&previous.node) && !cluster.is_multi_primary() {
+        return Err(Error::conflict(
+            ErrorCode::PrimaryChanged,
+            "another node was promoted after the upgrade; promote the upgraded node first",
+        ));
+    }
+    refuse_missing(app, &cluster.engine, &previous.release.version).await?;
+    Ok(previous)
+}
+
+/// Clients would wait in vain for a version that was removed from the host.
+async fn refuse_missing(app: &App, engine: &str, version: &str) -> Result<()> {
+    if is_pinned(version) {
+        return builds::require(app, version, &[]).await;
+    }
+    let entry = engines::get(app, engine).await?;
+    let needs_same = engines::facts(app, engine).await?.is_some_and(|facts| facts.pinned);
+    let serves = |installed: &String| {
+        installed == version || !needs_same && !is_pinned(installed) && installed.split('.').next() == version.split('.').next()
+    };
+    if entry.versions.iter().any(serves) {
+        return Ok(());
+    }
+    let sentence = format!("{} {version} is no longer installed on this host; {}", entry.title, entry.install_hint);
+    Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence))
+}
+
+pub async fn undo(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
+    let (old, new) = (undoable(app, cluster).await?, release_of(cluster));
+    let returning = crate::state::restores::db_users::returning_from(app, &cluster.id, &cluster.engine, old.since).await?;
+    let state = undo::State { cluster: cluster.id.clone(), returning, old, new, away_from: None, backup: None, warnings: vec![] };
+    let to = Some(&state.old.node).filter(|_| cluster.is_multi_primary());
+    submit_to::<undo::UndoUpgrade>(app, by, cluster, &state, to).await
+}

@@ -1,0 +1,189 @@
+//! Builds of engines: list, install, verify and remove them.
+
+use crate::{
+    Actor, App,
+    ops::{
+        hosts::{
+            install_engine::{self, InstallEngine},
+            remove_engine::{self, RemoveEngine},
+        },
+        submit::{subject_of, submission},
+    },
+    requests,
+    state::hosts::{self, builds, engines},
+};
+use futures::future::join_all;
+use mainstay_model::{
+    Error, ErrorCode, HostId, OperationId, ProjectId, Result,
+    build::{self, EngineBuild},
+    cluster::Cluster,
+    error::shown,
+    fleet::Host,
+};
+use mainstay_operations::{Lock, Operation};
+use mainstay_rpc::{
+    Verb,
+    verbs::{BuildLacks, ImportUpload, ListBuilds, StoreUpload, VerifyBuild, since},
+};
+use mainstay_store as store;
+
+/// How many users of a build an error names.
+const NAMED: usize = 3;
+
+/// A build, and the hosts that have installed it.
+pub struct Placed {
+    pub build: EngineBuild,
+    pub hosts: Vec<Host>,
+    /// Hosts that could not be asked, and why.
+    pub unknown: Vec<(Host, String)>,
+}
+
+/// By name, and newest first. Hosts of a version without builds have none.
+pub async fn list(app: &App) -> Result<Vec<Placed>> {
+    let mut all = hosts::all(app).await?;
+    all.retain(|host| app.agent.require(host.key().as_ref(), since(ListBuilds::NAME)).is_ok());
+    let lists = join_all(all.iter().map(|host| async { app.agent.on(host.key().as_ref()).look(&ListBuilds {}).await })).await;
+    let mut known = builds::known(app).await?;
+    for other in lists.iter().flatten().flatten().filter(|build| build.installed) {
+        if known.iter().all(|build| build.id != other.id) {
+            known.push(EngineBuild { installed: false, ..other.clone() });
+        }
+    }
+    known.sort_by(|a, b| a.name.cmp(&b.name).then(build::order(&b.version, &a.version)));
+    let place = |build: EngineBuild| {
+        let has = |list: &Vec<EngineBuild>| list.iter().any(|found| found.id == build.id && found.installed);
+        let hosts = all.iter().zip(&lists).filter(|(_, list)| list.as_ref().is_ok_and(has)).map(|(host, _)| host.clone()).collect();
+        let unknown =
+            all.iter().zip(&lists).filter_map(|(host, list)| Some((host.clone(), list.as_ref().err()?.message.clone()))).collect();
+        Placed { build, hosts, unknown }
+    };
+    Ok(known.into_iter().map(place).collect())
+}
+
+/// The one build that `spec` means, among those that take space on a host.
+pub async fn resolve(app: &App, spec: &str) -> Result<Placed> {
+    let mut all = list(app).await?;
+    all.retain(|placed| !placed.hosts.is_empty() || placed.build.download_bytes == 0);
+    let builds: Vec<EngineBuild> = all.iter().map(|placed| placed.build.clone()).collect();
+    let found = build::matching(spec, &builds);
+    match (found.len(), all.into_iter().find(|placed| found.contains(&placed.build))) {
+        (1, Some(placed)) => Ok(placed),
+        (0, _) => Err(Error::not_found("installed build", spec)
+            .with_hint("`mainstay engine list --available` shows the builds; packages of the machine are not among them")),
+        _ => {
+            let choices: Vec<String> = found.iter().map(EngineBuild::spec).collect();
+            let labels: Vec<String> = found.iter().map(|build| format!("{} ({})", build.spec(), build.label())).collect();
+            let sentence = format!("{} means several builds; name one of {}", shown(spec), labels.join(", "));
+            Err(Error { choices, ..Error::conflict(ErrorCode::Ambiguous, sentence) })
+        }
+    }
+}
+
+pub struct Install {
+    /// In the order in which they need each other.
+    pub builds: Vec<EngineBuild>,
+    /// Besides the first one.
+    pub hosts: Vec<(HostId, String)>,
+}
+
+pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) -> Result<Install> {
+    if specs.is_empty() {
+        return Err(Error::invalid("engines", "name an engine to install; `mainstay engine list --available` shows the builds"));
+    }
+    let (known, mut install) = (builds::known(app).await?, Install { builds: vec![], hosts: vec![] });
+    for name in host_names {
+        let host = requests::hosts::resolve(app, name).await?;
+        app.agent.require(host.key().as_ref(), since(ListBuilds::NAME))?;
+        app.agent.agent(host.key().as_ref())?;
+        install.hosts.extend(host.key().map(|key| (key, host.name)).filter(|host| !install.hosts.contains(host)));
+    }
+    for spec in specs {
+        let chosen = choose(app, spec, &known).await?;
+        let mut needed = vec![];
+        for host in std::iter::once(None).chain(install.hosts.iter().map(|(key, _)| Some(key))).filter(|_| chosen.download_bytes == 0) {
+            for name in app.agent.on(host).look(&BuildLacks { id: chosen.id.clone() }).await? {
+                let installed: Vec<EngineBuild> = known.iter().filter(|build| build.installed).cloned().collect();
+                needed.push(build::choose(&name, &installed).or_else(|_| build::choose(&name, &known))?);
+            }
+        }
+        for build in needed.into_iter().chain([chosen]) {
+            install.builds.extend(Some(build).filter(|build| !install.builds.contains(build)));
+        }
+    }
+    Ok(install)
+}
+
+/// For an engine without builds, the error says where else it comes from.
+async fn choose(app: &App, spec: &str, known: &[EngineBuild]) -> Result<EngineBuild> {
+    let refusal = match build::choose(spec, known) {
+        Ok(build) => return Ok(build),
+        Err(refusal) => refusal,
+    };
+    match engines::get(app, build::read_spec(spec).0).await {
+        Ok(entry) if entry.builds.is_empty() => {
+            Err(Error::invalid("engines", format!("Mainstay has no build of {} for this host; {}", entry.title, entry.install_hint)))
+        }
+        _ => Err(refusal),
+    }
+}
+
+pub async fn install(app: &App, by: &Actor, project: &ProjectId, install: Install) -> Result<OperationId> {
+    let state =
+        install_engine::State { builds: install.builds.into_iter().map(|build| build.id).collect(), hosts: install.hosts, repaired: 0 };
+    submit::<InstallEngine>(app, by, project, &state).await
+}
+
+async fn submit<O: Operation>(app: &App, by: &Actor, project: &ProjectId, state: &O::State) -> Result<OperationId> {
+    app.runner.submit(submission::<O>(state, Some(subject_of(project, "", "engines")), Lock::None, &by.name)?).await
+}
+
+/// For each host that has the build or may have it: the differences, or why they are unknown.
+pub async fn verify(app: &App, placed: &Placed) -> Vec<(Host, Result<Vec<String>, String>)> {
+    let verb = VerifyBuild { id: placed.build.id.clone() };
+    let check = |host: &Host| {
+        let (host, verb) = (host.clone(), &verb);
+        async move {
+            let found = app.agent.on(host.key().as_ref()).look(verb).await;
+            (host, found.map_err(|e| e.message))
+        }
+    };
+    let unknown = placed.unknown.iter().map(|(host, why)| (host.clone(), Err(why.clone())));
+    join_all(placed.hosts.iter().map(check)).await.into_iter().chain(unknown).collect()
+}
+
+/// An error while a cluster, the undo of an upgrade, a planned upgrade or a backup needs the build.
+pub async fn refuse_in_use(app: &App, build: &EngineBuild) -> Result<()> {
+    let mut conn = app.store.read().await?;
+    let uses = |version: &String| build::ids(version).contains(&build.id.as_str());
+    let user = |Cluster { name, version, setup, .. }: &Cluster| match () {
+        () if uses(version) => Some(format!("cluster {name}")),
+        () if setup.previous_version.as_ref().is_some_and(|old| uses(&old.release.version)) => {
+            Some(format!("the undo of the upgrade of {name}"))
+        }
+        () => setup.planned_upgrade.as_ref().filter(|planned| uses(&planned.version)).map(|_| format!("the planned upgrade of {name}")),
+    };
+    let mut users: Vec<String> = store::clusters::all_alive(&mut conn).await?.iter().filter_map(user).collect();
+    let backups = store::backups::made_with(&mut conn, &build.id, 100).await?;
+    users.extend(backups.iter().map(|backup| format!("backup {} of {}", backup.id, backup.cluster_name)));
+    if users.is_empty() {
+        return Ok(());
+    }
+    let more = if users.len() > NAMED { " and more" } else { "" };
+    let sentence = format!("{} cannot be removed; it is needed by {}{more}", build.label(), users[..users.len().min(NAMED)].join(", "));
+    let hint = "upgrade or delete these first; `mainstay cluster delete NAME --now` deletes the backups of a deleted cluster";
+    Err(Error::conflict(ErrorCode::BuildInUse, sentence).with_hint(hint))
+}
+
+pub async fn remove(app: &App, by: &Actor, project: &ProjectId, placed: Placed) -> Result<OperationId> {
+    refuse_in_use(app, &placed.build).await?;
+    let hosts = placed.hosts.into_iter().filter_map(|host| Some((host.key()?, host.name))).collect();
+    submit::<RemoveEngine>(app, by, project, &remove_engine::State { build: placed.build.id, hosts }).await
+}
+
+pub async fn store_upload(app: &App, upload: &str, offset: u64, data: Vec<u8>) -> Result<()> {
+    app.agent.look(&StoreUpload { upload: upload.into(), offset, data }).await.map(drop)
+}
+
+pub async fn import_upload(app: &App, upload: &str) -> Result<Vec<EngineBuild>> {
+    app.agent.look(&ImportUpload { upload: upload.into() }).await
+}

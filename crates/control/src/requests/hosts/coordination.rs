@@ -1,0 +1,131 @@
+//! The etcd that failover between hosts needs.
+
+use crate::{
+    App,
+    state::{hosts, nodes::leaders},
+};
+use mainstay_drivers::install::{Distribution, Packages};
+use mainstay_model::{
+    Error, ErrorCode, Result,
+    leader::{Coordination, DEFAULT_LEASE_MS, LONGEST_LEASE_MS},
+};
+
+/// Hosts of an earlier protocol always go by the default lease.
+const KNOWS_LEASE: u32 = 2;
+
+pub struct View {
+    pub is_available: bool,
+    /// Whether users should do something about it.
+    pub is_unwell: bool,
+    pub sentence: String,
+    /// The one that was set last, also while it is being put in force.
+    pub lease_ms: u64,
+    /// Names of hosts or addresses, and whether etcd answers there; `None` before it was checked.
+    pub members: Vec<(String, Option<bool>)>,
+}
+
+pub async fn show(app: &App) -> Result<View> {
+    let (stored, all) = (leaders::stored(app).await?, hosts::all(app).await?);
+    let name = |id: &mainstay_model::HostId| {
+        all.iter().find(|host| host.id == *id).map_or("a host that was removed".into(), |host| host.name.clone())
+    };
+    let Coordination { etcd, external, .. } = &stored.coordination;
+    let names = etcd.iter().map(name).chain(external.iter().cloned());
+    let members: Vec<_> = names.zip(stored.coordination.members()).map(|(name, id)| (name, app.leaders.answers(&id))).collect();
+    let (is_set_back, doubt, silence) = {
+        let all = app.leaders.etcd.lock();
+        (
+            all.values().any(|etcd| etcd.is_set_back),
+            all.values().filter_map(|etcd| etcd.doubt.clone()).min(),
+            all.values().filter_map(|etcd| etcd.silence.clone()).min(),
+        )
+    };
+    let silent: Vec<&str> = members.iter().filter(|(_, answers)| *answers == Some(false)).map(|(name, _)| name.as_str()).collect();
+    let is_available = !stored.is_rebuilding && members.iter().any(|(_, answers)| *answers == Some(true));
+    let lacks = |host: &&mainstay_model::fleet::Host| app.leaders.etcd.lock().get(&host.id).is_some_and(|etcd| !etcd.is_installed);
+    let lacking: Vec<&str> = all.iter().filter(lacks).map(|host| host.name.as_str()).collect();
+    let mend = match external.is_empty() {
+        true => "if its host is gone for good, remove that host; if only etcd does not start (see agent/etcd.log in the data directory), \
+                 run `mainstay coordination rebuild`"
+            .into(),
+        false => format!("check it, and the flags --etcd… of `mainstay up` (last error: {})", silence.as_deref().unwrap_or("none")),
+    };
+    let sentence = match (&members[..], &silent[..]) {
+        _ if stored.is_rebuilding => {
+            "etcd is being rebuilt, which needs all hosts to answer; until then there is no failover between hosts".into()
+        }
+        ([], _) if app.options.external_etcd.is_some() => "the external etcd is used as soon as there are two hosts and all answer".into(),
+        ([], _) if lacking.is_empty() => format!("failover between hosts needs three hosts; there are {}", all.len()),
+        ([], _) => format!("failover between hosts needs etcd on three hosts; {}", how_to_install(&lacking)),
+        (_, []) if is_available => {
+            doubt.clone().unwrap_or(if external.is_empty() { "etcd runs on three hosts" } else { "the external etcd answers" }.into())
+        }
+        (_, []) => "etcd was not checked yet".into(),
+        _ if is_set_back => {
+            "etcd was set back to older data, so no primary can be replaced or promoted; run `mainstay coordination rebuild`".into()
+        }
+        _ if is_available => format!("etcd does not answer on {}; if another member fails, failover stops; {mend}", silent.join(", ")),
+        _ => format!("etcd has no majority, so no primary can be replaced or promoted. For each member that is down: {mend}"),
+    };
+    let lease_ms = stored.next_lease_ms.unwrap_or(stored.coordination.lease_ms());
+    Ok(View { lease_ms, is_available, is_unwell: stored.is_rebuilding || !silent.is_empty() || doubt.is_some(), sentence, members })
+}
+
+/// It is done in the background. Databases go on meanwhile.
+pub async fn rebuild(app: &App) -> Result<()> {
+    if !leaders::stored(app).await?.coordination.has_etcd() {
+        return Err(Error::conflict(ErrorCode::NoEtcd, show(app).await?.sentence));
+    }
+    require_all_hosts(app)?;
+    leaders::change(app, |stored| stored.is_rebuilding = true).await
+}
+
+/// All hosts must change to it together, so etcd is rebuilt.
+pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
+    let lease_ms = (seconds * 1000.0).round() as u64;
+    if !(DEFAULT_LEASE_MS..=LONGEST_LEASE_MS).contains(&lease_ms) {
+        return Err(Error::invalid("lease_seconds", "the lease must be between 4.5 and 60 seconds"));
+    }
+    let stored = leaders::stored(app).await?;
+    if stored.next_lease_ms.unwrap_or(stored.coordination.lease_ms()) == lease_ms {
+        return Ok(());
+    }
+    require_all_hosts(app)?;
+    for known in app.agent.others() {
+        hosts::look(app, &known).await;
+        app.agent.require(Some(&known.host.id), KNOWS_LEASE)?;
+    }
+    let set = |stored: &mut leaders::Stored| {
+        stored.next_lease_ms = Some(lease_ms);
+        stored.is_rebuilding |= stored.coordination.has_etcd();
+    };
+    leaders::change(app, set).await
+}
+
+/// An error if a host of this protocol would take over before the primary's lease has ended.
+pub(crate) async fn admit(app: &App, protocol: u32) -> Result<()> {
+    let stored = leaders::stored(app).await?;
+    if protocol < KNOWS_LEASE && [stored.next_lease_ms, stored.coordination.lease_ms].iter().flatten().any(|ms| *ms != DEFAULT_LEASE_MS) {
+        return Err(Error::conflict(
+            ErrorCode::HostOutdated,
+            "this version of Mainstay is too old for the lease of the other hosts; upgrade it first",
+        ));
+    }
+    Ok(())
+}
+
+fn require_all_hosts(app: &App) -> Result<()> {
+    for known in app.agent.others() {
+        let hint = "etcd can only be rebuilt with all hosts; remove those that are gone for good";
+        app.agent.agent(Some(&known.host.id)).map_err(|e| Error::conflict(ErrorCode::HostUnreachable, e.message).with_hint(hint))?;
+    }
+    Ok(())
+}
+
+/// Failover works with older versions of etcd than its clusters need.
+fn how_to_install(hosts: &[&str]) -> String {
+    match (Packages { names: "etcd-server", on: Distribution::ALL }).command(Distribution::of_this_machine()) {
+        Some(command) => format!("run `{command}` on {}", hosts.join(", ")),
+        None => format!("download it from etcd.io, and run `mainstay engine install --from FILE --host {}`", hosts.join(",")),
+    }
+}

@@ -1,0 +1,123 @@
+//! Shows and frees what clusters keep on their disks besides their databases.
+
+use crate::{
+    App, app,
+    plan::monitoring::disk_alerts::Tenant,
+    state::{
+        self,
+        clusters::{
+            managed,
+            topology::{Topology, census},
+        },
+        restores::replaced_data,
+    },
+};
+use mainstay_drivers::disk_limits::LimitGoal;
+use mainstay_model::{Error, ErrorCode, HostId, Result, cluster::Cluster, disk::DiskUseKind, node::Node};
+use mainstay_rpc::verbs::{Disk, LimitDiskUse, MeasureDiskUse, NodeUsage};
+use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
+
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Less is not worth cancelling a query or deleting a replication slot.
+const LEAST_BYTES: u64 = 16 << 20;
+
+pub struct DiskUse {
+    pub cluster: String,
+    pub node: String,
+    pub kind: DiskUseKind,
+    pub bytes: u64,
+    /// The command that frees the space, if there is one.
+    pub command: Option<String>,
+}
+
+/// What the project's clusters have on this disk, largest first. `None` if its host does not tell.
+pub async fn on_disk(app: &App, disk: &Disk, tenant: &Tenant) -> Result<Option<Vec<DiskUse>>> {
+    let census = census(app).await?;
+    let mut nodes: Vec<(&Topology, &Node)> = vec![];
+    for (id, _) in &tenant.clusters {
+        let Some(topology) = census.get(id) else { continue };
+        nodes.extend(topology.nodes.iter().filter(|node| disk.nodes.contains(&node.id)).map(|node| (topology, node)));
+    }
+    Ok(tokio::time::timeout(MEASURE_TIMEOUT, measure(app, &nodes)).await.ok().and_then(Result::ok))
+}
+
+/// The nodes are on one host.
+async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>> {
+    let Some((_, first)) = nodes.first() else { return Ok(vec![]) };
+    let verb = MeasureDiskUse { nodes: nodes.iter().map(|(_, node)| node.id.clone()).collect() };
+    let measured = app.agent.on(first.host.as_ref()).look(&verb).await?;
+    let mut all = vec![];
+    for &(topology, node) in nodes {
+        let cluster = topology.cluster.name.as_str();
+        let row = |kind, bytes, command| DiskUse { cluster: cluster.into(), node: node.name.clone(), kind, bytes, command };
+        if node.is_fenced() {
+            let usage = app.agent.look(&NodeUsage { node: node.id.clone() }).await?;
+            all.push(row(DiskUseKind::ReplacedData, usage.data_bytes, Some(format!("mainstay node remove {cluster} {}", node.name))));
+        }
+        let has_slots = app.engine_can(&topology.cluster.engine, "slots").await?;
+        for found in measured.iter().filter(|found| found.node == node.id) {
+            let command = match found.kind {
+                // They are a part of its data.
+                DiskUseKind::Log | DiskUseKind::TemporaryFiles if node.is_fenced() => continue,
+                // The server deletes or reuses all other WAL by itself.
+                DiskUseKind::Log if has_slots => delete_slot_command(app, &topology.cluster),
+                // All of a binary log counts as needed where a consumer may read it.
+                DiskUseKind::Log => (!topology.accounts.has_replication_user()).then(|| format!("mainstay disk free {cluster}")),
+                DiskUseKind::WalBuffer => Some(format!("mainstay cluster pitr off {cluster}")),
+                DiskUseKind::TemporaryFiles if found.bytes < LEAST_BYTES => None,
+                DiskUseKind::TemporaryFiles => Some(format!("mainstay cluster activity {cluster} --cancel SESSION")),
+                DiskUseKind::ReplacedData => Some(format!("mainstay disk free {cluster} --replaced-data")),
+            };
+            all.push(row(found.kind, found.bytes, command));
+        }
+    }
+    all.sort_by_key(|found| Reverse(found.bytes));
+    Ok(all)
+}
+
+/// For the slot that holds the most WAL, unless its consumer is connected.
+fn delete_slot_command(app: &App, cluster: &Cluster) -> Option<String> {
+    let slot = app.slots.get(&cluster.id)?.into_iter().max_by_key(|slot| slot.retained_bytes)?;
+    let is_worth_it = !slot.active && slot.retained_bytes? >= LEAST_BYTES;
+    is_worth_it.then(|| format!("mainstay cluster slots {} --delete {}", cluster.name, slot.name))
+}
+
+/// Deletes the log that nothing needs, and if asked for all replaced data. Returns how many bytes that has freed.
+pub async fn free(app: &App, cluster: &Cluster, with_replaced_data: bool, confirm: Option<&str>) -> Result<u64> {
+    managed(cluster)?;
+    if with_replaced_data {
+        app::confirmed(confirm, cluster.name.as_str())?;
+    }
+    let topology = Topology::load(app, &cluster.id).await?;
+    let hosts: BTreeSet<Option<HostId>> = topology.nodes.iter().map(|node| node.host.clone()).collect();
+    let hosts: Vec<Option<HostId>> = hosts.into_iter().filter(|host| !app.agent.is_silent(host.as_ref())).collect();
+    let before = total_bytes(app, &topology, &hosts).await?;
+    let mut failures: Vec<Error> = vec![];
+    for host in &hosts {
+        let nodes = state::hosts::disk_use::readers(app, &[&topology], host.as_ref()).await?;
+        failures.extend(app.agent.on(host.as_ref()).look(&LimitDiskUse { nodes, goal: LimitGoal::DeleteSpare }).await?.failures);
+    }
+    if with_replaced_data {
+        for replaced in replaced_data::of_cluster(app, cluster).await? {
+            if !replaced.delete(app).await? {
+                let sentence = format!("an operation is running on cluster {}; try again when it has ended", cluster.name);
+                return Err(Error::conflict(ErrorCode::OperationInProgress, sentence));
+            }
+        }
+    }
+    let freed = before.saturating_sub(total_bytes(app, &topology, &hosts).await?);
+    match failures.into_iter().next() {
+        Some(e) => Err(e.context(format!("{} were freed, but a log stays", mainstay_model::amount::about(freed)))),
+        None => Ok(freed),
+    }
+}
+
+async fn total_bytes(app: &App, topology: &Topology, hosts: &[Option<HostId>]) -> Result<u64> {
+    let mut total = 0;
+    for host in hosts {
+        let nodes = topology.nodes.iter().filter(|node| node.host == *host).map(|node| node.id.clone()).collect();
+        let measured = app.agent.on(host.as_ref()).look(&MeasureDiskUse { nodes }).await?;
+        total += measured.iter().map(|found| found.bytes).sum::<u64>();
+    }
+    Ok(total)
+}

@@ -1,0 +1,113 @@
+//! The disks of databases, local storages and Mainstay itself.
+
+use crate::{
+    App,
+    app::{
+        disks::{Known, steady_days_to_full},
+        measures,
+    },
+    plan::{
+        monitoring::disk_alerts::{DiskUsage, Tenant},
+        storages::place,
+    },
+    requests::monitoring::thresholds::AllThresholds,
+    state::clusters::topology::census,
+};
+use mainstay_drivers::storage::Place;
+use mainstay_model::{ProjectId, Result};
+use mainstay_rpc::verbs::{self, Disk, GiveReserve, KeepReserve};
+use mainstay_store::{self as store, storages::StorageRow};
+use std::{collections::HashSet, path::PathBuf};
+
+const SPACE_FOR_REQUEST: u64 = 1 << 20;
+
+/// Asks the agents for all disks. Those of other hosts are named `host:path`.
+pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
+    let census = census(app).await?;
+    let (storages, thresholds) = {
+        let mut conn = app.store.read().await?;
+        (store::storages::all(&mut conn).await?, AllThresholds::read(&mut conn).await?)
+    };
+    let places: Vec<(PathBuf, StorageRow)> = storages.into_iter().filter_map(|row| Some((directory(&row)?, row))).collect();
+    let now = app.now();
+    let mut found = app.agent.look(&verbs::Disks { places: places.iter().map(|(path, _)| path.clone()).collect() }).await?;
+    for known in app.agent.others() {
+        let there = app.agent.on(Some(&known.host.id)).look(&verbs::Disks { places: vec![] }).await.unwrap_or_default();
+        found.extend(there.into_iter().map(|disk| Disk { path: format!("{}:{}", known.host.name, disk.path.display()).into(), ..disk }));
+    }
+    app.disks.note(found, now);
+    let tenants = |disk: &Disk| {
+        let mut all = vec![];
+        let there: HashSet<_> = disk.nodes.iter().collect();
+        for cluster in census.staying().filter(|t| t.nodes.iter().any(|n| there.contains(&n.id))).map(|topology| &topology.cluster) {
+            let held = thresholds.holding(&cluster.project, Some(&cluster.id));
+            let tenant = Tenant::among(&mut all, &cluster.project, &held);
+            tenant.clusters.push((cluster.id.clone(), cluster.name.to_string()));
+        }
+        for (_, row) in places.iter().filter(|(path, _)| disk.places.contains(path)) {
+            let held = thresholds.holding(&row.project, None);
+            Tenant::among(&mut all, &row.project, &held).storages.push(row.name.to_string());
+        }
+        all
+    };
+    let usage = |k: &Known| DiskUsage {
+        tenants: vec![],
+        days_to_full: measures::days_to_full(&k.past),
+        steady_days_to_full: steady_days_to_full(&k.past),
+        is_known: k.at == now,
+        disk: k.disk.clone(),
+    };
+    // Every request for a cluster needs the lock.
+    let all: Vec<DiskUsage> = app.disks.lock().iter().map(usage).collect();
+    Ok(all.into_iter().map(|usage| DiskUsage { tenants: tenants(&usage.disk), ..usage }).collect())
+}
+
+fn directory(row: &StorageRow) -> Option<PathBuf> {
+    match place::place_of(row).ok()? {
+        Place::Local { path } | Place::Snapshot { path } => Some(path),
+        _ => None,
+    }
+}
+
+/// The disks that hold clusters or storages of the project.
+pub async fn of_project(app: &App, project: &ProjectId) -> Result<Vec<(DiskUsage, Tenant)>> {
+    let own = |mut usage: DiskUsage| {
+        let at = usage.tenants.iter().position(|t| &t.project == project)?;
+        let tenant = usage.tenants.swap_remove(at);
+        Some((usage, tenant))
+    };
+    Ok(list(app).await?.into_iter().filter_map(own).collect())
+}
+
+/// Reserves disk space, if there is plenty and none is reserved yet.
+pub(crate) async fn keep_reserve(app: &App) -> Result<()> {
+    for known in app.agent.others() {
+        // One that does not answer has an alert of its own.
+        let _ = app.agent.on(Some(&known.host.id)).look(&KeepReserve {}).await;
+    }
+    app.agent.look(&KeepReserve {}).await.map(drop)
+}
+
+/// Releases this many bytes of the first host's reserved space, or all of it on every host. Returns how many were released.
+pub async fn release(app: &App, bytes: Option<u64>) -> Result<u64> {
+    let mut released = 0;
+    for host in if bytes.is_some() { vec![None] } else { app.agent.answering() } {
+        released += app.agent.on(host.as_ref()).look(&GiveReserve { bytes }).await?.bytes;
+    }
+    Ok(released)
+}
+
+/// Releases enough of the reserved space for Mainstay's database to record one request. `false` if none is left.
+pub async fn release_for_request(app: &App) -> bool {
+    release(app, Some(SPACE_FOR_REQUEST)).await.is_ok_and(|bytes| bytes > 0)
+}
+
+/// The same before a request, if the disk with the first host's reserve had no room for it at the latest measurement.
+pub async fn make_room_for_request(app: &App) {
+    // The disks of other hosts are named `host:path`.
+    let has_no_room = |disk: &Disk| disk.path.is_absolute() && disk.reserve_bytes > 0 && disk.free_bytes < SPACE_FOR_REQUEST;
+    let is_needed = app.disks.lock().iter().any(|known| has_no_room(&known.disk));
+    if is_needed {
+        release_for_request(app).await;
+    }
+}

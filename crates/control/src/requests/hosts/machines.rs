@@ -1,0 +1,230 @@
+//! Machines at providers: order, list and destroy them.
+
+use crate::{
+    Actor, App, app,
+    ops::{
+        hosts::{
+            add_host,
+            destroy_machine::{self, DestroyMachine},
+            machine::{check_labels, check_limit},
+        },
+        submit::{subject_of, submission},
+    },
+    plan,
+    requests::{self, hosts::add},
+    state::{
+        clusters::topology::nodes_on,
+        hosts::{self, providers},
+    },
+};
+use futures::future::join_all;
+use mainstay_drivers::provider::FoundMachine;
+use mainstay_model::{
+    Error, ErrorCode, HostId, Kind, MachineId, NodeId, OperationId, ProjectId, Result,
+    error::shown,
+    fleet::{self, Host},
+    provider::{Account, Machine, MachinePlan, MachineStatus, Price},
+    text::count,
+};
+use mainstay_operations::{Filter, Lock, Operation};
+use mainstay_store as store;
+
+#[derive(Debug, Clone, Default)]
+pub struct Order {
+    pub provider: String,
+    pub region: String,
+    pub plan: String,
+    /// As the user saw it.
+    pub price_per_month: Option<f64>,
+    pub no_etcd: bool,
+}
+
+pub struct Ordered {
+    pub hosts: Vec<add_host::State>,
+    pub plan: MachinePlan,
+    /// What is rented, and its price.
+    pub sentence: String,
+}
+
+/// Everything that can be known before paying. Without a name, the machines get names of their own.
+pub async fn plan(app: &App, order: &Order, machines: usize, name: Option<&str>) -> Result<Ordered> {
+    let account = providers::resolve(app, &order.provider).await?;
+    check_limit(&account, &providers::machines(app).await?, machines)?;
+    hosts::all(app).await?.iter().try_for_each(refuse_private)?;
+    let provider = providers::open(app, &account.id).await?;
+    let (region, plans) = requests::hosts::provider_accounts::plans(app, &account.id, &order.region).await?;
+    let plan =
+        choose(plans, order).map_err(|e| e.with_hint(format!("see `mainstay provider plans {} --region {region}`", account.name)))?;
+    provider.image(&region, &plan.architecture).await?;
+    let names = match name {
+        Some(name) => vec![add::free_name(app, name).await?],
+        None => plan::hosts::machines::names(&account.name, &region, &add::taken_names(app).await?, machines),
+    };
+    let sentence = format!(
+        "{} of the plan {} {} rented from {} in {region}, for {}",
+        count(machines, "machine"),
+        plan.name,
+        if machines == 1 { "is" } else { "are" },
+        account.name,
+        Price::in_words(plan.price.as_ref(), machines)
+    );
+    let host = |name: String| {
+        let (id, host, provider, (requested_at, remote_id, address)) =
+            (MachineId::new(), HostId::new(), account.id.clone(), Default::default());
+        let (plan, region, created_at) = (plan.clone(), region.clone(), app.now());
+        let machine = Machine { id, provider, name, region, plan, host, requested_at, remote_id, address, is_set_up: false, created_at };
+        add_host::State {
+            host: machine.host.clone(),
+            name: machine.name.clone(),
+            region: fleet::word("region", &machine.region).ok(),
+            installs_etcd: add::installs_etcd(app, order.no_etcd),
+            machine: Some(machine),
+            ..Default::default()
+        }
+    };
+    Ok(Ordered { hosts: names.into_iter().map(host).collect(), plan, sentence })
+}
+
+fn refuse_private(host: &Host) -> Result<()> {
+    let way_out = match host.member {
+        _ if host.address.is_some_and(|address| address.is_ipv4() && fleet::is_public(address)) => return Ok(()),
+        None => "start Mainstay once with `mainstay up --host-address IP`",
+        Some(_) => "let it join again with --address IP, or remove it",
+    };
+    let why = format!("a provider's machines must reach host {}, but it has no public IPv4 address; {way_out}", host.name);
+    Err(Error::conflict(ErrorCode::NoHostAddress, why))
+}
+
+fn choose(plans: Vec<MachinePlan>, order: &Order) -> Result<MachinePlan> {
+    let missing = || Error::invalid("plan", format!("there is no plan \"{}\" in this region", shown(&order.plan)));
+    let plan = plans.into_iter().find(|plan| plan.name.eq_ignore_ascii_case(order.plan.trim())).ok_or_else(missing)?;
+    if let Some(why) = &plan.unavailable {
+        return Err(Error::conflict(ErrorCode::SoldOut, format!("the plan {} cannot be chosen: {why}", plan.name)));
+    }
+    if order.price_per_month.is_some_and(|seen| plan.price.as_ref().is_none_or(|price| (price.per_month - seen).abs() >= 0.005)) {
+        let why = format!("the price has changed; the plan {} now costs {}", plan.name, Price::in_words(plan.price.as_ref(), 1));
+        return Err(Error::new(Kind::Stale, ErrorCode::PriceChanged, why));
+    }
+    Ok(plan)
+}
+
+/// A machine that Mainstay has a row of, that the provider lists, or both.
+pub struct MachineView {
+    pub row: Option<Machine>,
+    pub found: Option<FoundMachine>,
+    pub provider: String,
+    pub host: Option<Host>,
+    pub status: MachineStatus,
+    pub reason: Option<String>,
+}
+
+/// Asks the providers now. Returns also why some could not be asked.
+pub async fn list(app: &App, accounts: &[Account]) -> Result<(Vec<MachineView>, Vec<Error>)> {
+    let ask = |id| async move { providers::open(app, id).await?.find(None).await };
+    let answers = join_all(accounts.iter().map(|account| ask(&account.id))).await;
+    let (rows, hosts, mut all) = (providers::machines(app).await?, hosts::all(app).await?, vec![]);
+    let is_adding = adding(app).await?.is_some();
+    for (account, answer) in accounts.iter().zip(&answers) {
+        let listed = answer.as_deref().unwrap_or_default();
+        for row in rows.iter().filter(|row| row.provider == account.id) {
+            let (found, host) = (
+                listed.iter().find(|found| row.is(found.machine.as_ref(), &found.remote_id)),
+                hosts.iter().find(|host| host.id == row.host),
+            );
+            let has_nodes = match host {
+                Some(host) => Some(!nodes_on(app, host).await?.is_empty()),
+                None => None,
+            };
+            let (status, reason) = match answer {
+                Err(e) => (MachineStatus::Unknown, Some(e.message.clone())),
+                Ok(_) => status(row, found, has_nodes, is_adding),
+            };
+            let (row, found, host) = (Some(row.clone()), found.cloned(), host.cloned());
+            all.push(MachineView { row, found, provider: account.name.clone(), host, status, reason });
+        }
+        for found in listed.iter().filter(|found| !rows.iter().any(|row| row.is(found.machine.as_ref(), &found.remote_id))) {
+            let reason = Some("Mainstay has no record of it, and never destroys it; delete it at the provider if it is not needed".into());
+            let (found, provider) = (Some(found.clone()), account.name.clone());
+            all.push(MachineView { row: None, found, provider, host: None, status: MachineStatus::Foreign, reason });
+        }
+    }
+    Ok((all, answers.into_iter().filter_map(Result::err).collect()))
+}
+
+/// An operation that adds a host.
+async fn adding(app: &App) -> Result<Option<OperationId>> {
+    let active = app.runner.list(Filter { active_only: true, ..Filter::default() }, None, 500).await?.items;
+    Ok(active.into_iter().find(|operation| operation.kind == add_host::AddHost::KIND).map(|operation| operation.id))
+}
+
+/// `has_nodes` is `None` without a host.
+fn status(row: &Machine, found: Option<&FoundMachine>, has_nodes: Option<bool>, is_adding: bool) -> (MachineStatus, Option<String>) {
+    let name = &row.name;
+    let way_out = match has_nodes {
+        Some(_) => format!("`mainstay host remove {name} --destroy`"),
+        None => format!("`mainstay provider destroy-machine {name}`"),
+    };
+    let unused = Some(format!("it costs {}; to end that, run {way_out}", row.cost()));
+    match (found, has_nodes) {
+        _ if is_adding && !row.is_set_up => (MachineStatus::Creating, None),
+        (None, _) => (MachineStatus::Missing, Some(format!("it was deleted or lost its labels; to remove its record, run {way_out}"))),
+        (Some(found), Some(has_nodes)) if found.address != row.address => (
+            if has_nodes { MachineStatus::InUse } else { MachineStatus::Idle },
+            Some(format!("it is {} and has another address now; see `mainstay host show {name}`", found.state)),
+        ),
+        (_, Some(true)) => (MachineStatus::InUse, None),
+        (_, Some(false)) => (MachineStatus::Idle, unused),
+        (_, None) => (MachineStatus::NoHost, unused),
+    }
+}
+
+pub async fn resolve(app: &App, id_or_name: &str) -> Result<Machine> {
+    let is_meant = |machine: &Machine| machine.id.as_str() == id_or_name || machine.name.eq_ignore_ascii_case(id_or_name);
+    let hint = "`mainstay provider machines` lists them; Mainstay destroys none that it has no record of";
+    providers::machines(app).await?.into_iter().find(is_meant).ok_or_else(|| Error::not_found("machine", id_or_name).with_hint(hint))
+}
+
+/// An error if the provider cannot be asked, or the machine has lost its labels.
+pub async fn check_destroy(app: &App, machine: &Machine) -> Result<()> {
+    let Some(remote_id) = &machine.remote_id else { return Ok(()) };
+    let found = providers::open(app, &machine.provider).await?.get(&machine.region, remote_id).await?;
+    found.map_or(Ok(()), |found| check_labels(machine, &found))
+}
+
+/// For a machine that is no host.
+pub async fn plan_destroy(app: &App, machine: &Machine) -> Result<()> {
+    if let Some(Host { name, .. }) = hosts::all(app).await?.iter().find(|host| host.id == machine.host) {
+        return Err(Error::conflict(
+            ErrorCode::MachineInUse,
+            format!("this machine is a host; run `mainstay host remove {name} --destroy`"),
+        ));
+    }
+    if let Some(adding) = adding(app).await?.filter(|_| !machine.is_set_up) {
+        let why = format!("a host is being added; wait for {0}, or end it with `mainstay operation cancel {0}`", adding);
+        return Err(Error::conflict(ErrorCode::OperationInProgress, why).with_operation(adding.as_str()));
+    }
+    check_destroy(app, machine).await
+}
+
+pub async fn destroy(app: &App, by: &Actor, project: &ProjectId, machine: &Machine, confirm: Option<&str>) -> Result<OperationId> {
+    app::confirmed(confirm, &machine.name)?;
+    let (state, subject) = (destroy_machine::State { machine: machine.id.clone() }, subject_of(project, "", machine.id.as_str()));
+    app.runner.submit(submission::<DestroyMachine>(&state, Some(subject), Lock::Exclusive, &by.name)?).await
+}
+
+/// A sentence for each rented machine that has no node once these are gone.
+pub async fn left_idle(app: &App, leaving: &[NodeId]) -> Result<Vec<String>> {
+    let machines = providers::machines(app).await?;
+    if machines.is_empty() {
+        return Ok(vec![]);
+    }
+    let (nodes, hosts) = (store::nodes::all(&mut *app.store.read().await?).await?, hosts::all(app).await?);
+    let sentence = |machine: &Machine| {
+        let Host { name, .. } = hosts.iter().find(|host| host.id == machine.host && host.member.is_some())?;
+        let there: Vec<_> = nodes.iter().filter(|node| node.host.as_ref() == Some(&machine.host)).collect();
+        (!there.is_empty() && there.iter().all(|node| leaving.contains(&node.id))).then(|| {
+            format!("host {name} is left without nodes, and costs {} until its machine is destroyed, as by `mainstay host remove {name} --destroy`", machine.cost())
+        })
+    };
+    Ok(machines.iter().filter_map(sentence).collect())
+}

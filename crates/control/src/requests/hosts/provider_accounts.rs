@@ -1,0 +1,172 @@
+//! Providers: add, change, check and remove them.
+
+use crate::{
+    App, app,
+    plan::hosts::machines::ARCH,
+    state::hosts::providers::{self, INSTALLATION},
+};
+use mainstay_drivers::provider::Provider;
+use mainstay_model::{
+    Error, ErrorCode, ProviderId, Result, Secret,
+    error::shown,
+    fleet,
+    provider::{Account, DEFAULT_MAX_MACHINES, MachinePlan, Price},
+    text::count,
+};
+use mainstay_store as store;
+
+const MAX_MACHINES: u32 = 1000;
+/// One order asks for the plans several times, and their list may have many pages.
+const PLANS_SECONDS: f64 = 60.0;
+
+/// What is `None` stays, or is the default.
+#[derive(Default)]
+pub struct Wish {
+    pub token: Option<Secret>,
+    pub access_key: Option<String>,
+    pub secret_key: Option<Secret>,
+    /// Empty is the newest Debian.
+    pub image: Option<String>,
+    pub ssh_keys: Option<Vec<String>>,
+    pub max_machines: Option<u32>,
+}
+
+impl Wish {
+    /// The changed account, and the new secret if there is one.
+    fn apply(self, account: Account) -> Result<(Account, Option<Secret>)> {
+        let access_key = self.access_key.map(|key| key.trim().to_string()).or(account.access_key);
+        let secret = match (&access_key, self.token, self.secret_key) {
+            (Some(_), Some(_), _) => return Err(Error::invalid("token", "an access key goes with a secret key, and not with a token")),
+            (None, _, Some(_)) => return Err(Error::invalid("access_key", "a secret key needs the ID of its access key")),
+            (_, token, secret_key) => token.or(secret_key).map(|secret| Secret::new(secret.reveal().trim().trim_start_matches("Bearer "))),
+        };
+        if secret.as_ref().is_some_and(|secret| secret.reveal().is_empty() || !secret.reveal().bytes().all(|b| b.is_ascii_graphic())) {
+            return Err(Error::invalid("token", "a token or secret key is one word; copy it again"));
+        }
+        let max_machines = self.max_machines.unwrap_or(account.max_machines);
+        if max_machines > MAX_MACHINES {
+            return Err(Error::invalid("max_machines", format!("must be 0 to {MAX_MACHINES}")));
+        }
+        let image = self.image.map(|image| image.trim().to_string()).or(account.image).filter(|image| !image.is_empty());
+        let ssh_keys = self.ssh_keys.map_or(Ok(account.ssh_keys), |keys| keys.iter().map(|key| public_key(key)).collect())?;
+        Ok((Account { access_key, image, ssh_keys, max_machines, ..account }, secret))
+    }
+}
+
+fn public_key(line: &str) -> Result<String> {
+    let is_key = ["ssh-", "ecdsa-", "sk-"].iter().any(|kind| line.trim().starts_with(kind)) && line.contains(" AAAA");
+    match is_key && line.len() < 2000 && !line.trim().contains(char::is_control) {
+        true => Ok(line.trim().into()),
+        false => Err(Error::invalid("ssh_public_keys", "this is not a public key; use a file such as ~/.ssh/id_ed25519.pub")),
+    }
+}
+
+pub async fn add(app: &App, name: &str, kind: &str, endpoint: Option<&str>, wish: Wish) -> Result<Account> {
+    let (id, name, kind) = (ProviderId::new(), fleet::word("name", name)?, kind.trim().to_ascii_lowercase());
+    let endpoint = endpoint.map(|url| url.trim().trim_end_matches('/').to_string());
+    let (access_key, image, ssh_keys) = Default::default();
+    let new = Account { id, name, kind, endpoint, access_key, image, ssh_keys, max_machines: DEFAULT_MAX_MACHINES, created_at: app.now() };
+    let (account, secret) = wish.apply(new)?;
+    let secret = secret.ok_or_else(|| Error::invalid("token", "a provider needs a token, or an access key and its secret key"))?;
+    providers::open_with(app, account.clone(), secret.clone()).await?.regions().await.map_err(|e| e.with_hint("nothing was saved"))?;
+    save(app, account, &secret).await
+}
+
+async fn save(app: &App, account: Account, secret: &Secret) -> Result<Account> {
+    let mut tx = app.store.begin_write().await?;
+    if store::kv::get(&mut tx, INSTALLATION).await?.is_none() {
+        store::kv::put(&mut tx, INSTALLATION, &providers::new_label()).await?;
+    }
+    store::providers::put(&mut tx, app.store.sealer(), &account, secret).await?;
+    store::commit(tx).await.map(|()| account)
+}
+
+/// New credentials must see what the old ones have created, or machines would seem to be gone.
+pub async fn change(app: &App, old: Account, wish: Wish) -> Result<Account> {
+    let (old_key, kept) =
+        (old.access_key.clone(), store::providers::secret(&mut *app.store.read().await?, app.store.sealer(), &old.id).await?);
+    let (account, secret) = wish.apply(old)?;
+    let (is_new, secret) = (secret.is_some() || account.access_key != old_key, secret.unwrap_or(kept));
+    if is_new {
+        let provider = providers::open_with(app, account.clone(), secret.clone()).await?;
+        provider.regions().await?;
+        let machines = providers::machines(app).await?;
+        if let Some(machine) = machines.iter().find(|machine| machine.provider == account.id)
+            && !provider.has_firewall(&machine.region).await?
+        {
+            let why = format!("these credentials are of another account or project than machine {}; nothing was changed", machine.name);
+            return Err(Error::conflict(ErrorCode::ProviderCredentials, why));
+        }
+    }
+    let saved = save(app, account, &secret).await?;
+    app.firewalls.lock().await.retain(|(provider, _), _| *provider != saved.id);
+    Ok(saved)
+}
+
+/// Returns a warning for each machine that is left behind.
+pub async fn remove(app: &App, account: &Account, keeps_machines: bool, confirm: Option<&str>) -> Result<Vec<String>> {
+    let mut tx = app.store.begin_write().await?;
+    let machines: Vec<_> = store::machines::all(&mut tx).await?.into_iter().filter(|machine| machine.provider == account.id).collect();
+    if !machines.is_empty() && (!keeps_machines || machines.iter().any(|machine| !machine.is_set_up)) {
+        let why = format!(
+            "provider {0} has {1}; see `mainstay provider machines {0}`. To leave machines that run to you, add --keep-machines",
+            account.name,
+            count(machines.len(), "machine")
+        );
+        return Err(Error::conflict(ErrorCode::ProviderInUse, why));
+    }
+    app::confirmed(confirm, &account.name)?;
+    for machine in &machines {
+        store::machines::delete(&mut tx, &machine.id).await?;
+    }
+    store::providers::delete(&mut tx, &account.id).await?;
+    store::commit(tx).await?;
+    Ok(machines.iter().map(|machine| format!("machine {} keeps running, and costs {}", machine.name, machine.cost())).collect())
+}
+
+/// The region as the provider writes it, and its plans, the cheapest first.
+pub async fn plans(app: &App, id: &ProviderId, region: &str) -> Result<(String, Vec<MachinePlan>)> {
+    let kept = app.machine_plans.get(&(id.clone(), region.into()));
+    if let Some((_, plans)) = kept.filter(|(at, _)| app.now().seconds_since(*at) < PLANS_SECONDS) {
+        return Ok((region.into(), plans));
+    }
+    let (region, plans) = ask_plans(&*providers::open(app, id).await?, region).await?;
+    app.machine_plans.set((id.clone(), region.clone()), (app.now(), plans.clone()));
+    Ok((region, plans))
+}
+
+async fn ask_plans(provider: &dyn Provider, region: &str) -> Result<(String, Vec<MachinePlan>)> {
+    let regions: Vec<String> = provider.regions().await?.into_iter().map(|region| region.name).collect();
+    let Some(region) = regions.iter().find(|known| known.eq_ignore_ascii_case(region.trim())) else {
+        return Err(Error::invalid("region", format!("there is no region \"{}\"; the regions are {}", shown(region), regions.join(", "))));
+    };
+    let mut plans = provider.plans(region).await?;
+    for plan in plans.iter_mut().filter(|plan| plan.architecture != ARCH) {
+        plan.unavailable = Some(format!("its processor is {}, and the first host's is {ARCH}", plan.architecture));
+    }
+    let price = |plan: &MachinePlan| plan.price.as_ref().map_or(f64::MAX, |price| price.per_month);
+    plans.sort_by(|a, b| price(a).total_cmp(&price(b)).then((a.memory_bytes, a.cpus, &a.name).cmp(&(b.memory_bytes, b.cpus, &b.name))));
+    Ok((region.clone(), plans))
+}
+
+/// Each call that changes nothing, and what it found.
+pub async fn check(app: &App, account: &Account) -> Result<Vec<(&'static str, Result<String>)>> {
+    let provider = providers::open(app, &account.id).await?;
+    let regions = provider.regions().await;
+    let first = regions.as_ref().ok().and_then(|all| all.first()).map(|region| region.name.clone());
+    let none = || Error::failed(ErrorCode::ProviderProtocol, "the provider lists no region");
+    let mut calls = vec![("regions", regions.and_then(|all| if all.is_empty() { Err(none()) } else { Ok(count(all.len(), "region")) }))];
+    let Some(region) = first else { return Ok(calls) };
+    let describe = |(_, plans): (String, Vec<MachinePlan>)| {
+        let cheapest = plans.iter().find(|plan| plan.unavailable.is_none());
+        let from = cheapest.map(|plan| format!("; {} costs {}", plan.name, Price::in_words(plan.price.as_ref(), 1))).unwrap_or_default();
+        format!("{} in {region}{from}", count(plans.len(), "plan"))
+    };
+    calls.push(("plans", ask_plans(&*provider, &region).await.map(describe)));
+    calls.push(("image", provider.image(&region, ARCH).await));
+    calls.push(("machines", provider.find(None).await.map(|all| format!("{} of this installation", count(all.len(), "machine")))));
+    calls.push(("disks and addresses", provider.leftovers().await.map(|all| format!("{} without a machine", all.len()))));
+    let firewall = |exists| format!("{} in {region}", if exists { "exists" } else { "comes with the first machine" });
+    calls.push(("firewall", provider.has_firewall(&region).await.map(firewall)));
+    Ok(calls)
+}

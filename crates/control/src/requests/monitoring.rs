@@ -1,0 +1,8 @@
+//! Requests about monitoring: health, metrics, alerts and notifications.
+
+pub mod activity;
+pub mod alerts;
+pub mod inspect;
+pub mod metrics;
+pub mod notifiers;
+pub mod thresholds;

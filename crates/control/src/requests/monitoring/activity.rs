@@ -1,0 +1,103 @@
+//! Recent events of a cluster: operations, alerts and crashes.
+
+use crate::{
+    Actor, App,
+    plan::monitoring::activity::{self, Event, KILLED},
+};
+use mainstay_model::{
+    AuditEntry, AuditId, AuditResult, Result, Time,
+    cluster::Cluster,
+    node::{Crash, Node},
+};
+use mainstay_operations::{Filter, Status};
+use mainstay_store::{
+    self as store, Paging,
+    alerts::AlertFilter,
+    audit::{AuditFilter, ObjectFilter},
+};
+use serde_json::json;
+
+pub(crate) const CRASHED: &str = "engineCrashed";
+const MOST: usize = 10;
+/// More than are returned, as child operations are left out.
+const OPERATIONS: usize = 50;
+
+/// Records a crash or a kill in the audit log, unless it is there.
+pub(crate) async fn note_crash(app: &App, cluster: &Cluster, node: &Node, action: &str, crash: &Crash) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    // It may have been recorded before Mainstay was restarted.
+    let known = entries(&mut tx, cluster, action).await?;
+    if known.iter().any(|e| e.at == crash.at && e.detail["node"] == node.name.as_str()) {
+        return Ok(());
+    }
+    let seconds = app.now().seconds_since(crash.at).max(1.0).ceil();
+    let outcome = if action == CRASHED { format!("; running again within {seconds} s") } else { String::new() };
+    let message = format!("{} {}{outcome}", node.name, crash.detail);
+    let entry = AuditEntry {
+        id: AuditId::new(),
+        at: crash.at,
+        actor: Actor::mainstay().name,
+        action: action.into(),
+        project: Some(cluster.project.clone()),
+        object_kind: "cluster".into(),
+        object_id: Some(cluster.id.to_string()),
+        object_name: Some(cluster.name.to_string()),
+        result: AuditResult::Done,
+        from: None,
+        detail: json!({ "message": message, "node": node.name }),
+    };
+    store::audit::append(&mut tx, &entry).await?;
+    store::commit(tx).await
+}
+
+async fn entries(conn: &mut sqlx::AnyConnection, cluster: &Cluster, action: &str) -> Result<Vec<AuditEntry>> {
+    let filter =
+        AuditFilter { action: Some(action.into()), object: Some(ObjectFilter::Id(cluster.id.to_string())), ..AuditFilter::default() };
+    let newest = Paging { limit: MOST as u32, cursor: None };
+    Ok(store::audit::list(conn, &filter, &newest).await?.items)
+}
+
+/// Newest first.
+pub async fn latest(app: &App, cluster: &Cluster) -> Result<Vec<Event>> {
+    let of_cluster = Filter { cluster_key: Some(cluster.id.to_string()), ..Filter::default() };
+    let operations = app.runner.list(of_cluster, None, OPERATIONS).await?.items;
+    let (alerts, crashes) = {
+        let mut conn = app.store.read().await?;
+        let filter = AlertFilter { cluster: Some(cluster.id.clone()), ..AlertFilter::default() };
+        let newest = Paging { limit: MOST as u32, cursor: None };
+        let ends = [entries(&mut conn, cluster, CRASHED).await?, entries(&mut conn, cluster, KILLED).await?].concat();
+        (store::alerts::list(&mut conn, &filter, &newest).await?.items, ends)
+    };
+    Ok(activity::latest(&operations, &alerts, &crashes, MOST))
+}
+
+/// What a graph marks, oldest first: when it happened, and its kind.
+pub async fn marks(app: &App, cluster: &Cluster, period: std::ops::RangeInclusive<Time>) -> Result<Vec<(Time, &'static str)>> {
+    const MARKED: [(&str, &str); 8] = [
+        ("back_up", "backup"),
+        ("promote", "promotion"),
+        ("force_promote", "promotion"),
+        ("promote_in_shard", "promotion"),
+        ("restart_node", "restart"),
+        ("start_cluster", "restart"),
+        ("restore_in_place", "restore"),
+        ("resize", "resize"),
+    ];
+    let crashes = entries(&mut *app.store.read().await?, cluster, CRASHED).await?;
+    let mut all: Vec<_> =
+        crashes.iter().map(|crash| (crash.at, "crash")).chain(cluster.failover.as_ref().map(|last| (last.at, "promotion"))).collect();
+    let filter = Filter { cluster_key: Some(cluster.id.to_string()), status: Some(Status::Succeeded), ..Filter::default() };
+    let mut cursor: Option<String> = None;
+    // Enough for a month of hourly backups.
+    for _ in 0..20 {
+        let page = app.runner.list(filter.clone(), cursor.as_deref(), 100).await?;
+        all.extend(page.items.iter().filter_map(|o| Some((o.created_at, MARKED.iter().find(|(kind, _)| *kind == o.kind)?.1))));
+        cursor = page.next.filter(|_| page.items.last().is_some_and(|oldest| oldest.created_at >= *period.start()));
+        if cursor.is_none() {
+            break;
+        }
+    }
+    all.retain(|(at, _)| period.contains(at));
+    all.sort();
+    Ok(all)
+}

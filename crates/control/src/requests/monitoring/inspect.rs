@@ -1,0 +1,157 @@
+//! What the nodes of a cluster do, have and have logged.
+
+use crate::{
+    App,
+    requests::nodes,
+    state::clusters::{self, topology::Topology},
+};
+use futures::future::join_all;
+use mainstay_drivers::engine::NodePlan;
+use mainstay_model::{
+    Error, ErrorCode, Kind, Result, Time,
+    browse::{DataItems, DataRows, PageRequest},
+    cluster::Cluster,
+    node::EngineState,
+    server_log::{FoundEntries, LogEntry, LogFilter},
+    workload::{DbSession, LargeItem, Largest, PreparedTransaction, QueryStats},
+};
+use mainstay_rpc::{
+    Chunks, Verb,
+    verbs::{
+        BrowseItems, BrowseRows, DownloadLogs, EndSession, FoundQueries, ListLargest, ListPrepared, ListSessions, NodeLogs, SearchLogs,
+        TopQueries, since,
+    },
+};
+
+/// The most entries that one request for a log returns.
+const MAX_LOG_ENTRIES: u64 = 5_000;
+const TOP_QUERIES: usize = 50;
+
+/// The replies of the nodes that answer, primary first, and a sentence for each of the others. An error if none answers.
+async fn ask_all<V: Verb>(app: &App, cluster: &Cluster, verb: impl Fn(NodePlan) -> V) -> Result<(Vec<V::Reply>, Vec<String>)> {
+    let topology = clusters::serving(app, cluster).await?;
+    let nodes: Vec<_> = topology.primary_first().filter(|node| node.phase.is_none()).collect();
+    let verbs = nodes.iter().map(|node| topology.plan(node).map(&verb)).collect::<Result<Vec<V>>>()?;
+    let (mut replies, mut failures) = (vec![], vec![]);
+    for (node, reply) in nodes.iter().zip(join_all(verbs.iter().map(|verb| app.agent.look(verb))).await) {
+        match reply {
+            Ok(reply) => replies.push(reply),
+            Err(e) => failures.push((&node.name, e)),
+        }
+    }
+    match failures.first().filter(|_| replies.is_empty()) {
+        Some((_, e)) => Err(e.clone()),
+        None => Ok((replies, failures.iter().map(|(node, e)| format!("{node} is left out: {}", e.message)).collect())),
+    }
+}
+
+/// With warnings about nodes that did not answer.
+pub async fn sessions(app: &App, cluster: &Cluster, hides_queries: bool) -> Result<(Vec<DbSession>, Vec<String>)> {
+    let (replies, warnings) = ask_all(app, cluster, |plan| ListSessions { plan }).await?;
+    let shown = |session: DbSession| DbSession { query: session.query.filter(|_| !hides_queries), ..session };
+    Ok((replies.into_iter().flatten().map(shown).collect(), warnings))
+}
+
+/// Those of the primaries that answer probes, with warnings about the ones that could not list them.
+pub async fn prepared_transactions(app: &App, cluster: &Cluster) -> Result<(Vec<PreparedTransaction>, Vec<String>)> {
+    let topology = clusters::serving(app, cluster).await?;
+    let primaries: Vec<_> = topology.writable().filter(|node| app.observed(&node.id).state == EngineState::Ready).collect();
+    let (mut all, mut warnings) = (vec![], vec![]);
+    for node in primaries {
+        match app.agent.look(&ListPrepared { plan: topology.plan(node)? }).await {
+            Ok(found) => all.extend(found),
+            Err(e) => warnings.push(format!("the prepared transactions of {} are left out: {}", node.name, e.message)),
+        }
+    }
+    Ok((all, warnings))
+}
+
+pub async fn end_session(app: &App, cluster: &Cluster, node: &str, session: u64, terminates: bool) -> Result<()> {
+    let topology = clusters::serving(app, cluster).await?;
+    let plan = topology.plan(nodes::find(&topology, node)?)?;
+    let gone =
+        Error::new(Kind::NotFound, ErrorCode::SessionEnded, format!("{} has no client session {session}; it may have ended", plan.name));
+    // So that a dry run is refused too.
+    if mainstay_store::dry_run::is_active()
+        && app.agent.look(&ListSessions { plan: plan.clone() }).await?.iter().all(|known| known.id != session)
+    {
+        return Err(gone);
+    }
+    if app.agent.look(&EndSession { plan, session, terminates }).await? { Ok(()) } else { Err(gone) }
+}
+
+/// Of all nodes together, with warnings about those that did not answer.
+pub async fn top_queries(
+    app: &App,
+    cluster: &Cluster,
+    (since, until): (Time, Time),
+    hides_queries: bool,
+) -> Result<(FoundQueries, Vec<String>)> {
+    if since >= until {
+        return Err(Error::invalid("since", "must be before until, and in the past"));
+    }
+    let (replies, warnings) = ask_all(app, cluster, |plan| TopQueries { plan, since, until }).await?;
+    let covers = replies.iter().filter_map(|found| found.covers).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+    let needs_setting = replies.iter().find_map(|found| found.needs_setting.clone());
+    let mut queries: Vec<QueryStats> = vec![];
+    for query in replies.into_iter().flat_map(|found| found.queries) {
+        match queries.iter_mut().find(|sum| sum.id == query.id) {
+            Some(sum) => sum.add(&query),
+            None => queries.push(QueryStats { query: query.query.filter(|_| !hides_queries), ..query }),
+        }
+    }
+    queries.sort_by(|a, b| b.total_seconds.total_cmp(&a.total_seconds));
+    queries.truncate(TOP_QUERIES);
+    Ok((FoundQueries { queries, covers, needs_setting }, warnings))
+}
+
+/// The name of a key can be a secret, such as a session token.
+pub async fn largest(app: &App, cluster: &Cluster, hides_keys: bool) -> Result<Largest> {
+    let mut found = app.agent.look(&ListLargest { plan: primary(app, cluster).await? }).await?;
+    found.items.iter_mut().filter(|item| hides_keys && item.kind != LargeItem::TABLE).for_each(|item| item.name = None);
+    Ok(found)
+}
+
+async fn primary(app: &App, cluster: &Cluster) -> Result<NodePlan> {
+    crate::state::nodes::shards::refuse(cluster, "its keys cannot be listed here", "use the terminal, or a cluster client")?;
+    clusters::serving(app, cluster).await?.primary_plan()
+}
+
+pub async fn items(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataItems> {
+    app.agent.look(&BrowseItems { plan: primary(app, cluster).await?, request }).await
+}
+
+pub async fn rows(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataRows> {
+    app.agent.look(&BrowseRows { plan: primary(app, cluster).await?, request }).await
+}
+
+/// With the name of the node.
+pub async fn logs(
+    app: &App,
+    cluster: &Cluster,
+    node: &str,
+    filter: LogFilter,
+    limit: u64,
+    cursor: Option<String>,
+) -> Result<(String, FoundEntries)> {
+    if !(1..=MAX_LOG_ENTRIES).contains(&limit) {
+        return Err(Error::invalid("lines", format!("must be 1 to {MAX_LOG_ENTRIES}")));
+    }
+    let topology = Topology::load(app, &cluster.id).await?;
+    let node = nodes::find(&topology, node)?;
+    let is_plain = cursor.is_none() && filter == LogFilter { hides_queries: filter.hides_queries, ..LogFilter::default() };
+    let is_old_host = app.agent.require(node.host.as_ref(), since(SearchLogs::NAME)).is_err() && !filter.hides_queries;
+    if is_plain && (is_old_host || cluster.setup.attached) {
+        let lines = app.agent.look(&NodeLogs { node: node.id.clone(), lines: limit }).await?;
+        let entries: Vec<_> = lines.into_iter().map(|text| LogEntry { text, ..LogEntry::default() }).collect();
+        return Ok((node.name.clone(), FoundEntries { matches: entries.len() as u64, entries, cursor: String::new() }));
+    }
+    Ok((node.name.clone(), app.agent.look(&SearchLogs { plan: topology.plan(node)?, filter, limit, cursor }).await?))
+}
+
+/// With the name of the node.
+pub async fn download_logs(app: &App, cluster: &Cluster, node: &str, filter: LogFilter) -> Result<(String, Chunks)> {
+    let topology = Topology::load(app, &cluster.id).await?;
+    let plan = topology.plan(nodes::find(&topology, node)?)?;
+    Ok((plan.name.clone(), app.agent.chunks(&DownloadLogs { plan, filter }).await?))
+}

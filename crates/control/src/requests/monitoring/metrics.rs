@@ -1,0 +1,35 @@
+//! What nodes used: the last hour from memory, longer ranges from the averages that are stored.
+//!
+//! Figures that only grow (processor seconds, bytes of the disk) become rates between two measurements. What
+//! could not be measured is unknown, never zero.
+
+use crate::{
+    App,
+    app::measures::{Curves, NodeCurves, stored_curves},
+    plan::monitoring::metrics::Range,
+    state::clusters::topology::Topology,
+};
+use mainstay_model::{Result, Time, cluster::Cluster, node::Node};
+use mainstay_store as store;
+use std::collections::BTreeMap;
+
+/// The curves of a cluster's nodes, by node number, for a range that ends at `end`.
+pub async fn until(app: &App, cluster: &Cluster, range: Range, end: Time) -> Result<Curves> {
+    let topology = Topology::load(app, &cluster.id).await?;
+    let now = app.now().micros().div_euclid(1_000_000);
+    let (to, times) = range.times(end.micros().div_euclid(1_000_000).min(now));
+    let mut stored = vec![];
+    if !range.is_recent() {
+        stored = store::metrics::since(&mut *app.store.read().await?, to - range.seconds).await?;
+        stored.extend(app.measures.buckets(now + 1));
+    }
+    let curves = |n: &Node| {
+        let (series, maxima) = match range.is_recent() {
+            true => (app.measures.curves(&n.id, &range, to), BTreeMap::new()),
+            false => stored_curves(&stored, &n.id, &range, to),
+        };
+        let (node, name, is_primary) = (n.id.clone(), n.name.clone(), topology.is_primary(n));
+        NodeCurves { node, name, is_primary, series, maxima, days_to_full: app.measures.days_to_full(&n.id) }
+    };
+    Ok(Curves { step_seconds: range.step, times, nodes: topology.nodes.iter().map(curves).collect() })
+}

@@ -1,0 +1,268 @@
+//! Notifiers: where notifications are sent, and which.
+
+use crate::{
+    App,
+    plan::monitoring::notices::Draft,
+    state::monitoring::{alerts, notices},
+};
+use mainstay_drivers::notifier::{Channel, Notifier, NotifierSpec};
+use mainstay_model::{
+    Error, ErrorCode, Kind, Name, NotifierId, ProjectId, Result, Secret,
+    alert::{AlertKind, Condition},
+    notice::{Events, Notice, NoticeKind},
+};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+use mainstay_store::{
+    notifiers::NotifierRow,
+    outbox::{Counts, Delivery},
+};
+use std::{net::SocketAddr, sync::Arc};
+
+/// The most notifiers of a project, as each one multiplies the messages.
+const MAX: usize = 20;
+/// How many undelivered notifications are shown.
+const SHOWN: i64 = 20;
+
+/// The options of `notifier add`.
+#[derive(Debug, Clone)]
+pub struct NewNotifier {
+    pub name: String,
+    pub channel: Channel,
+    pub secret: Option<Secret>,
+    pub events: Events,
+}
+
+/// The options of `notifier set`; `None` changes nothing.
+#[derive(Debug, Clone, Default)]
+pub struct Changes {
+    pub events: Option<Events>,
+    pub enabled: Option<bool>,
+    pub secret: Option<Secret>,
+}
+
+/// A notifier with its undelivered notifications.
+#[derive(Debug, Clone)]
+pub struct NotifierView {
+    pub row: NotifierRow,
+    pub counts: Counts,
+    /// Newest first.
+    pub undelivered: Vec<Delivery>,
+}
+
+/// A server that does not respond may be added, but not an address that is not allowed.
+pub async fn add(app: &App, project: &ProjectId, new: NewNotifier) -> Result<NotifierRow> {
+    let name = Name::parse(&new.name)?;
+    check_events(new.channel.kind(), &new.events)?;
+    let spec = NotifierSpec { name: new.name, channel: new.channel, secret: new.secret };
+    let notifier = app.notifiers.open(&spec, own_addresses(app).await?)?;
+    match notifier.check().await {
+        Err(e) if e.kind == Kind::Invalid => return Err(e),
+        Err(e) => tracing::info!("notification channel {name} was added, but it cannot send now: {e}"),
+        Ok(()) => {}
+    }
+    let row = NotifierRow {
+        id: NotifierId::new(),
+        project: project.clone(),
+        name,
+        kind: spec.channel.kind().into(),
+        target: notifier.target(),
+        events: new.events,
+        enabled: true,
+        created_at: app.now(),
+        delivered_at: None,
+        failing: None,
+    };
+    let mut tx = app.store.begin_write().await?;
+    if store::notifiers::list(&mut tx, project).await?.len() >= MAX {
+        return Err(Error::conflict(
+            ErrorCode::TooManyNotifiers,
+            format!("a project can have at most {MAX} notification channels; remove one first"),
+        ));
+    }
+    store::notifiers::insert(&mut tx, app.store.sealer(), &row, &sealed(&spec)?).await?;
+    store::commit(tx).await?;
+    Ok(row)
+}
+
+fn check_events(kind: &str, events: &Events) -> Result<()> {
+    match kind != "webhook" && events.wants(NoticeKind::Heartbeat) {
+        true => Err(Error::invalid("events", "a heartbeat is sent every minute, and only to a webhook")),
+        false => Ok(()),
+    }
+}
+
+fn sealed(spec: &NotifierSpec) -> Result<Secret> {
+    serde_json::to_string(spec).map(Secret::new).map_err(Error::internal)
+}
+
+pub(crate) async fn spec(app: &App, id: &NotifierId) -> Result<NotifierSpec> {
+    let text = store::notifiers::spec(&mut *app.store.read().await?, app.store.sealer(), id).await?;
+    // Without the original error, as that would quote the secret.
+    serde_json::from_str(text.reveal()).map_err(|_| Error::integrity(format!("the address of notification channel {id} is not readable")))
+}
+
+/// The notifier, ready to send.
+pub(crate) async fn open(app: &App, id: &NotifierId) -> Result<Arc<dyn Notifier>> {
+    app.notifiers.open(&spec(app, id).await?, own_addresses(app).await?)
+}
+
+/// With a link to the page that shows what it is about.
+pub(crate) async fn send(app: &App, id: &NotifierId, notice: &Notice) -> Result<String> {
+    let project = store::projects::get(&mut *app.store.read().await?, &notice.project).await?.name;
+    let page = match (&notice.cluster, notice.object_kind.as_str()) {
+        (Some(cluster), kind @ ("backup" | "restore")) => format!("clusters/{cluster}/{kind}s"),
+        (Some(cluster), _) => format!("clusters/{cluster}"),
+        (None, "group") => "groups".into(),
+        (None, _) => "alerts".into(),
+    };
+    let link = app.options.dashboard_url.as_ref().map(|base| format!("{}/p/{project}/{page}", base.trim_end_matches('/')));
+    let sent = open(app, id).await?.send(&Notice { link, ..notice.clone() }, app.now()).await?;
+    // The message is delivered. An error would send it again.
+    if let Err(e) = report_refusals(app, id, &sent.refusals).await {
+        tracing::warn!(inside = e.inside, "the alert about the recipients of notification channel {id} was not saved: {e}");
+    }
+    Ok([vec![sent.answer], sent.refusals].concat().join("; "))
+}
+
+/// The object of the alert about refused recipients. It is not the notifier itself, so the other recipients get this alert too.
+fn recipients_of(id: &NotifierId) -> String {
+    format!("{id}/recipients")
+}
+
+/// Keeps an alert open for as long as the latest message did not reach all recipients.
+async fn report_refusals(app: &App, id: &NotifierId, refusals: &[String]) -> Result<()> {
+    let object = recipients_of(id);
+    let open_alert = store::alerts::open(&mut *app.store.read().await?, AlertKind::NotifierUnwell, &object).await?;
+    if refusals.is_empty() && open_alert.is_none() {
+        return Ok(());
+    }
+    let mut tx = app.store.begin_write().await?;
+    if refusals.is_empty() {
+        alerts::over(&mut tx, app.now(), AlertKind::NotifierUnwell, &object).await?;
+    } else {
+        let row = store::notifiers::get(&mut tx, id).await?;
+        let name = row.name.to_string();
+        let sentence = format!(
+            "notification channel {name} does not reach all its recipients: {}. Repair the mailbox and run `notifier test {name}`, \
+             or remove the channel and add it again without the address",
+            refusals.join("; ")
+        );
+        let condition =
+            Condition::of_object(&row.project, AlertKind::NotifierUnwell, ("notifier", object.as_str(), name.as_str()), sentence);
+        alerts::hold(&mut tx, app.now(), &condition).await?;
+    }
+    store::commit(tx).await
+}
+
+/// All addresses of Mainstay and of the databases that it runs.
+async fn own_addresses(app: &App) -> Result<Vec<SocketAddr>> {
+    let mut own = app.options.own_addresses.clone();
+    let mut conn = app.store.read().await?;
+    for cluster in store::clusters::all_alive(&mut conn).await? {
+        let nodes = store::nodes::of_cluster(&mut conn, &cluster.id).await?;
+        let all = std::iter::once(&cluster.read_write).chain(&cluster.read_only).chain(nodes.iter().map(|n| &n.address));
+        own.extend(all.filter_map(|a| Some(SocketAddr::new(a.host.parse().ok()?, a.port))));
+    }
+    Ok(own)
+}
+
+pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result<NotifierRow> {
+    let mut conn = app.store.read().await?;
+    let row = match NotifierId::parse(id_or_name) {
+        Some(id) => store::notifiers::get(&mut conn, &id).await?,
+        None => store::notifiers::by_name(&mut conn, project, id_or_name).await?,
+    };
+    if &row.project == project { Ok(row) } else { Err(Error::not_found("notification channel", id_or_name)) }
+}
+
+pub async fn view(app: &App, row: NotifierRow) -> Result<NotifierView> {
+    let mut conn = app.store.read().await?;
+    let counts = store::outbox::counts(&mut conn, &row.id).await?;
+    let undelivered = store::outbox::undelivered(&mut conn, &row.id, SHOWN).await?;
+    Ok(NotifierView { row, counts, undelivered })
+}
+
+pub async fn list(app: &App, project: &ProjectId) -> Result<Vec<NotifierView>> {
+    let rows = store::notifiers::list(&mut *app.store.read().await?, project).await?;
+    let mut views = Vec::new();
+    for row in rows {
+        views.push(view(app, row).await?);
+    }
+    Ok(views)
+}
+
+/// Those of all projects that are enabled and want this.
+pub(crate) async fn wanting(app: &App, kind: NoticeKind) -> Result<Vec<NotifierRow>> {
+    let (mut conn, mut all) = (app.store.read().await?, vec![]);
+    for project in store::projects::list(&mut conn).await? {
+        all.extend(store::notifiers::list(&mut conn, &project.id).await?.into_iter().filter(|row| row.enabled && row.events.wants(kind)));
+    }
+    Ok(all)
+}
+
+/// The address cannot be changed, so that a secret is never sent to another server.
+pub async fn set(app: &App, row: &NotifierRow, changes: Changes) -> Result<NotifierRow> {
+    changes.events.iter().try_for_each(|events| check_events(&row.kind, events))?;
+    let spec = match changes.secret {
+        None => None,
+        secret => Some(NotifierSpec { secret, ..spec(app, &row.id).await? }),
+    };
+    if let Some(spec) = &spec {
+        app.notifiers.open(spec, vec![])?;
+    }
+    let mut tx = app.store.begin_write().await?;
+    let mut row = store::notifiers::get(&mut tx, &row.id).await?;
+    row.events = changes.events.unwrap_or(row.events);
+    row.enabled = changes.enabled.unwrap_or(row.enabled);
+    at_once(app, &mut row);
+    store::notifiers::update(&mut tx, &row).await?;
+    if let Some(spec) = &spec {
+        store::notifiers::set_spec(&mut tx, app.store.sealer(), &row.id, &sealed(spec)?).await?;
+    }
+    store::commit(tx).await?;
+    Ok(row)
+}
+
+/// Queued notifications are sent now, as the change may have fixed the problem.
+fn at_once(app: &App, row: &mut NotifierRow) {
+    if let Some(failing) = &mut row.failing {
+        failing.next_at = app.now();
+    }
+}
+
+pub async fn remove(app: &App, row: &NotifierRow) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    alerts::over(&mut tx, app.now(), AlertKind::NotifierUnwell, row.id.as_str()).await?;
+    store::notifiers::delete(&mut tx, &row.id).await?;
+    alerts::over(&mut tx, app.now(), AlertKind::NotifierUnwell, &recipients_of(&row.id)).await?;
+    store::commit(tx).await
+}
+
+/// Sends a test message, bypassing the queue. Returns the server's answer.
+pub async fn test(app: &App, row: &NotifierRow) -> Result<String> {
+    let draft = Draft {
+        kind: NoticeKind::Test,
+        cluster: None,
+        object_kind: "notifier",
+        object: row.id.to_string(),
+        good: true,
+        title: "test message".into(),
+        text: format!("This is a test of the notification channel {}. It works.", row.name),
+    };
+    let notice = notices::notice(&row.project, draft, app.now());
+    let said = send(app, &row.id, &notice).await?;
+    let mut tx: sqlx::Transaction<'static, sqlx::Any> = app.store.begin_write().await?;
+    works(app, &mut tx, row).await?;
+    store::commit(tx).await?;
+    Ok(said)
+}
+
+async fn works(app: &App, tx: &mut Tx, row: &NotifierRow) -> Result<()> {
+    let mut row = store::notifiers::get(tx, &row.id).await?;
+    if row.failing.is_some() {
+        at_once(app, &mut row);
+        store::notifiers::update(tx, &row).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,135 @@
+//! The number of a cluster's shards.
+
+use crate::{
+    Actor, App, app,
+    ops::nodes::shards::{convert, reshard},
+    plan::{
+        self,
+        nodes::slot_map::{self, Move},
+    },
+    requests::{clusters::settings, submit::submit},
+    state::{
+        clusters::{self, topology::Topology},
+        hosts::{engines, placement},
+        nodes::shards,
+    },
+};
+use futures::future::join_all;
+use mainstay_model::{
+    Error, ErrorCode, HostId, NodeId, OperationId, Result,
+    cluster::{Cluster, Mode},
+    engine::RecommendedSetting,
+    shard::HashSlots,
+};
+use mainstay_rpc::verbs::{CheckConversion, FindLargeKeys};
+use std::collections::BTreeMap;
+
+pub struct Planned {
+    /// Whether the cluster has no shards yet.
+    pub converts: bool,
+    pub slots_to_move: u64,
+    /// An estimate. `None` for a conversion.
+    pub keys_to_move: Option<u64>,
+    /// The names of the hosts of the new nodes.
+    pub hosts: Vec<String>,
+    /// The names of the nodes that are deleted.
+    pub removed: Vec<String>,
+    pub warnings: Vec<String>,
+    state: reshard::State,
+    lower_sizes: Vec<RecommendedSetting>,
+}
+
+pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
+    clusters::serving(app, cluster).await?;
+    let entry = engines::with_mode(app, &cluster.engine, Mode::Sharded).await?;
+    clusters::check_shards(app, count)?;
+    let topology = shards::load(app, &cluster.id).await?;
+    topology.nodes.iter().try_for_each(|node| app.agent.agent(node.host.as_ref()).map(drop))?;
+    let (cluster, converts) = (&topology.cluster, !topology.cluster.is_sharded());
+    let states =
+        if converts { check_conversion(app, &topology).await.map(|()| Default::default())? } else { shards::states(app, &topology)? };
+    let now = if converts { [(1, HashSlots::all())].into() } else { slot_map::of(&states) };
+    let numbers = slot_map::numbers(now.keys().copied(), count);
+    let moves = slot_map::moves(&now, &slot_map::balanced(&now, &numbers));
+    slot_map::refuse_without_memory(&states, &moves)?;
+    let added: Vec<u32> = numbers.iter().copied().filter(|number| !now.contains_key(number)).collect();
+    let each = cluster.setup.shards.first().map_or(topology.nodes.len(), |shard| shard.nodes.len());
+    let placed = placement::choose_shards(app, &Cluster { mode: Mode::Sharded, ..cluster.clone() }, added.len(), each, &[]).await?;
+    let new =
+        added.into_iter().zip(placed.hosts.chunks(each)).map(|(n, hosts)| (n, hosts.iter().map(|h| (NodeId::new(), h.clone())).collect()));
+    let new: BTreeMap<_, _> = new.collect();
+    let goes = |node: &NodeId| cluster.shard_of(node).is_some_and(|shard| !numbers.contains(&shard.number));
+    let mut warnings = plan::nodes::shards::warnings(count as usize, each - 1);
+    // A sharded cluster has its clients, and loses only its failover.
+    if !converts {
+        warnings = warnings.split_off(if count < plan::nodes::shards::LEAST_FOR_FAILOVER as u32 { 1 } else { warnings.len() });
+    }
+    warnings.extend(placed.warnings);
+    warnings.extend(large_key_warnings(app, &topology, &moves).await?);
+    let lower_sizes = if converts { lower_sizes(app, cluster, &placed.hosts).await? } else { vec![] };
+    warnings.extend(lower_sizes.iter().map(|setting| plan::nodes::shards::size_warning(cluster, setting)));
+    Ok(Planned {
+        converts,
+        lower_sizes,
+        slots_to_move: moves.iter().map(|one| one.slots.len() as u64).sum(),
+        keys_to_move: (!converts).then(|| moves.iter().map(|one| slot_map::share(&states, one, |from| from.keys)).sum()),
+        removed: topology.nodes.iter().filter(|node| goes(&node.id)).map(|node| node.name.clone()).collect(),
+        warnings,
+        state: reshard::State {
+            cluster: cluster.id.clone(),
+            new,
+            numbers,
+            default_port: entry.default_port,
+            placing: Default::default(),
+            safety: None,
+            before: Default::default(),
+            wanted: Default::default(),
+        },
+        hosts: placed.names,
+    })
+}
+
+/// `hosts` are those of the new nodes.
+async fn lower_sizes(app: &App, cluster: &Cluster, hosts: &[Option<HostId>]) -> Result<Vec<RecommendedSetting>> {
+    if hosts.is_empty() {
+        return Ok(vec![]);
+    }
+    let kind = (cluster.engine.as_str(), cluster.version.as_str(), cluster.setup.plan.as_ref());
+    let recommended = settings::recommended(app, kind, hosts, true).await?;
+    Ok(plan::nodes::shards::lower_sizes(cluster, recommended))
+}
+
+async fn large_key_warnings(app: &App, topology: &Topology, moves: &[Move]) -> Result<Vec<String>> {
+    let mut searches = vec![];
+    // The moves of one shard follow each other.
+    for of_shard in moves.chunk_by(|one, next| one.from == next.from) {
+        let source = if topology.cluster.is_sharded() { topology.shard_primary(of_shard[0].from)? } else { topology.primary()? };
+        let slots = of_shard.iter().flat_map(|one| one.slots.iter()).collect();
+        let verb = FindLargeKeys { plan: topology.plan(source)?, slots };
+        searches.push(async move { plan::nodes::shards::large_key_warnings(&source.name, app.agent.look(&verb).await) });
+    }
+    Ok(join_all(searches).await.concat())
+}
+
+async fn check_conversion(app: &App, topology: &Topology) -> Result<()> {
+    let cluster = &topology.cluster;
+    let refuse = |why: String| Err(Error::conflict(ErrorCode::NotShardable, format!("{} cannot be sharded: {why}", cluster.name)));
+    if let Some(node) = topology.nodes.iter().find(|node| node.phase.is_some()) {
+        return refuse(format!("{} does not have all data; rebuild it with `mainstay cluster resync {}`", node.name, cluster.name));
+    }
+    if cluster.is_multi_primary() || !cluster.auto_failover {
+        return refuse("it must have one primary, and automatic failover must be on, as shards always fail over".into());
+    }
+    shards::check_endpoint_address(cluster.read_write.host.parse().ok())?;
+    app.agent.look(&CheckConversion { plan: topology.primary_plan()? }).await.map(drop)
+}
+
+/// A conversion must be confirmed, as clients that know no shards stop working.
+pub async fn set(app: &App, by: &Actor, cluster: &Cluster, planned: Planned, confirm: Option<&str>) -> Result<OperationId> {
+    if !planned.converts {
+        return submit::<reshard::Reshard>(app, by, cluster, &planned.state).await;
+    }
+    app::confirmed(confirm, cluster.name.as_str())?;
+    let state = convert::State { reshard: planned.state, before: None, lower_sizes: planned.lower_sizes };
+    submit::<convert::ConvertToShards>(app, by, cluster, &state).await
+}

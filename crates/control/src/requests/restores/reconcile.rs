@@ -1,0 +1,293 @@
+//! Corrects Mainstay's own database after it was restored from a backup.
+//!
+//! The backup describes the past. Since then, databases may have changed or failed over, and backups may have been lost
+//! with the machine. So unfinished operations are ended, decisions from that time are dropped, and missing copies of
+//! backups are marked as lost. The actual state of the nodes is found out later by probes.
+//!
+//! Backups that were made in the meantime are added from the storages ([`adopt`]). Everything in a storage is complete,
+//! as a snapshot is published only after it was verified.
+
+pub mod adopt;
+pub mod found;
+
+pub use adopt::Believe;
+
+use crate::{
+    ops::backups::back_up,
+    requests::{
+        people::tokens,
+        restores::reconcile::found::{Lying, Seen, Settled},
+    },
+    state::{backups::wal_archive, journal::StoreDatabase, storages},
+};
+use mainstay_drivers::{
+    storage::{Place, StorageSpec, Storages},
+    wal_archive::FoundLog,
+};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, Name, OptionalExtension, Result, Secret, StorageId, Time,
+    backup::{Backup, BackupStatus, Copy},
+    cluster::{Cluster, ClusterStatus, Wanted},
+    restore::RestoreStatus,
+};
+use mainstay_operations::{Journal, Tx};
+use mainstay_store as store;
+use mainstay_store::{Paging, Store, backups::BackupFilter, restores::RestoreFilter, storages::StorageRow};
+use std::{
+    collections::{BTreeSet, HashSet},
+    path::Path,
+    sync::Arc,
+};
+
+const WHY: &str = "interrupted by a recovery of Mainstay's own database";
+
+/// Where the backup of the database came from.
+pub struct Origin<'a> {
+    /// The storage that it was in, by its ID at the time of the backup.
+    pub storage: Option<StorageId>,
+    pub place: &'a Place,
+    /// What logged in there. The credentials in the backup may have expired or been replaced since.
+    pub secret: Option<&'a Secret>,
+    /// The directory of the storage `local` in the new data directory.
+    pub local: &'a Path,
+}
+
+/// Corrects the restored database. Can be repeated safely.
+pub async fn settle(opened: &Store, storages: &dyn Storages, origin: &Origin<'_>, believe: Believe, now: Time) -> Result<Settled> {
+    let journal = Journal::open(Arc::new(StoreDatabase(opened.clone()))).await?;
+    let why = Error::failed(
+        ErrorCode::Recovered,
+        format!("{WHY}, and it will not continue; check the current state and start it again if needed"),
+    );
+    let mut settled = Settled { interrupted_operations: journal.interrupt_all(&why, now).await?, ..Settled::default() };
+    let mut tx = opened.begin_write().await?;
+    settled.to_old_folders = move_storages(opened, &mut tx, origin).await?;
+    revoke_the_file(&mut tx, now).await?;
+    end_backups(&mut tx, now).await?;
+    end_restores(&mut tx, now).await?;
+    for cluster in store::clusters::all_alive(&mut tx).await? {
+        settled.clusters.push(cluster.name.to_string());
+        release(&mut tx, cluster).await?;
+    }
+    settled.hosts = store::hosts::all(&mut tx).await?.into_iter().filter(|host| host.member.is_some()).map(|host| host.name).collect();
+    // This host's member of etcd has lost its data, and primaries may have changed since the copy was made.
+    crate::state::nodes::leaders::change_in(&mut tx, |stored| stored.is_rebuilding |= stored.coordination.has_etcd()).await?;
+    store::kv::put(&mut tx, "recovered_at", &now.to_string()).await?;
+    store::commit(tx).await?;
+    let seen = look_for_copies(opened, storages, origin.local, &mut settled).await?;
+    adopt::all(opened, storages, &seen, believe, now, &mut settled).await?;
+    look_for_logs(opened, storages, &mut settled).await?;
+    settled.clusters.sort();
+    Ok(settled)
+}
+
+/// The storage `local` is in the data directory. The old one becomes a storage for the folder that the backup came
+/// from, or for its previous folder, and a new, empty `local` replaces it.
+async fn move_storages(opened: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Result<Vec<String>> {
+    let mut left = vec![];
+    let named = store::storages::all(tx).await?.into_iter().find(|row| origin.storage.as_ref() == Some(&row.id));
+    for project in store::projects::list(tx).await? {
+        for row in store::storages::list(tx, &project.id).await? {
+            let old: Place = serde_json::from_value(row.place.clone()).map_err(Error::internal)?;
+            // The editions of a bucket need the new login too.
+            let is_edition = |named: &StorageRow| matches!(old, Place::S3(_)) && named.project == row.project && named.place == row.place;
+            let is_origin = named.as_ref().is_some_and(|named| named.id == row.id || is_edition(named));
+            if let Some(secret) = origin.secret.filter(|_| is_origin) {
+                store::secrets::put(tx, opened.sealer(), row.id.as_str(), storages::SECRET, secret).await?;
+            }
+            let place = if is_origin { origin.place.clone() } else { old };
+            let here = matches!(&place, Place::Local { path } if path == origin.local);
+            let name = if row.name.as_str() == storages::DEFAULT && !here { unused(tx, &row).await? } else { row.name.clone() };
+            if let Some(path) = place.directory().filter(|_| name != row.name) {
+                for s in store::schedules::of_storage(tx, &project.id, &row.id).await? {
+                    left.push(format!("schedule {} of {} goes to {name}, {}", s.name, s.owner, path.display()));
+                }
+            }
+            let place = serde_json::to_value(place).map_err(Error::internal)?;
+            // The last check was made on another machine.
+            store::storages::update(tx, &StorageRow { name, place, last_check: None, ..row }).await?;
+        }
+    }
+    Ok(left)
+}
+
+/// The administrator's token was in a file on the lost machine, where it may be found. A new one is created.
+async fn revoke_the_file(tx: &mut Tx, now: Time) -> Result<()> {
+    for token in store::tokens::list(tx).await? {
+        if token.is_administrator && token.name == tokens::FILE && token.revoked_at.is_none() {
+            store::tokens::revoke(tx, &token.id, now).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn unused(tx: &mut Tx, row: &StorageRow) -> Result<Name> {
+    let taken: HashSet<String> = store::storages::list(tx, &row.project).await?.iter().map(|r| r.name.to_string()).collect();
+    let names = (1..).map(|n| if n == 1 { "local-before".to_string() } else { format!("local-before-{n}") });
+    let free = names.take(taken.len() + 1).find(|n| !taken.contains(n));
+    Name::parse(&free.ok_or_else(|| Error::internal("no free name was found"))?)
+}
+
+async fn end_backups(tx: &mut Tx, now: Time) -> Result<()> {
+    let filter = BackupFilter { status: Some(BackupStatus::Running), ..BackupFilter::default() };
+    loop {
+        let page = store::backups::list(tx, &filter, &Paging::default()).await?.items;
+        if page.is_empty() {
+            return Ok(());
+        }
+        for mut backup in page {
+            (backup.status, backup.error, backup.finished_at) = (BackupStatus::Failed, Some(WHY.into()), Some(now));
+            for copy in backup.copies.iter_mut().filter(|c| c.status == BackupStatus::Running) {
+                (copy.status, copy.error) = (BackupStatus::Failed, Some(WHY.into()));
+            }
+            store::backups::update(tx, &backup).await?;
+        }
+    }
+}
+
+async fn end_restores(tx: &mut Tx, now: Time) -> Result<()> {
+    let filter = RestoreFilter { status: Some(RestoreStatus::Running), ..RestoreFilter::default() };
+    loop {
+        let page = store::restores::list(tx, &filter, &Paging::default()).await?.items;
+        if page.is_empty() {
+            return Ok(());
+        }
+        for mut restore in page {
+            (restore.status, restore.error, restore.finished_at) = (RestoreStatus::Failed, Some(WHY.into()), Some(now));
+            store::restores::update(tx, &restore).await?;
+        }
+    }
+}
+
+/// Removes the phases that operations had set. A cluster that was being created or deleted has to be created or deleted
+/// again.
+async fn release(tx: &mut Tx, mut cluster: Cluster) -> Result<()> {
+    let unfinished = matches!(cluster.phase, Some(ClusterStatus::Creating | ClusterStatus::Deleting));
+    if cluster.wanted == Wanted::Deleted {
+        cluster.wanted = Wanted::Running;
+    }
+    let reason = format!("{WHY}; delete the cluster, or restore a backup into it");
+    (cluster.phase, cluster.phase_reason) = match unfinished {
+        true => (Some(ClusterStatus::Failed), Some(reason)),
+        false => (cluster.phase.filter(|p| *p == ClusterStatus::Failed), cluster.phase_reason),
+    };
+    for mut node in store::nodes::of_cluster(tx, &cluster.id).await? {
+        // Fenced nodes stay fenced.
+        node.phase = node.phase.filter(|_| node.is_fenced());
+        store::nodes::update(tx, &node).await?;
+    }
+    store::clusters::update(tx, &cluster).await
+}
+
+async fn look_for_copies(opened: &Store, storages: &dyn Storages, local: &Path, settled: &mut Settled) -> Result<Seen> {
+    let (mut seen, mut emptied) = (Seen::new(), HashSet::new());
+    let projects = store::projects::list(&mut *opened.read().await?).await?;
+    for project in &projects {
+        for row in store::storages::list(&mut *opened.read().await?, &project.id).await? {
+            let spec = storages::spec(opened, &row).await?;
+            match content(storages, &spec).await {
+                Ok(found) => {
+                    if found.is_empty() && matches!(&spec.place, Place::Local { path } if path == local) {
+                        emptied.insert(row.id.clone());
+                    }
+                    seen.insert(row.id.clone(), found);
+                }
+                Err(e) => settled.unseen.push(format!("{}: {}", row.name, e.message)),
+            }
+        }
+    }
+    let mut tx = opened.begin_write().await?;
+    for project in &projects {
+        let filter = BackupFilter { project: Some(project.id.clone()), ..BackupFilter::default() };
+        let mut paging = Paging::default();
+        loop {
+            let page = store::backups::list(&mut tx, &filter, &paging).await?;
+            for backup in page.items {
+                settled.lost_copies += lost(&mut tx, backup, &seen, &emptied).await?;
+            }
+            let Some(next) = page.next else { break };
+            paging.cursor = Some(next);
+        }
+    }
+    store::commit(tx).await?;
+    Ok(seen)
+}
+
+/// A missing directory is empty; a storage that does not respond is unknown.
+async fn content(storages: &dyn Storages, spec: &StorageSpec) -> Result<Lying> {
+    match &spec.place {
+        Place::Local { path } if !path.exists() => Ok(Lying::new()),
+        _ => {
+            let there = storages.discover(spec).await?.into_iter();
+            Ok(there.filter(|(_, _, edition)| *edition == spec.edition).map(|(project, cluster, _)| (project, cluster)).collect())
+        }
+    }
+}
+
+/// Marks missing copies as failed. Those in `emptied` storages are gone for good: new backups may go there at once.
+async fn lost(tx: &mut Tx, mut backup: Backup, seen: &Seen, emptied: &HashSet<StorageId>) -> Result<u64> {
+    let at = (found::path(tx, &backup.project, &backup.cluster).await?, backup.cluster.clone());
+    let is_lost = |c: &Copy| c.is_good() && seen.get(&c.storage).is_some_and(|lying| !lying.contains(&at));
+    let mut count = 0;
+    for copy in backup.copies.iter_mut().filter(|c| is_lost(c)) {
+        let why = "not found when Mainstay's own database was recovered; if the storage is available again, run `backup verify`";
+        (copy.status, copy.verified_at, copy.error) = (BackupStatus::Failed, None, Some(why.into()));
+        count += 1;
+    }
+    let mut forgotten = false;
+    for copy in backup.copies.iter_mut().filter(|c| emptied.contains(&c.storage)) {
+        forgotten |= copy.snapshot.take().is_some();
+    }
+    // The operation that deleted the backup is gone. So the deletion is announced again, and is due at once.
+    let mut resumed = 0;
+    for copy in backup.copies.iter_mut().filter(|c| c.status == BackupStatus::Deleting && c.deleting_until.is_none()) {
+        copy.deleting_until = copy.expires_at;
+        resumed += usize::from(copy.expires_at.is_some());
+    }
+    if count > 0 || resumed > 0 || forgotten {
+        back_up::settle(&mut backup);
+        store::backups::update(tx, &backup).await?;
+    }
+    Ok(count)
+}
+
+/// Updates the lists of the WAL archives from the storages, as archiving continued after the backup.
+async fn look_for_logs(opened: &Store, storages: &dyn Storages, settled: &mut Settled) -> Result<()> {
+    let kept = {
+        let mut conn = opened.read().await?;
+        let mut all = store::log::clusters(&mut conn).await?;
+        all.extend(store::log::with_parts(&mut conn).await?);
+        all.into_iter().collect::<BTreeSet<ClusterId>>()
+    };
+    for cluster in kept {
+        for storage in places_of_log(opened, &cluster).await? {
+            let Some(row) = store::storages::get(&mut *opened.read().await?, &storage).await.optional()? else { continue };
+            match found_log(opened, storages, &cluster, &row).await {
+                Ok(found) => {
+                    let mut tx = opened.begin_write().await?;
+                    settled.log_parts += wal_archive::take_found(&mut tx, &cluster, &storage, found).await?;
+                    store::commit(tx).await?;
+                }
+                Err(e) => settled.unseen.push(format!("{}: the WAL archive of cluster {cluster}: {}", row.name, e.message)),
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn places_of_log(opened: &Store, cluster: &ClusterId) -> Result<BTreeSet<StorageId>> {
+    let mut conn = opened.read().await?;
+    let mut places: BTreeSet<StorageId> = store::log::parts(&mut conn, cluster).await?.into_iter().map(|p| p.storage).collect();
+    places.extend(store::log::archive(&mut conn, cluster).await?.into_iter().flat_map(|a| a.places.into_keys()));
+    let found = store::clusters::get(&mut conn, cluster).await.optional()?;
+    places.extend(found.and_then(|c| c.log).into_iter().flat_map(|k| k.storages));
+    Ok(places)
+}
+
+/// An empty list if there is no repository.
+async fn found_log(opened: &Store, storages: &dyn Storages, cluster: &ClusterId, row: &StorageRow) -> Result<Vec<FoundLog>> {
+    match found::open(opened, storages, cluster, row).await? {
+        Some(storage) => mainstay_drivers::wal_archive::found_in(storage.as_ref(), cluster).await,
+        None => Ok(vec![]),
+    }
+}

@@ -1,0 +1,141 @@
+//! Adds backups that were made or finished after the backup of Mainstay's database.
+
+use crate::{
+    ops::backups::back_up,
+    plan::backups::suspicious,
+    requests::restores::reconcile::found::{Seen, Settled, open, path},
+    state::{backups, storages::undeletable},
+};
+use mainstay_drivers::{
+    storage::{Described, FoundBackup, Snapshot, Storage, Storages},
+    tested::{self, Tested},
+};
+use mainstay_model::{
+    BackupId, ClusterId, OptionalExtension, Result, Time,
+    backup::{Backup, BackupKind, BackupStatus, Check, Copy, Proof},
+    cluster::Cluster,
+    error::shown,
+};
+use mainstay_operations::Tx;
+use mainstay_store::{self as store, Paging, Store, restores::RestoreFilter, storages::StorageRow};
+use std::collections::HashSet;
+
+/// Checks what a snapshot says about itself.
+pub type Believe = fn(&Snapshot, Result<Described>, &ClusterId, Time) -> FoundBackup;
+
+/// Searches every storage with data of a cluster. Storages that do not respond are named in the result.
+pub(crate) async fn all(
+    opened: &Store,
+    storages: &dyn Storages,
+    seen: &Seen,
+    believe: Believe,
+    now: Time,
+    settled: &mut Settled,
+) -> Result<()> {
+    let clusters = store::clusters::all_alive(&mut *opened.read().await?).await?;
+    for cluster in &clusters {
+        let at = (path(&mut *opened.read().await?, &cluster.project, &cluster.id).await?, cluster.id.clone());
+        for (id, _) in seen.iter().filter(|(_, lying)| lying.contains(&at)) {
+            let row = store::storages::get(&mut *opened.read().await?, id).await?;
+            let found = match open(opened, storages, &cluster.id, &row).await {
+                Ok(Some(storage)) => unlisted(opened, storage.as_ref(), cluster, &row, believe, now).await,
+                Ok(None) => Ok(vec![]),
+                Err(e) => Err(e),
+            };
+            match found {
+                Ok(found) => settled.found_backups += take(opened, cluster, &row, found, now).await?,
+                Err(e) => settled.unseen.push(format!("{}: the backups of cluster {}: {}", row.name, cluster.name, e.message)),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Backups in the storage that are not listed as good copies, oldest first. Deleted backups stay deleted.
+async fn unlisted(
+    opened: &Store,
+    storage: &dyn Storage,
+    cluster: &Cluster,
+    row: &StorageRow,
+    believe: Believe,
+    now: Time,
+) -> Result<Vec<(BackupKind, FoundBackup)>> {
+    let mut tx = opened.begin_write().await?;
+    let known = store::backups::of_cluster(&mut tx, &cluster.id).await?;
+    let given_up: HashSet<BackupId> = undeletable::backups(&mut tx, &cluster.id).await?.into_iter().collect();
+    drop(tx);
+    let settled = |b: &Backup| b.copies.iter().any(|c| c.storage == row.id && (c.is_good() || c.is_let_go()));
+    let gone = |b: &Backup| matches!(b.status, BackupStatus::Deleting | BackupStatus::Expired);
+    let (mut found, listed) = (vec![], storage.list().await?);
+    let mut tests = tested::found_in(storage, &listed, &cluster.id).await;
+    for snapshot in listed {
+        let Ok(kind) = serde_json::from_value::<BackupKind>(snapshot.label.kind.clone().into()) else { continue };
+        let id = &snapshot.label.backup;
+        if given_up.contains(id) || known.iter().any(|b| &b.id == id && (settled(b) || gone(b))) {
+            continue;
+        }
+        let backup = believe(&snapshot, storage.describe(&snapshot.id).await, &cluster.id, now);
+        match &backup.error {
+            None => found.push((kind, FoundBackup { tested: tests.remove(id), ..backup })),
+            Some(why) => tracing::warn!("snapshot {} in storage {} is not a valid backup: {why}", snapshot.id, row.name),
+        }
+    }
+    Ok(found)
+}
+
+async fn take(opened: &Store, cluster: &Cluster, row: &StorageRow, found: Vec<(BackupKind, FoundBackup)>, now: Time) -> Result<u64> {
+    let mut new = 0;
+    let mut tx = opened.begin_write().await?;
+    for (kind, found) in found {
+        let fresh = backups::adopted(found.created_at, cluster, kind, &found, row);
+        let (mut backup, known) = match store::backups::get(&mut tx, &found.backup).await.optional()? {
+            Some(known) => (known, true),
+            None => (fresh.clone(), false),
+        };
+        // Unless a copy in another storage has already completed it.
+        new += u64::from(!backup.is_restorable() || !known);
+        let was_good = known && backup.is_good();
+        backup.copies.retain(|c: &Copy| c.storage != row.id);
+        backup.copies.extend(fresh.copies);
+        if !was_good {
+            (backup.data_bytes, backup.facts, backup.engine_version) = (fresh.data_bytes, fresh.facts, fresh.engine_version);
+            backup.finished_at = Some(now);
+            let why = "found in its storage when Mainstay's own database was recovered; it had been verified when it was made";
+            backup.checks.retain(Check::failed);
+            if backup.checks.is_empty() {
+                let doubt = doubt(&mut tx, cluster, &backup, found.tested.as_ref()).await?;
+                backup.checks.extend(doubt);
+            }
+            backup.proof = if backup.checks.is_empty() { Proof::Verified } else { Proof::Suspicious };
+            backup.checks.insert(0, Check::new(backups::ADOPTED, true, why));
+        }
+        back_up::settle(&mut backup);
+        if known { store::backups::update(&mut tx, &backup).await? } else { store::backups::insert(&mut tx, &backup).await? }
+    }
+    store::commit(tx).await?;
+    Ok(new)
+}
+
+/// Why the backup is suspicious: as its storage remembers it, else by comparing it with the previous one, as when it was
+/// made.
+async fn doubt(tx: &mut Tx, cluster: &Cluster, backup: &Backup, tested: Option<&Tested>) -> Result<Option<Check>> {
+    let check = |why: String| Check::new(suspicious::PLAUSIBLE, false, why);
+    match tested {
+        Some(Tested::Passed) => return Ok(None),
+        Some(Tested::Damaged(why) | Tested::Doubtful(why)) => return Ok(Some(check(shown(why)))),
+        None => {}
+    }
+    let filter = RestoreFilter { target: Some(cluster.id.clone()), ..RestoreFilter::default() };
+    let mut restores = store::restores::list(tx, &filter, &Paging::default()).await?.items;
+    restores.retain(|r| r.finished_at.is_some_and(|at| at <= backup.created_at));
+    let older = store::backups::of_cluster(tx, &cluster.id).await?.into_iter().filter(|b| b.created_at < backup.created_at);
+    let measure = backups::compared_with(tx, older.into_iter().find(was_good), &restores).await?;
+    let facts = backup.facts.clone().unwrap_or_default();
+    let doubt = suspicious::suspicious(backup.data_bytes.unwrap_or_default(), &facts, measure.as_ref());
+    Ok(doubt.map(check))
+}
+
+/// Whether the backup was good before its copies were lost.
+fn was_good(backup: &Backup) -> bool {
+    backup.facts.is_some() && backup.drill.as_ref().is_none_or(|d| d.ok) && !backup.checks.iter().any(Check::failed)
+}

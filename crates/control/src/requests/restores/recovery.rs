@@ -1,0 +1,264 @@
+//! Recovery with nothing but a storage and a recovery key: lists the backups in the storage, and restores a cluster
+//! from there.
+
+use crate::{
+    Actor, App,
+    ops::{
+        restores::{recover_cluster, restore_new},
+        submit,
+    },
+    plan::{
+        backups::suspicious,
+        storages::{
+            deletions::{self, Incident},
+            place,
+        },
+    },
+    requests::{self, backups::schedules, restores, storages::NewStorage},
+    state::{
+        self, clusters,
+        hosts::engines,
+        people::projects,
+        restores::recovery_keys::{self, KEY},
+    },
+};
+use mainstay_drivers::storage::{FoundRepository, Holds, Place, StorageSpec};
+use mainstay_model::{
+    BackupId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result, Secret, StorageId, Time,
+    cluster::{Cluster, Mode},
+    error::shown,
+    restore::Restore,
+};
+use mainstay_operations::{Filter, Lock, Operation, Status};
+use mainstay_rpc::verbs::{DiscoverStorage, FindDeletions};
+use mainstay_store as store;
+use mainstay_store::{Paging, restores::RestoreFilter, storages::StorageRow};
+
+/// The place to recover from.
+#[derive(Debug, Clone)]
+pub enum From {
+    /// A storage of the project.
+    Storage(Box<StorageRow>),
+    /// A place that is not a storage yet. It becomes one when something is recovered from it.
+    Place(Box<NewStorage>),
+}
+
+impl From {
+    /// The place as it was at that time. It becomes a read-only storage of its own.
+    pub async fn as_of(self, app: &App, time: Time) -> Result<From> {
+        let new = match self {
+            From::Place(new) => *new,
+            From::Storage(row) => {
+                let StorageSpec { place, secret, limits, .. } = state::storages::spec(&app.store, &row).await?;
+                NewStorage { name: row.name.to_string(), place, region: row.region, secret, limits }
+            }
+        };
+        Ok(From::Place(Box::new(NewStorage { place: new.place.at(Some(time))?, ..new })))
+    }
+
+    async fn spec(&self, app: &App) -> Result<StorageSpec> {
+        match self {
+            From::Storage(row) => state::storages::spec(&app.store, row).await,
+            From::Place(new) => requests::storages::unlisted(new),
+        }
+    }
+}
+
+/// The options of `recover`.
+#[derive(Debug, Clone)]
+pub struct Request {
+    pub from: From,
+    pub key: Secret,
+    /// The cluster's name, or its ID if two clusters have the same name.
+    pub cluster: String,
+    /// Default: the latest complete backup. If that one is suspicious and there is an older one, the user has to
+    /// choose.
+    pub backup: Option<String>,
+    /// The name of the new cluster. Default: that of the old one.
+    pub name: Option<String>,
+    pub use_installed: bool,
+}
+
+/// Lists the backups in the place. Nothing is saved.
+pub async fn list(app: &App, from: &From, key: &Secret) -> Result<Vec<FoundRepository>> {
+    app.agent.look(&DiscoverStorage { storage: from.spec(app).await?, recovery: key.clone() }).await
+}
+
+/// What somebody deleted or overwrote there, newest first.
+pub async fn incidents(app: &App, from: &From) -> Result<Vec<Incident>> {
+    Ok(deletions::incidents(app.agent.look(&FindDeletions { storage: from.spec(app).await?, expected: None }).await?.unwrap_or_default()))
+}
+
+/// The project's storage at this place, or a new one.
+async fn storage(app: &App, project: &ProjectId, from: From, edition: u32) -> Result<StorageRow> {
+    let place = match &from {
+        From::Storage(row) if row.edition == edition => return Ok((**row).clone()),
+        From::Storage(row) => place::place_of(row)?,
+        From::Place(new) => new.place.clone(),
+    };
+    let rows = state::storages::list(app, project).await?;
+    for row in &rows {
+        if row.edition == edition && same_place(row, &place)? {
+            return Ok(row.clone());
+        }
+    }
+    let new = match from {
+        // Every installation has a storage `local`, and so has the kit of another one.
+        From::Place(new) if rows.iter().any(|row| row.name.as_str() == new.name) => {
+            NewStorage { name: format!("recovered-{:08x}", rand::random::<u32>()), ..*new }
+        }
+        From::Place(new) => *new,
+        // The storage does not know these repositories yet, or no longer.
+        From::Storage(row) => {
+            let spec = state::storages::spec(&app.store, &row).await?;
+            let name = format!("{}{}{edition}", row.name, state::storages::EDITION);
+            NewStorage { name, place, region: row.region.clone(), secret: spec.secret, limits: row.limits }
+        }
+    };
+    requests::storages::add_edition(app, project, new, edition).await
+}
+
+fn same_place(row: &StorageRow, place: &Place) -> Result<bool> {
+    Ok(serde_json::from_value::<Place>(row.place.clone()).map_err(Error::internal)? == *place)
+}
+
+pub async fn recover(app: &App, by: &Actor, project: &ProjectId, request: Request) -> Result<(Restore, OperationId)> {
+    let found = list(app, &request.from, &request.key).await?;
+    let (repository, backup) = choose(&found, &request.cluster, request.backup.as_deref())?;
+    refuse_anothers(app, project, repository).await?;
+    let name = ClusterName::parse(request.name.as_deref().unwrap_or(&repository.name)).map_err(|e| e.with_field("as"))?;
+    if let Ok(there) = store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await {
+        return repeated(app, &there, repository).await;
+    }
+    let (entry, version) =
+        engines::choose_for_data(app, &backup.facts.engine, &backup.facts.pinned_version(), Mode::Single, request.use_installed).await?;
+    let storage = storage(app, project, request.from, repository.edition).await?;
+    let project = projects::resolve(app, project.as_str()).await?;
+    let deployment = clusters::Deployment {
+        hosts: vec![],
+        name,
+        engine: entry.name,
+        version,
+        mode: Mode::Single,
+        replicas: 0,
+        shards: Some(backup.facts.shards.len() as u32).filter(|shards| *shards > 0),
+        port: entry.default_port,
+        plan: None,
+        warnings: vec![],
+    };
+    let source = Source { repository, backup: &backup.backup, exactly: request.backup.is_some(), storage: &storage.id };
+    submit(app, by, &project, deployment, source, &request.key).await
+}
+
+/// The cluster and the backup to recover.
+struct Source<'a> {
+    repository: &'a FoundRepository,
+    backup: &'a BackupId,
+    exactly: bool,
+    storage: &'a StorageId,
+}
+
+async fn submit(
+    app: &App,
+    by: &Actor,
+    project: &mainstay_model::project::Project,
+    deployment: clusters::Deployment,
+    source: Source<'_>,
+    key: &Secret,
+) -> Result<(Restore, OperationId)> {
+    let mut cluster = clusters::cluster_row(app, project, &deployment);
+    cluster.phase_reason = Some("being recovered from a backup storage".into());
+    let nodes = clusters::node_rows(app, &mut cluster, deployment.shards, 1, &[]).await?;
+    let accounts = clusters::new_accounts(app, &cluster).await?;
+    let row = restores::begun(app, source.backup, &cluster, false);
+    let ids = (cluster.id.clone(), nodes[0].id.clone());
+    let state = recover_cluster::State {
+        new: restore_new::State::new(ids.0, ids.1, deployment.port, row.id.clone(), row.backup.clone(), source.storage.clone()),
+        storage: source.storage.clone(),
+        project: source.repository.project.clone(),
+        cluster: source.repository.cluster.clone(),
+        exactly: source.exactly,
+        found: None,
+    };
+    let submit = submit::submission::<recover_cluster::RecoverCluster>(&state, Some(submit::subject(&cluster)), Lock::Exclusive, &by.name)?;
+    let mut tx = app.store.begin_write().await?;
+    clusters::insert_rows(app, &mut tx, &cluster, &nodes, &accounts).await?;
+    schedules::insert_first(app, &mut tx, &cluster, schedules::SetSchedule::default()).await?;
+    store::restores::insert(&mut tx, &row).await?;
+    store::secrets::put(&mut tx, app.store.sealer(), &recovery_keys::key_owner(&row.id), KEY, key).await?;
+    let operation = app.runner.submit_in(&mut tx, submit).await?;
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok((row, operation))
+}
+
+/// The repository of the requested cluster, and the backup to restore.
+pub fn choose<'a>(
+    found: &'a [FoundRepository],
+    cluster: &str,
+    backup: Option<&str>,
+) -> Result<(&'a FoundRepository, &'a mainstay_drivers::storage::FoundBackup)> {
+    let named = |r: &&FoundRepository| r.holds == Holds::Cluster && (r.name == cluster || r.cluster.as_str() == cluster);
+    let all: Vec<&FoundRepository> = found.iter().filter(named).collect();
+    // After a change of the encryption key, a cluster has several repositories: the latest one counts.
+    let holds = |r: &&&FoundRepository| backup.is_none_or(|id| r.backups.iter().any(|b| b.backup.as_str() == id));
+    let newest = |r: &FoundRepository| r.backups.iter().rev().find(|b| b.error.is_none()).map(|b| b.created_at);
+    let one_cluster = all.windows(2).all(|two| two[0].cluster == two[1].cluster);
+    let repository = match all.as_slice() {
+        [one] => *one,
+        [] => return Err(nothing_of(found, cluster)),
+        several if one_cluster => several.iter().filter(holds).max_by_key(|r| newest(r)).copied().unwrap_or(several[0]),
+        several => {
+            let ids: Vec<&str> = several.iter().map(|r| r.cluster.as_str()).collect();
+            let why = format!("the storage has {} clusters named {}; use an id instead: {}", ids.len(), shown(cluster), ids.join(", "));
+            return Err(Error::invalid("cluster", why).with_code(ErrorCode::Ambiguous));
+        }
+    };
+    let chosen = match backup {
+        None => suspicious::chosen(&repository.backups, &repository.name)?,
+        Some(id) => repository.backups.iter().rev().filter(|b| b.error.is_none()).find(|b| b.backup.as_str() == id),
+    };
+    let missing = || Error::not_found("backup", backup.unwrap_or("any"));
+    Ok((repository, chosen.ok_or_else(missing)?))
+}
+
+fn nothing_of(found: &[FoundRepository], cluster: &str) -> Error {
+    let locked = found.iter().filter(|r| !r.opens).count();
+    let also = if locked > 0 { format!("; {locked} of its repositories cannot be opened with this key") } else { String::new() };
+    let mut e = Error::not_found("cluster", cluster);
+    e.message = format!("the storage has no readable backup of a cluster {}{also}", shown(cluster));
+    e
+}
+
+/// An error if the cluster belongs to another project of this installation.
+async fn refuse_anothers(app: &App, project: &ProjectId, repository: &FoundRepository) -> Result<()> {
+    let mut conn = app.store.read().await?;
+    let owner = match store::clusters::get(&mut conn, &repository.cluster).await.optional()? {
+        Some(known) => Some(known.project),
+        None => store::backups::of_cluster(&mut conn, &repository.cluster).await?.into_iter().next().map(|b| b.project),
+    };
+    match owner {
+        Some(other) if &other != project => Err(Error::conflict(
+            ErrorCode::OtherProject,
+            format!("{} belongs to another project of this installation; recover it in that project", repository.name),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the running recovery if the request is repeated.
+async fn repeated(app: &App, there: &Cluster, repository: &FoundRepository) -> Result<(Restore, OperationId)> {
+    let taken = || {
+        Error::conflict(ErrorCode::NameTaken, format!("a cluster {} already exists; choose another name with --as", there.name))
+            .with_field("as")
+    };
+    let filter =
+        Filter { cluster_key: Some(there.id.to_string()), kind: Some(recover_cluster::RecoverCluster::KIND.into()), ..Filter::default() };
+    let operation = app.runner.list(filter, None, 1).await?.items.into_iter().next();
+    let operation = operation.filter(|o| o.status == Status::Succeeded || o.status.is_active()).ok_or_else(taken)?;
+    let filter = RestoreFilter { target: Some(there.id.clone()), ..RestoreFilter::default() };
+    let restores = store::restores::list(&mut *app.store.read().await?, &filter, &Paging::default()).await?.items;
+    let same = |r: &&Restore| repository.backups.iter().any(|b| b.backup == r.backup);
+    let restore = restores.iter().rfind(same).cloned().ok_or_else(taken)?;
+    Ok((restore, operation.id))
+}

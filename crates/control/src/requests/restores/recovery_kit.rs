@@ -1,0 +1,107 @@
+//! The recovery kit: a document with everything that is needed to restore without Mainstay. It contains the keys to all
+//! backups and the credentials of all storages, so it is a secret itself. It is created on request and never stored.
+
+use crate::{
+    App,
+    ops::restores::set_recovery_keys,
+    requests::{backups, people::projects},
+    state::storages,
+};
+use mainstay_drivers::storage::{Place, RepositoryRef, StorageSpec};
+use mainstay_model::{
+    BackupId, ClusterName, Result, Secret, Time,
+    backup::{Backup, BackupKind},
+    project::Project,
+};
+use mainstay_rpc::verbs::ExportKey;
+use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
+
+pub struct Kit {
+    pub made_at: Time,
+    pub key: Secret,
+    pub storages: Vec<(StorageRow, StorageSpec)>,
+    pub borg: Vec<BorgKey>,
+    pub by_hand: Vec<ByHand>,
+}
+
+/// What `borg key export` returns for one repository.
+pub struct BorgKey {
+    pub storage: String,
+    /// The repository's address for Borg.
+    pub repository: String,
+    pub passphrase: Secret,
+    /// An error if the key is not available now.
+    pub export: Result<Secret>,
+}
+
+/// A cluster's latest good backup, and the commands to restore it.
+pub struct ByHand {
+    pub cluster: ClusterName,
+    pub backup: BackupId,
+    pub engine: String,
+    pub engine_version: String,
+    pub made_at: Time,
+    pub copies: Vec<backups::ByHand>,
+}
+
+/// Includes storages that do not respond, as their address and credentials are known.
+pub async fn make(app: &App, project: &Project) -> Result<Kit> {
+    let key = projects::recovery_key(app, &project.id).await?;
+    let mut places = Vec::new();
+    let rows = storages::list(app, &project.id).await?;
+    // After a change of the encryption key, only the latest of the storages in one place is listed: its entry leads to
+    // the others too.
+    let is_followed = |row: &StorageRow| row.followed_by.as_ref().is_some_and(|next| rows.iter().any(|r| &r.id == next));
+    for row in rows.iter().filter(|row| !is_followed(row)).cloned() {
+        let spec = storages::spec(&app.store, &row).await?;
+        places.push((row, spec));
+    }
+    let mut borg = Vec::new();
+    for repository in set_recovery_keys::repositories(app, &project.id).await? {
+        borg.extend(borg_keys(app, repository).await);
+    }
+    Ok(Kit { made_at: app.now(), key, storages: places, borg, by_hand: by_hand(app, project).await? })
+}
+
+/// The keys of the repository with the backups, and of the one with the WAL archive if there is one.
+async fn borg_keys(app: &App, repository: RepositoryRef) -> Vec<BorgKey> {
+    let Place::Borg(place) = &repository.storage.place else { return vec![] };
+    let at = format!("{}/{}", place.repository.trim_end_matches('/'), repository.below());
+    let key =
+        |at, export| BorgKey { storage: repository.storage.name.clone(), repository: at, passphrase: repository.keys.own.clone(), export };
+    let of_backups = app.agent.look(&ExportKey { repository: repository.clone(), of_log: false }).await;
+    let of_log = app.agent.look(&ExportKey { repository: repository.clone(), of_log: true }).await;
+    let missing = || mainstay_model::Error::internal("the Borg repository has no key to export");
+    let mut keys = vec![key(at.clone(), of_backups.and_then(|export| export.ok_or_else(missing)))];
+    keys.extend(of_log.transpose().map(|export| key(format!("{at}.log"), export)));
+    keys
+}
+
+async fn by_hand(app: &App, project: &Project) -> Result<Vec<ByHand>> {
+    let mut all = Vec::new();
+    for backup in newest(app, project).await? {
+        let copies = backups::commands(app, &backup).await?;
+        let (engine, engine_version) = (backup.engine, backup.engine_version);
+        all.push(ByHand { cluster: backup.cluster_name, backup: backup.id, engine, engine_version, made_at: backup.created_at, copies });
+    }
+    Ok(all)
+}
+
+/// The latest good backup of each cluster. A safety backup only if there is no other, as it contains the data that a
+/// restore replaced.
+async fn newest(app: &App, project: &Project) -> Result<Vec<Backup>> {
+    let filter = BackupFilter { project: Some(project.id.clone()), ..BackupFilter::default() };
+    let (mut all, mut paging): (Vec<Backup>, _) = (Vec::new(), Paging::default());
+    loop {
+        let page = store::backups::list(&mut *app.store.read().await?, &filter, &paging).await?;
+        for backup in page.items.into_iter().filter(|b| b.is_restorable()) {
+            match all.iter_mut().find(|b| b.cluster == backup.cluster) {
+                Some(known) if known.kind == BackupKind::PreRestore && backup.kind != BackupKind::PreRestore => *known = backup,
+                Some(_) => {}
+                None => all.push(backup),
+            }
+        }
+        let Some(next) = page.next else { return Ok(all) };
+        paging.cursor = Some(next);
+    }
+}

@@ -1,0 +1,153 @@
+//! The recycle bin: deleted clusters that can be restored from their backups.
+
+use crate::{
+    Actor, App, app,
+    ops::{
+        self,
+        clusters::{addresses, create_cluster, delete::purge},
+        restores::{restore_new, undelete_cluster},
+    },
+    requests::{self, restores},
+    state::{backups, clusters, hosts::engines},
+};
+use mainstay_model::{
+    ClusterId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result,
+    backup::{Backup, BackupKind},
+    cluster::{Cluster, ClusterStatus, Wanted},
+};
+use mainstay_operations::Lock;
+use mainstay_store as store;
+
+/// Finds a deleted cluster by ID or name.
+pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result<Cluster> {
+    let mut conn = app.store.read().await?;
+    let mut found: Vec<Cluster> = match ClusterId::parse(id_or_name) {
+        Some(id) => store::clusters::get(&mut conn, &id).await.optional()?.into_iter().filter(|c| &c.project == project).collect(),
+        None => store::clusters::deleted_by_name(&mut conn, project, id_or_name).await?.into_iter().filter(|c| c.bin.is_some()).collect(),
+    };
+    if found.len() > 1 {
+        let ids: Vec<_> = found.iter().map(|c| c.id.to_string()).collect();
+        let why = format!("{} deleted clusters have the name {id_or_name}; use an id instead: {}", found.len(), ids.join(", "));
+        return Err(Error::conflict(ErrorCode::AmbiguousName, why));
+    }
+    match found.pop() {
+        Some(c) if c.deleted_at.is_some() => Ok(c),
+        Some(c) => Err(purge::not_in_bin(&c)),
+        None if store::clusters::by_name(&mut conn, project, id_or_name).await.is_ok() => Err(Error::conflict(
+            ErrorCode::NotInBin,
+            format!("cluster {id_or_name} is not in the recycle bin; `cluster list --deleted` lists deleted clusters"),
+        )),
+        None => Err(Error::not_found("deleted cluster", id_or_name)),
+    }
+}
+
+/// The backup to restore from: the latest of the final backup and the good ones. Safety backups do not count, as they
+/// contain data that a restore replaced.
+pub async fn source(app: &App, cluster: &Cluster) -> Result<Backup> {
+    let all = store::backups::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+    let counts = |b: &&Backup| match b.kind {
+        BackupKind::Final => b.is_restorable(),
+        BackupKind::PreRestore => false,
+        _ => b.is_good(),
+    };
+    let last = all.iter().find(counts);
+    let found = last.or_else(|| all.iter().find(|b| b.is_good())).or_else(|| all.iter().find(|b| b.is_restorable()));
+    let none = || Error::conflict(ErrorCode::NothingToBringBack, format!("cluster {} has no backup left to restore it from", cluster.name));
+    let found = found.ok_or_else(none)?;
+    crate::state::hosts::engines::refuse_attached(app, found).await.map(|()| found.clone())
+}
+
+/// Whether the cluster gets its previous address again. Otherwise clients need a new connection URL.
+pub async fn keeps_address(app: &App, cluster: &Cluster) -> Result<bool> {
+    addresses::is_free(app, cluster).await
+}
+
+/// The name of the restored cluster.
+pub async fn name(app: &App, cluster: &Cluster, wanted: Option<&str>) -> Result<ClusterName> {
+    let name = match wanted {
+        Some(name) => ClusterName::parse(name).map_err(|e| e.with_field("as"))?,
+        None => cluster.name.clone(),
+    };
+    match store::clusters::by_name(&mut *app.store.read().await?, &cluster.project, name.as_str()).await.optional()? {
+        Some(_) => Err(name_taken(&name)),
+        None => Ok(name),
+    }
+}
+
+fn name_taken(name: &ClusterName) -> Error {
+    let why = format!("a cluster named {name} already exists; choose another name for the restored one with `--as`");
+    Error::conflict(ErrorCode::NameTaken, why).with_field("as")
+}
+
+pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&str>) -> Result<(Cluster, OperationId)> {
+    let name = name(app, deleted, wanted).await?;
+    let backup = source(app, deleted).await?;
+    let copy = backup.copies.iter().find(|c| c.is_good()).ok_or_else(|| backups::not_restorable(&backup))?;
+    let (entry, version) = engines::choose_for_data(app, &deleted.engine, &deleted.version, deleted.mode, false).await?;
+    let shards = deleted.bin.as_ref().and_then(|b| b.shards);
+    let count = deleted.bin.as_ref().map_or(1, |b| (b.nodes / shards.unwrap_or(1)).max(1));
+    let mut cluster = Cluster { name, version, wanted: Wanted::Running, deleted_at: None, bin: None, ..deleted.clone() };
+    (cluster.phase, cluster.phase_reason) = (Some(ClusterStatus::Restoring), Some("being restored from the recycle bin".into()));
+    cluster.read_write.port = entry.default_port;
+    // It is no copy any more: its backups are of data that was changed already.
+    (cluster.read_only, cluster.setup) = (None, deleted.setup.clone().for_new_nodes());
+    let nodes = clusters::node_rows(app, &mut cluster, shards, count, &[]).await?;
+    let restore = restores::begun(app, &backup.id, &cluster, false);
+    let create = create_cluster::State {
+        cluster: cluster.id.clone(),
+        default_port: entry.default_port,
+        placing: Default::default(),
+        with_read_only: count > 1,
+    };
+    let data = restore_new::State {
+        accepted: None,
+        notes: vec![],
+        shards: vec![],
+        until: None,
+        create,
+        restore: restore.id.clone(),
+        backup: backup.id.clone(),
+        storage: copy.storage.clone(),
+        node: nodes[0].id.clone(),
+        group: None,
+        refused: None,
+        emptied: None,
+    };
+    let state = undelete_cluster::State { restore: data, was: Box::new(deleted.clone()) };
+    let submit = ops::submit::submission::<undelete_cluster::UndeleteCluster>(
+        &state,
+        Some(ops::submit::subject(&cluster)),
+        Lock::Exclusive,
+        &by.name,
+    )?;
+    let mut tx = app.store.begin_write().await?;
+    let operation = app.runner.submit_in(&mut tx, submit).await?;
+    if store::clusters::get(&mut tx, &deleted.id).await? != *deleted {
+        return Err(Error::conflict(
+            ErrorCode::ClusterChanged,
+            format!("cluster {} was changed by another request; reload and retry", deleted.name),
+        ));
+    }
+    let taken = |e: Error| if e.code == ErrorCode::NameTaken { name_taken(&cluster.name) } else { e };
+    store::clusters::update(&mut tx, &cluster).await.map_err(taken)?;
+    for node in &nodes {
+        store::nodes::insert(&mut tx, node).await?;
+    }
+    store::restores::insert(&mut tx, &restore).await?;
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok((cluster, operation))
+}
+
+/// Deletes the cluster permanently, with its backups.
+pub async fn purge(app: &App, by: &Actor, deleted: &Cluster, confirm: Option<&str>) -> Result<OperationId> {
+    may_purge(app, deleted).await?;
+    app::confirmed(confirm, deleted.name.as_str())?;
+    let state = purge::State { cluster: deleted.id.clone(), due_only: false, bin: None, stays: Default::default() };
+    requests::submit::submit::<purge::PurgeCluster>(app, by, deleted, &state).await
+}
+
+/// An error while a restore reads one of its backups.
+pub async fn may_purge(app: &App, deleted: &Cluster) -> Result<()> {
+    backups::all_unread(&mut *app.store.read().await?, &deleted.id).await
+}

@@ -1,0 +1,97 @@
+//! Where the backups of Mainstay's own database are stored.
+
+use crate::{
+    App,
+    state::{
+        people::projects,
+        restores::recovery_keys,
+        storages::{self, repositories},
+    },
+};
+use mainstay_drivers::{
+    engine::Chunking,
+    storage::{RepositoryKeys, RepositoryRef, SNAPSHOT},
+};
+use mainstay_model::{ClusterId, ProjectId, Result, Time};
+use mainstay_store::{self as store, storages::StorageRow};
+use serde::{Deserialize, Serialize};
+
+/// How many copies each storage keeps.
+pub(crate) const KEEP: u64 = 14;
+
+/// The copies in one storage.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Standing {
+    pub(crate) last: Option<Last>,
+    pub(crate) tried_at: Option<Time>,
+    pub(crate) error: Option<String>,
+    /// Why the storage refused to delete older copies.
+    #[serde(default)]
+    pub(crate) stays: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Last {
+    pub at: Time,
+    pub snapshot: String,
+    pub data_bytes: u64,
+    /// Identifies the state that the copy contains.
+    pub(crate) covers: String,
+}
+
+pub(crate) async fn all_storages(app: &App) -> Result<Vec<StorageRow>> {
+    let project = projects::resolve(app, projects::DEFAULT).await?;
+    let mut rows = storages::list(app, &project.id).await?;
+    // The copy contains the key to all secrets, so it is stored only where it is encrypted.
+    rows.retain(|row| row.kind != SNAPSHOT);
+    Ok(rows)
+}
+
+pub(crate) fn standing_key(row: &StorageRow) -> String {
+    format!("control_plane_backup/{}", row.id)
+}
+
+pub(crate) async fn standing(app: &App, row: &StorageRow) -> Result<Standing> {
+    let kept = store::kv::get(&mut *app.store.read().await?, &standing_key(row)).await?;
+    Ok(kept.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
+}
+
+/// Why the storage refused to delete older copies.
+pub(crate) async fn stays(app: &App, row: &StorageRow) -> Result<Option<String>> {
+    Ok(standing(app, row).await?.stays)
+}
+
+pub(crate) async fn repository(app: &App, row: &StorageRow) -> Result<RepositoryRef> {
+    let cluster = repository_id(app).await?;
+    let keys = RepositoryKeys {
+        own: repositories::own_key(app, &cluster).await?,
+        recovery: recovery_keys::recovery_keys(app, &row.project).await?,
+    };
+    let storage = storages::spec(&app.store, row).await?;
+    Ok(RepositoryRef { storage, project: row.project.clone(), cluster, chunking: Chunking::Fixed(65_536), keys })
+}
+
+/// The repositories with copies, in the storages of this project.
+pub(crate) async fn repositories(app: &App, project: &ProjectId) -> Result<Vec<RepositoryRef>> {
+    let mut all = Vec::new();
+    for row in all_storages(app).await?.iter().filter(|row| &row.project == project) {
+        if standing(app, row).await?.last.is_some() {
+            all.push(repository(app, row).await?);
+        }
+    }
+    Ok(all)
+}
+
+/// The copies are in repositories like those of clusters, under an ID that is generated once.
+async fn repository_id(app: &App) -> Result<ClusterId> {
+    const NAME: &str = "control_plane_repository";
+    let kept = store::kv::get(&mut *app.store.read().await?, NAME).await?;
+    if let Some(id) = kept.as_deref().and_then(ClusterId::parse) {
+        return Ok(id);
+    }
+    let id = ClusterId::new();
+    let mut tx = app.store.begin_write().await?;
+    store::kv::put(&mut tx, NAME, id.as_str()).await?;
+    store::commit(tx).await?;
+    Ok(id)
+}

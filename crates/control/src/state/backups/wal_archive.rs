@@ -1,0 +1,178 @@
+//! Rows of WAL archives.
+//!
+//! An archive consists of lines: each is an uninterrupted sequence of parts.
+
+use crate::{
+    App,
+    plan::backups::pitr::{self, Chosen},
+    state::{hosts::engines, storages::repositories},
+};
+use mainstay_drivers::wal_archive::FoundLog;
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, OptionalExtension, Result, StorageId, Time,
+    backup::{Backup, CopyLock},
+    log::{Archive, Break, Line, Part},
+};
+use mainstay_operations::Tx;
+use mainstay_rpc::verbs::{ListSnapshots, Replay};
+use mainstay_store as store;
+use std::collections::BTreeSet;
+
+/// How many interruptions are remembered for the user.
+const BREAKS: usize = 10;
+
+/// Everything about one cluster that point-in-time recovery needs.
+pub struct Catalogue {
+    pub archive: Option<Archive>,
+    pub parts: Vec<Part>,
+    pub bases: Vec<Backup>,
+}
+
+impl Catalogue {
+    pub async fn load(conn: &mut Tx, cluster: &ClusterId) -> Result<Catalogue> {
+        let (parts, archive) = (store::log::parts(conn, cluster).await?, store::log::archive(conn, cluster).await?);
+        // Without WAL, no backup can be a base.
+        let none = parts.is_empty() && archive.is_none();
+        let bases = if none { vec![] } else { store::backups::of_cluster(conn, cluster).await? };
+        Ok(Catalogue { archive, parts, bases })
+    }
+}
+
+pub(crate) async fn has_moments(app: &App, engine: &str) -> Result<()> {
+    let entry = engines::get(app, engine).await?;
+    match entry.capabilities.iter().any(|c| c == "point_in_time") {
+        true => Ok(()),
+        false => {
+            let why =
+                format!("{} does not support point-in-time recovery in this version; restore one of its backups instead", entry.title);
+            Err(Error::conflict(ErrorCode::NoPointInTime, why))
+        }
+    }
+}
+
+// ---- lines ----
+
+pub(crate) fn new_line(now: Time) -> Line {
+    Line { id: mainstay_model::BackupId::new().to_string(), started_at: now }
+}
+
+/// Ends the current line, because the data has a new history. Archiving continues with a new line.
+pub(crate) async fn end_line(tx: &mut Tx, cluster: &ClusterId, now: Time, why: &str) -> Result<()> {
+    let Some(mut archive) = store::log::archive(tx, cluster).await? else { return Ok(()) };
+    close(&mut archive, now, why);
+    store::log::put_archive(tx, cluster, &archive).await
+}
+
+pub(crate) fn close(archive: &mut Archive, now: Time, why: &str) {
+    (archive.line, archive.reached, archive.stored, archive.resuming) = (None, None, None, None);
+    archive.base_asked_at = None;
+    for place in archive.places.values_mut() {
+        place.pending = None;
+    }
+    archive.breaks.push(Break { at: now, sentence: why.into() });
+    let spare = archive.breaks.len().saturating_sub(BREAKS);
+    archive.breaks.drain(..spare);
+}
+
+/// Records the part's lock, if the part still exists.
+pub(crate) async fn note_lock(app: &App, part: &Part, lock: CopyLock) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    if let Some(fresh) =
+        store::log::parts(&mut tx, &part.cluster).await?.into_iter().find(|p| p.id == part.id && p.snapshot == part.snapshot)
+    {
+        store::log::put_part(&mut tx, &Part { lock: Some(lock), ..fresh }).await?;
+    }
+    store::commit(tx).await
+}
+
+// ---- restoring to a moment ----
+
+/// The base backup and the parts for a restore to `until`. The storage must still have them.
+pub async fn choose(app: &App, cluster: &ClusterId, named: Option<&Backup>, until: Time) -> Result<Chosen> {
+    let mut conn = app.store.read().await?;
+    let all = Catalogue::load(&mut conn, cluster).await?;
+    // A recovered backup may be of a cluster that is not here.
+    let is_kept = store::clusters::get(&mut conn, cluster).await.optional()?.is_some_and(|c| c.log.is_some() && c.deleted_at.is_none());
+    drop(conn);
+    let line = all.archive.as_ref().and_then(|a| a.line.as_ref()).filter(|_| is_kept);
+    let chosen = pitr::choose(&all.bases, &all.parts, named, line, until, app.now());
+    if all.parts.is_empty() && chosen.is_err() {
+        let engine = store::clusters::get(&mut *app.store.read().await?, cluster).await?.engine;
+        has_moments(app, &engine).await?;
+    }
+    let chosen = chosen?;
+    all_there(app, &chosen).await?;
+    Ok(chosen)
+}
+
+async fn all_there(app: &App, chosen: &Chosen) -> Result<()> {
+    let repository = repositories::repository_of(app, &chosen.base, &chosen.storage).await?;
+    let name = repository.storage.name.clone();
+    let listed = app.agent.look(&ListSnapshots { repository }).await.map_err(|e| e.context(format!("reading storage {name}")))?;
+    let there: BTreeSet<String> = listed.into_iter().map(|s| s.id).collect();
+    let missing: Vec<String> =
+        chosen.parts.iter().filter(|p| !there.contains(&p.snapshot)).map(|p| format!("{} to {} ({})", p.first, p.last, p.id)).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let why =
+        format!("the WAL archive between backup {} and that time is missing in storage {name}: {}", chosen.base.id, missing.join(", "));
+    Err(Error::invalid("until", why).with_code(ErrorCode::LogMissing))
+}
+
+/// What the agent replays. Chosen again at the time of the restore, as a part may have been replaced by a longer one.
+pub(crate) async fn replay_of(app: &App, base: &Backup, until: Option<Time>) -> Result<Option<Replay>> {
+    let Some(until) = until else { return Ok(None) };
+    let chosen = choose(app, &base.cluster, Some(base), until).await?;
+    let repository = repositories::repository_of(app, &chosen.base, &chosen.storage).await?;
+    let bytes = chosen.parts.iter().map(|p| p.bytes).sum();
+    Ok(Some(Replay { until, repository, parts: chosen.parts.iter().map(|p| p.snapshot.clone()).collect(), bytes }))
+}
+
+// ---- found again ----
+
+/// Updates the known parts in a storage after its content was listed. Known parts keep their other fields.
+pub(crate) async fn take_found(tx: &mut Tx, cluster: &ClusterId, storage: &StorageId, found: Vec<FoundLog>) -> Result<u64> {
+    let known: Vec<Part> = store::log::parts(tx, cluster).await?.into_iter().filter(|p| &p.storage == storage).collect();
+    for gone in known.iter().filter(|k| !found.iter().any(|f| f.snapshot == k.snapshot)) {
+        store::log::remove_part(tx, &gone.id).await?;
+    }
+    let mut news = 0;
+    for found in found.into_iter().filter(|f| !known.iter().any(|k| k.snapshot == f.snapshot)) {
+        store::log::put_part(tx, &part(cluster, storage, found)).await?;
+        news += 1;
+    }
+    Ok(news)
+}
+
+fn part(cluster: &ClusterId, storage: &StorageId, f: FoundLog) -> Part {
+    Part {
+        id: f.part,
+        cluster: cluster.clone(),
+        storage: storage.clone(),
+        snapshot: f.snapshot,
+        // A line's ID contains the time when it was started.
+        line_started_at: f.line.made_at(),
+        line: f.line.to_string(),
+        history: f.history,
+        from: f.from,
+        to: f.to,
+        until: f.until,
+        stored_at: f.stored_at,
+        first: f.first,
+        last: f.last,
+        pieces: f.pieces,
+        bytes: f.bytes,
+        lock: None,
+        damage: None,
+    }
+}
+
+// ---- what can go ----
+
+/// Whether a restore is reading, or about to read, from the cluster's storages.
+pub(crate) async fn in_use(conn: &mut Tx, cluster: &ClusterId) -> Result<bool> {
+    let held = store::restores::in_use(conn).await?;
+    let backups = store::backups::of_cluster(conn, cluster).await?;
+    Ok(backups.iter().any(|b| held.contains(&b.id)))
+}

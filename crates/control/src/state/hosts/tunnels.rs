@@ -1,0 +1,109 @@
+//! Tells the gateways how to reach the nodes of other hosts.
+
+use crate::{
+    App,
+    plan::hosts::tunnels::{peers, table},
+    state::{
+        clusters::topology::census,
+        hosts::{self, engines},
+    },
+};
+use futures::future::join_all;
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, Result,
+    fleet::{Host, TunnelProblems, Tunnels},
+};
+use mainstay_rpc::verbs::SetTunnels;
+use mainstay_store as store;
+use std::collections::BTreeMap;
+
+/// What went wrong on one host, and whose nodes suffer from it.
+pub(crate) struct Trouble {
+    pub host: Host,
+    pub error: Error,
+    pub clusters: Vec<ClusterId>,
+}
+
+/// Does nothing while nodes and hosts are as before, and every host that answers has its table.
+pub(crate) async fn update_if_changed(app: &App) -> Result<()> {
+    let made_of = (census(app).await?.nodes_version, hosts::all(app).await?);
+    let are_told = {
+        let mut confirmed = app.agent.tunnels.lock().await;
+        confirmed.retain(|host, _| !app.agent.is_silent(host.as_ref()));
+        app.agent.answering().iter().all(|host| confirmed.contains_key(host))
+    };
+    if !are_told || *app.agent.tunnels_of.lock() != made_of {
+        update(app).await?;
+        *app.agent.tunnels_of.lock() = made_of;
+    }
+    Ok(())
+}
+
+/// Sends each host its table unless it has confirmed it. A host that does not answer gets it when it is back.
+pub(crate) async fn update(app: &App) -> Result<Vec<Trouble>> {
+    let mut confirmed = app.agent.tunnels.lock().await;
+    let (all, mut nodes) = (hosts::all(app).await?, store::nodes::all(&mut *app.store.read().await?).await?);
+    // The node of an attached cluster listens nowhere.
+    nodes.retain(|node| node.address.port != 0);
+    confirmed.retain(|host, _| !app.agent.is_silent(host.as_ref()));
+    let (mut telling, mut with_peers) = (vec![], BTreeMap::new());
+    if all.len() > 1 {
+        let facts = app.description().await?.facts;
+        let census = census(app).await?;
+        let clusters =
+            census.clusters().filter(|cluster| facts.get(&cluster.engine).is_some_and(|facts| engines::has_peers(cluster, facts)));
+        with_peers.extend(clusters.map(|cluster| (cluster.id.clone(), cluster.engine.clone())));
+    }
+    for host in all.iter().filter(|host| !app.agent.is_silent(host.key().as_ref())) {
+        let (floating, peers) = (app.options.shared_address.floating, peers(host, &nodes, &with_peers));
+        let tunnels = Tunnels { floating, peers, ..table(host, &all, &nodes) };
+        if confirmed.get(&host.key()) != Some(&tunnels) {
+            confirmed.remove(&host.key());
+            telling.push(tell(app, host, SetTunnels { tunnels }));
+        }
+    }
+    let mut troubles = vec![];
+    for (host, tunnels, answer) in join_all(telling).await {
+        let trouble = trouble(host, &tunnels, answer, nodes.iter().filter(|n| n.host == host.key()).map(|n| n.cluster.clone()).collect());
+        app.agent.note(&host.id, |seen| seen.trouble = trouble.as_ref().map(|t| t.error.message.clone()));
+        match trouble {
+            Some(trouble) => troubles.push(trouble),
+            None => drop(confirmed.insert(host.key(), tunnels)),
+        }
+    }
+    Ok(troubles)
+}
+
+async fn tell<'a>(app: &App, host: &'a Host, verb: SetTunnels) -> (&'a Host, Tunnels, Result<TunnelProblems>) {
+    let answer = app.agent.on(host.key().as_ref()).look(&verb).await;
+    (host, verb.tunnels, answer)
+}
+
+fn trouble(host: &Host, tunnels: &Tunnels, answer: Result<TunnelProblems>, mut clusters: Vec<ClusterId>) -> Option<Trouble> {
+    let of_far = |problems: Option<&TunnelProblems>| {
+        let suffering = tunnels.far.iter().filter(|far| problems.is_none_or(|problems| problems.contains_key(&far.address)));
+        suffering.map(|far| far.cluster.clone()).collect::<Vec<_>>()
+    };
+    let error = match answer {
+        Ok(problems) => {
+            let why = problems.values().next()?;
+            let is_near = tunnels.listen.iter().chain(tunnels.near.iter().map(|near| &near.address)).any(|at| problems.contains_key(at));
+            clusters.retain(|_| is_near);
+            clusters.extend(of_far(Some(&problems)));
+            Error::conflict(ErrorCode::AddressInUse, format!("the gateway on host {} {why}", host.name))
+        }
+        Err(e) => {
+            clusters.extend(of_far(None));
+            e
+        }
+    };
+    Some(Trouble { host: host.clone(), error, clusters })
+}
+
+/// Call this when a node has got its address. An error if the cluster's nodes cannot reach each other.
+pub(crate) async fn connect(app: &App, cluster: &ClusterId) -> Result<()> {
+    if app.agent.is_alone() {
+        return Ok(());
+    }
+    update(app).await?.into_iter().find(|trouble| trouble.clusters.contains(cluster)).map_or(Ok(()), |trouble| Err(trouble.error))
+}

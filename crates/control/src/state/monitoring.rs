@@ -1,0 +1,5 @@
+//! What is shared about monitoring: health, metrics, alerts and notifications.
+
+pub mod alerts;
+pub mod notices;
+pub mod probe;

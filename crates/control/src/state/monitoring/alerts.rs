@@ -1,0 +1,124 @@
+//! Raises and clears alerts.
+
+use crate::{App, plan::monitoring::notices::Draft, state::monitoring::notices};
+use mainstay_model::{
+    AlertId, NotifierId, Result, Time,
+    alert::{Alert, AlertKind, Condition},
+    notice::NoticeKind,
+};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+use std::collections::{HashMap, HashSet};
+
+/// The name of an alert in the dashboard and in notifications.
+pub(crate) fn title(kind: AlertKind) -> String {
+    match kind {
+        AlertKind::DrillFailed => "restore test failed".into(),
+        AlertKind::DrillOverdue => "restore test overdue".into(),
+        AlertKind::RunMissed => "scheduled backup missed".into(),
+        AlertKind::StorageUnwell => "storage unhealthy".into(),
+        AlertKind::CopyUnreadable => "stored data unreadable".into(),
+        AlertKind::LogBehind => "WAL archiving behind".into(),
+        AlertKind::NotifierUnwell => "notification channel unhealthy".into(),
+        AlertKind::ControlPlaneLate => "backup of Mainstay's own database overdue".into(),
+        AlertKind::NodeSlow => "node responds slowly".into(),
+        AlertKind::SlotBehind => "replication slot behind".into(),
+        AlertKind::SlotLost => "replication slot lost".into(),
+        AlertKind::MaintenanceRefused => "planned maintenance could not start".into(),
+        AlertKind::CpuHigh => "CPU high".into(),
+        AlertKind::BackupsOnFirstHost => "backups depend on the first host".into(),
+        plain => plain.as_str().replace('_', " "),
+    }
+}
+
+/// Raises an alert for the condition, unless it is open already.
+pub async fn hold(tx: &mut Tx, now: Time, condition: &Condition) -> Result<()> {
+    match store::alerts::open(tx, condition.kind, &condition.object).await? {
+        Some(alert) if alert.condition == *condition => Ok(()),
+        // Only the sentence has changed, so no notification is sent.
+        Some(alert) => store::alerts::update(tx, &Alert { condition: condition.clone(), ..alert }).await,
+        None => {
+            let alert = Alert {
+                id: AlertId::new(),
+                condition: condition.clone(),
+                raised_at: now,
+                acknowledged_at: None,
+                acknowledged_by: None,
+                cleared_at: None,
+            };
+            tracing::warn!("alert {} raised: {}", alert.condition.kind.as_str(), alert.condition.sentence);
+            store::alerts::insert(tx, &alert).await?;
+            notify(tx, &alert, condition.kind.notice(), now).await
+        }
+    }
+}
+
+/// Clears the alert, if it is open.
+pub async fn over(tx: &mut Tx, now: Time, kind: AlertKind, object: &str) -> Result<()> {
+    let Some(alert) = store::alerts::open(tx, kind, object).await? else { return Ok(()) };
+    let alert = Alert { cleared_at: Some(now), ..alert };
+    tracing::info!("alert {} cleared: {}", alert.condition.kind.as_str(), alert.condition.sentence);
+    store::alerts::update(tx, &alert).await?;
+    notify(tx, &alert, NoticeKind::AlertCleared, now).await
+}
+
+async fn notify(tx: &mut Tx, alert: &Alert, kind: NoticeKind, now: Time) -> Result<()> {
+    let c = &alert.condition;
+    let good = kind == NoticeKind::AlertCleared;
+    let what = title(c.kind);
+    let (title, text) = match good {
+        true => (format!("{}: {what} (resolved)", c.object_name), resolved(alert, &what)),
+        false => (format!("{}: {what}", c.object_name), c.sentence.clone()),
+    };
+    let draft = Draft { kind, cluster: c.cluster_name.clone(), object_kind: "alert", object: alert.id.to_string(), good, title, text };
+    notices::post(tx, &notices::notice(&c.project, draft, now), NotifierId::parse(&c.object).as_ref()).await
+}
+
+/// Without the advice of the alert, which is of no use now.
+fn resolved(alert: &Alert, what: &str) -> String {
+    let (name, since) = (&alert.condition.object_name, alert.raised_at);
+    match alert.condition.kind {
+        AlertKind::NodeDown => format!("{name} is up again."),
+        AlertKind::HostUnreachable => format!("Host {name} answers again."),
+        _ => format!("The alert \"{what}\" for {name}, raised at {since}, is resolved."),
+    }
+}
+
+/// Two conditions with the same key are the same alert.
+fn key(c: &Condition) -> (AlertKind, &str) {
+    (c.kind, c.object.as_str())
+}
+
+/// Raises and clears alerts of these kinds, so that exactly these conditions are open.
+pub async fn settle(app: &App, kinds: &[AlertKind], holding: &[Condition]) -> Result<()> {
+    settle_where(app, |condition| kinds.contains(&condition.kind), holding).await
+}
+
+/// The same for the alerts that `is_decided` selects.
+pub async fn settle_where(app: &App, is_decided: impl Fn(&Condition) -> bool + Send + Sync, holding: &[Condition]) -> Result<()> {
+    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let told: HashMap<_, &Condition> = open.iter().map(|a| (key(&a.condition), &a.condition)).collect();
+    let holds: HashSet<_> = holding.iter().map(key).collect();
+    let known = |c: &Condition| told.get(&key(c)) == Some(&c);
+    let gone = |a: &&Alert| is_decided(&a.condition) && !holds.contains(&key(&a.condition));
+    let (news, past): (Vec<_>, Vec<_>) = (holding.iter().filter(|c| !known(c)).collect(), open.iter().filter(gone).collect());
+    if news.is_empty() && past.is_empty() {
+        return Ok(());
+    }
+    let now = app.now();
+    let mut tx = app.store.begin_write().await?;
+    for condition in &news {
+        hold(&mut tx, now, condition).await?;
+    }
+    for alert in &past {
+        over(&mut tx, now, alert.condition.kind, &alert.condition.object).await?;
+    }
+    store::commit(tx).await?;
+    for condition in news.into_iter().chain(past.into_iter().map(|a| &a.condition)) {
+        for cluster in &condition.clusters {
+            // Fails if nobody is subscribed.
+            let _ = app.looks.send((cluster.clone(), condition.project.clone()));
+        }
+    }
+    Ok(())
+}

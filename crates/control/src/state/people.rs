@@ -1,0 +1,3 @@
+//! What is shared about people, projects and tokens.
+
+pub mod projects;

@@ -1,0 +1,12 @@
+//! Background tasks for backups: making, checking and keeping them, and point-in-time recovery.
+
+pub mod archive_wal;
+pub mod damage;
+pub mod expire;
+pub mod object_lock;
+pub mod overdue;
+pub mod restore_tests;
+pub mod retry_copies;
+pub mod schedule;
+pub mod self_backup;
+pub mod store_test_results;

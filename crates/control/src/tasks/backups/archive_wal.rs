@@ -1,0 +1,350 @@
+//! Keeps the WAL archives of clusters with point-in-time recovery up to date.
+
+use crate::{
+    Actor, App,
+    ops::backups::{child_backup, restore_test::Drill},
+    plan::backups::pitr::{doubtful_base, lacks_base},
+    requests::backups::{self, pitr},
+    state::{
+        backups::{
+            archive_wal,
+            wal_archive::{self, Catalogue, close},
+        },
+        clusters::topology::{Topology, census},
+        storages::{repositories, undeletable},
+    },
+    tasks::supervisor::catch_panic,
+};
+use mainstay_drivers::storage::{LOG, SnapshotLabel};
+use mainstay_model::{
+    BackupId, ClusterId, Error, ErrorCode, Kind, OptionalExtension, Result, StorageId, Time,
+    backup::{Backup, BackupStatus},
+    cluster::{Cluster, ClusterStatus, Wanted},
+    log::{Archive, Keeping, Line, Outdated, Part, Reached, Trouble},
+    node::Position,
+};
+use mainstay_operations::{Filter, Operation};
+use mainstay_rpc::verbs::{DeleteSnapshots, KeptLog, StoreLog};
+use mainstay_store as store;
+use std::{collections::BTreeSet, sync::Arc};
+
+pub(crate) const NAME: &str = "archive_wal";
+/// How long after a base backup was started it may be requested again.
+const BASE_AGAIN_SECONDS: i64 = 120;
+
+async fn is_drilling(app: &App) -> Result<bool> {
+    let drills = Filter { kind: Some(Drill::KIND.into()), active_only: true, ..Filter::default() };
+    Ok(!app.runner.list(drills, None, 1).await?.items.is_empty())
+}
+
+/// Updates the archive of every cluster that has one, or had one until now. An error in one cluster does not affect the
+/// others.
+pub async fn all(app: &Arc<App>) -> Result<()> {
+    let clusters = concerned(app).await?;
+    futures::future::join_all(clusters.iter().map(|cluster| async move {
+        if let Err(e) = update_cluster(app, cluster).await {
+            tracing::warn!(inside = e.inside, "WAL archiving of cluster {cluster} could not be checked and will be retried: {e}");
+        }
+    }))
+    .await;
+    Ok(())
+}
+
+/// Clusters with WAL archiving, and clusters that still have an archive.
+async fn concerned(app: &App) -> Result<BTreeSet<ClusterId>> {
+    let mut all: BTreeSet<ClusterId> = store::log::clusters(&mut *app.store.read().await?).await?.into_iter().collect();
+    all.extend(census(app).await?.clusters().filter(|c| c.log.is_some()).map(|c| c.id.clone()));
+    Ok(all)
+}
+
+/// Deletes parts that no restore needs any more.
+pub async fn expire(app: &App) -> Result<()> {
+    for id in store::log::with_parts(&mut *app.store.read().await?).await? {
+        let Some(cluster) = find(app, &id).await? else { continue };
+        if let Err(e) = pitr::expire(app, &cluster).await {
+            tracing::warn!(
+                inside = e.inside,
+                "expired parts of the WAL archive of {} could not be deleted, retrying later: {e}",
+                cluster.name
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn find(app: &App, id: &ClusterId) -> Result<Option<Cluster>> {
+    store::clusters::get(&mut *app.store.read().await?, id).await.optional()
+}
+
+async fn update_cluster(app: &Arc<App>, id: &ClusterId) -> Result<()> {
+    let Some(cluster) = find(app, id).await?.filter(|c| c.deleted_at.is_none()) else { return forget(app, id, vec![]).await };
+    let Some(keeping) = cluster.log.clone() else { return release(app, &cluster).await };
+    // While the final backup is made, the last writes are still archived.
+    if cluster.wanted != Wanted::Running || cluster.phase.is_some_and(|phase| phase != ClusterStatus::Deleting) {
+        return Ok(());
+    }
+    let kept = archive_wal::keep(app, &cluster).await;
+    let Some((line, kept)) = note(app, &cluster, kept).await? else { return Ok(()) };
+    if let (Some(at), bytes) = (kept.at, kept.position.bytes) {
+        for storage in &keeping.storages {
+            begin_store(app, &cluster, &line, storage, &kept, Reached { bytes, at }).await?;
+        }
+    }
+    base(app, &cluster, &keeping).await
+}
+
+async fn release(app: &App, cluster: &Cluster) -> Result<()> {
+    if cluster.phase.is_some() {
+        return Ok(());
+    }
+    let topology = Topology::load(app, &cluster.id).await?;
+    // A replica holds WAL until it is told, so the archive is not forgotten before.
+    if topology.nodes.iter().any(|node| app.agent.is_silent(node.host.as_ref())) {
+        return archive_wal::release(app, &cluster.id, topology.plans()?).await;
+    }
+    if let Err(e) = delete_replaced(app, cluster).await {
+        tracing::warn!(inside = e.inside, "a replaced part of the WAL archive of {} stays in its storage: {e}", cluster.name);
+    }
+    forget(app, &cluster.id, topology.plans()?).await
+}
+
+/// A replaced part is deleted with the next upload, and none follows the last.
+async fn delete_replaced(app: &App, cluster: &Cluster) -> Result<()> {
+    let archive = store::log::archive(&mut *app.store.read().await?, &cluster.id).await?.unwrap_or_default();
+    if wal_archive::in_use(&mut *app.store.read().await?, &cluster.id).await? {
+        return Ok(());
+    }
+    for (storage, place) in archive.places.into_iter().filter(|(_, place)| !place.garbage.is_empty() && place.trouble.is_none()) {
+        let Some(repository) = repositories::repository_there(app, cluster, &storage).await? else { continue };
+        let snapshots = place.garbage.into_iter().map(|part| part.snapshot).collect();
+        app.agent.look(&DeleteSnapshots { repository, snapshots, prune: false }).await?;
+    }
+    Ok(())
+}
+
+/// Stops archiving. The existing parts expire with their backups.
+async fn forget(app: &App, id: &ClusterId, nodes: Vec<mainstay_drivers::engine::NodePlan>) -> Result<()> {
+    archive_wal::release(app, id, nodes).await?;
+    let mut tx = app.store.begin_write().await?;
+    // If it was enabled again in the meantime, the archive has a new line.
+    if store::clusters::get(&mut tx, id).await.optional()?.is_none_or(|c| c.log.is_none()) {
+        store::log::remove_archive(&mut tx, id).await?;
+    }
+    store::commit(tx).await
+}
+
+/// Records the result. `None` if there is nothing to store now.
+async fn note(app: &App, cluster: &Cluster, kept: Result<(Line, KeptLog)>) -> Result<Option<(Line, KeptLog)>> {
+    let now = app.now();
+    let mut tx = app.store.begin_write().await?;
+    let Some(mut archive) = store::log::archive(&mut tx, &cluster.id).await? else { return Ok(None) };
+    let before = archive.clone();
+    let mut go_on = None;
+    match kept {
+        Err(e) => trouble(&mut archive.trouble, now, e.message),
+        Ok((line, _)) if archive.line.as_ref() != Some(&line) => {}
+        Ok((_, KeptLog { broken: Some(why), .. })) => {
+            tracing::warn!("the WAL archive of cluster {} has a gap: {why}", cluster.name);
+            close(&mut archive, now, &why);
+        }
+        Ok((line, kept)) => {
+            match kept.at {
+                Some(at) => {
+                    archive.reached = Some(Reached { bytes: kept.position.bytes, at });
+                    archive.trouble = None;
+                }
+                None => trouble(&mut archive.trouble, now, "WAL archiving is behind or not connected".into()),
+            }
+            go_on = Some((line, kept));
+        }
+    }
+    if archive != before {
+        store::log::put_archive(&mut tx, &cluster.id, &archive).await?;
+        store::commit(tx).await?;
+    }
+    Ok(go_on)
+}
+
+fn trouble(slot: &mut Option<Trouble>, now: Time, sentence: String) {
+    let since = slot.as_ref().map_or(now, |t| t.since);
+    *slot = Some(Trouble { since, sentence });
+}
+
+/// Starts storing new WAL in this storage, in the background. Without new WAL, only the time is updated.
+async fn begin_store(app: &Arc<App>, cluster: &Cluster, line: &Line, storage: &StorageId, kept: &KeptLog, reached: Reached) -> Result<()> {
+    if !app.storing_logs.begin(&cluster.id, storage) {
+        return Ok(());
+    }
+    let (app, cluster, line, storage, kept) = (app.clone(), cluster.clone(), line.clone(), storage.clone(), kept.clone());
+    tokio::spawn(async move {
+        let outcome = catch_panic(&app, NAME, store_one(&app, &cluster, &line, &storage, &kept, &reached)).await;
+        if let Err(e) = outcome {
+            tracing::warn!(
+                inside = e.inside,
+                "the WAL of {} could not be stored in storage {storage} and will be retried: {e}",
+                cluster.name
+            );
+            if let Err(e) = place_trouble(&app, &cluster.id, &storage, Some(e.message)).await {
+                tracing::warn!(inside = e.inside, "and that could not be recorded: {e}");
+            }
+        }
+        app.storing_logs.end(&cluster.id, &storage);
+    });
+    Ok(())
+}
+
+async fn store_one(app: &App, cluster: &Cluster, line: &Line, storage: &StorageId, kept: &KeptLog, reached: &Reached) -> Result<()> {
+    let parts = store::log::parts(&mut *app.store.read().await?, &cluster.id).await?;
+    let ours = |p: &&Part| &p.storage == storage && p.line == line.id;
+    let (from, grows) = archive_wal::next_part(&parts, storage, line, app.now());
+    // The spool still has the part that grows, so a damaged one is stored again.
+    let is_sound = grows.is_none_or(|part| part.damage.is_none());
+    if let Some(last) = parts.iter().filter(ours).find(|p| p.to >= reached.bytes && is_sound) {
+        return advance(app, cluster, last, reached.at).await;
+    }
+    let (pending, garbage) = pending(app, &cluster.id, storage, line).await?;
+    let label = SnapshotLabel {
+        backup: pending.clone(),
+        cluster: cluster.id.clone(),
+        cluster_name: cluster.name.to_string(),
+        kind: LOG.into(),
+        description: format!("WAL archive, line {}", line.id),
+        created_at: app.now(),
+    };
+    let plan = Topology::load(app, &cluster.id).await?.primary_plan()?;
+    let repository = repositories::repository(app, cluster, storage).await?;
+    let to = kept.position.clone();
+    let removed = garbage.clone();
+    let garbage = garbage.into_iter().map(|g| g.snapshot).collect();
+    let verb = StoreLog { plan, line: line.id.clone(), repository, label, from, to, until: reached.at, garbage };
+    let host = store::log::archive(&mut *app.store.read().await?, &cluster.id).await?.and_then(|archive| archive.host);
+    let stored = app.agent.on(host.as_ref()).look(&verb).await?;
+    // Parts that could not be deleted are tried again with the next part.
+    let (removed, stays) = stored.garbage.clone().map_or((vec![], None), |done| (removed, done.stays));
+    let end = stored.to.clone();
+    let part = archive_wal::part(app, cluster, line, storage, &pending, stored);
+    record(app, cluster, (&part, end), grows.filter(|g| g.from >= part.from), (&removed, stays.as_deref())).await
+}
+
+/// The part to store now: one whose reply was lost, or a new one.
+async fn pending(app: &App, cluster: &ClusterId, storage: &StorageId, line: &Line) -> Result<(BackupId, Vec<Outdated>)> {
+    let mut tx = app.store.begin_write().await?;
+    let mut archive = store::log::archive(&mut tx, cluster).await?.unwrap_or_default();
+    if archive.line.as_ref() != Some(line) {
+        return Err(Error::conflict(ErrorCode::LineEnded, "the WAL archive was restarted in the meantime"));
+    }
+    let in_use = wal_archive::in_use(&mut tx, cluster).await? || is_drilling(app).await?;
+    let place = archive.places.entry(storage.clone()).or_default();
+    // A restore that is running may need the part that was replaced.
+    let garbage = if in_use { vec![] } else { place.garbage.clone() };
+    if let Some(pending) = &place.pending {
+        return Ok((pending.clone(), garbage));
+    }
+    let id = BackupId::new();
+    place.pending = Some(id.clone());
+    store::log::put_archive(&mut tx, cluster, &archive).await?;
+    store::commit(tx).await?;
+    Ok((id, garbage))
+}
+
+/// Records the new part. The part that it replaces is deleted with the next one. Deleted parts are removed from the
+/// list, even if the storage refused the deletion.
+async fn record(
+    app: &App,
+    cluster: &Cluster,
+    (part, end): (&Part, Position),
+    replaced: Option<&Part>,
+    (removed, stays): (&[Outdated], Option<&str>),
+) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    for (old, why) in removed.iter().zip(stays.iter().cycle()) {
+        let gone = Part { id: old.part.clone(), snapshot: old.snapshot.clone(), bytes: 0, ..part.clone() };
+        store::left_behind::put(&mut tx, &undeletable::of_part(&gone, cluster.name.as_str(), why, app.now())).await?;
+    }
+    let mut archive = store::log::archive(&mut tx, &part.cluster).await?.unwrap_or_default();
+    if archive.line.as_ref().is_some_and(|line| line.id == part.line) && archive.stored.as_ref().is_none_or(|last| last.bytes < end.bytes) {
+        archive.stored = Some(end);
+    }
+    let place = archive.places.entry(part.storage.clone()).or_default();
+    place.garbage.retain(|g| !removed.contains(g));
+    (place.pending, place.trouble) = (None, None);
+    let mut part = part.clone();
+    if let Some(old) = replaced {
+        place.garbage.push(Outdated { part: old.id.clone(), snapshot: old.snapshot.clone() });
+        store::log::remove_part(&mut tx, &old.id).await?;
+        // It is as old as the first part that it replaced.
+        part.stored_at = old.stored_at;
+    }
+    store::log::put_part(&mut tx, &part).await?;
+    store::log::put_archive(&mut tx, &part.cluster, &archive).await?;
+    store::commit(tx).await
+}
+
+/// There was no new WAL, so the stored WAL is complete up to now.
+async fn advance(app: &App, cluster: &Cluster, last: &Part, at: Time) -> Result<()> {
+    if last.until < at {
+        let mut tx = app.store.begin_write().await?;
+        // It may have been locked, or found damaged, in the meantime.
+        if let Some(fresh) = store::log::parts(&mut tx, &cluster.id).await?.into_iter().find(|p| p.id == last.id) {
+            store::log::put_part(&mut tx, &Part { until: at, ..fresh }).await?;
+        }
+        store::commit(tx).await?;
+    }
+    place_trouble(app, &cluster.id, &last.storage, None).await
+}
+
+async fn place_trouble(app: &App, cluster: &ClusterId, storage: &StorageId, sentence: Option<String>) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let Some(mut archive) = store::log::archive(&mut tx, cluster).await? else { return Ok(()) };
+    let place = archive.places.entry(storage.clone()).or_default();
+    let before = place.trouble.clone();
+    match sentence {
+        None => place.trouble = None,
+        Some(sentence) => trouble(&mut place.trouble, app.now(), sentence),
+    }
+    if place.trouble == before {
+        return Ok(());
+    }
+    store::log::put_archive(&mut tx, cluster, &archive).await?;
+    store::commit(tx).await
+}
+
+// ---- a backup to begin with ----
+
+/// Makes a base backup if there is none, and starts a restore test if the only one is suspicious.
+async fn base(app: &App, cluster: &Cluster, keeping: &Keeping) -> Result<()> {
+    let all = Catalogue::load(&mut *app.store.read().await?, &cluster.id).await?;
+    if let Some(doubtful) = doubtful_base(&all.bases, &all.parts) {
+        return prove(app, doubtful).await;
+    }
+    // A storage that takes no WAL takes no backup either.
+    let unwell = |s: &StorageId| all.archive.as_ref().and_then(|a| a.places.get(s)).is_some_and(|p| p.trouble.is_some());
+    let lacks = |s: &StorageId| !unwell(s) && lacks_base(&all.bases, &all.parts, s) == Some(true);
+    let running = all.bases.iter().any(|b| b.status == BackupStatus::Running);
+    if running || !keeping.storages.iter().any(lacks) || !may_ask(all.archive.as_ref(), app.now()) {
+        return Ok(());
+    }
+    let mut tx = app.store.begin_write().await?;
+    let Some(mut archive) = store::log::archive(&mut tx, &cluster.id).await? else { return Ok(()) };
+    if !may_ask(Some(&archive), app.now()) {
+        return Ok(());
+    }
+    archive.base_asked_at = Some(app.now());
+    store::log::put_archive(&mut tx, &cluster.id, &archive).await?;
+    child_backup::begin_for_log(app, &mut tx, cluster, keeping).await?;
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok(())
+}
+
+fn may_ask(archive: Option<&Archive>, now: Time) -> bool {
+    archive.is_some_and(|a| a.base_asked_at.is_none_or(|t| now >= t.plus_seconds(BASE_AGAIN_SECONDS)))
+}
+
+async fn prove(app: &App, backup: &Backup) -> Result<()> {
+    let by = Actor::mainstay();
+    match backups::drill(app, &by, backup).await {
+        Err(e) if e.kind != Kind::Conflict => Err(e),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,37 @@
+//! Marks everything as damaged that uses data which a restore, a backup or a prune has found damaged.
+
+use crate::{
+    App,
+    state::backups::damage::{self, Scrub, Which},
+};
+use mainstay_drivers::storage::Depth;
+use mainstay_model::{ClusterId, OptionalExtension, Result, StorageId};
+use mainstay_rpc::verbs::NewDamage;
+use mainstay_store as store;
+
+pub async fn all(app: &App) -> Result<()> {
+    for (storage, cluster) in app.agent.look(&NewDamage {}).await? {
+        // Mainstay's own backups and storages that were only searched are not in the catalogue.
+        if let Err(e) = spread(app, &cluster, &storage).await.optional() {
+            tracing::warn!(inside = e.inside, "could not find out which backups use damaged data in storage {storage}: {e}");
+        }
+    }
+    clear(app).await
+}
+
+async fn spread(app: &App, cluster: &ClusterId, storage: &StorageId) -> Result<()> {
+    let scrub = Scrub::new(app, cluster, storage, Which::Good, Depth::Structure).await?;
+    scrub.record(app, &app.agent.look(&scrub.verb).await?).await
+}
+
+/// A storage is healthy again when what was damaged is repaired, deleted or expired.
+async fn clear(app: &App) -> Result<()> {
+    let mut rows = store::storages::all(&mut *app.store.read().await?).await?;
+    rows.retain(|row| row.last_check.iter().flat_map(|check| &check.rows).any(|row| row.name == damage::ROW));
+    for row in rows {
+        let mut tx = app.store.begin_write().await?;
+        damage::update_health(&mut tx, &row.id).await?;
+        store::commit(tx).await?;
+    }
+    Ok(())
+}

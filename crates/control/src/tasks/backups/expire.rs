@@ -1,0 +1,79 @@
+//! Applies retention: deletions are announced, can be cancelled for three days, and are then carried out.
+//!
+//! Runs every hour and soon after a backup has ended. In doubt, nothing is deleted: if the clock jumped, if a storage
+//! does not respond or differs from the list of backups, or if unusually many backups would be deleted at once. The
+//! reason is shown as a warning of the cluster.
+
+use crate::{App, plan::backups::retention::Clock, requests::backups::retention::sweep, tasks::supervisor::activate};
+use mainstay_model::{ClusterId, Result, Time};
+use mainstay_store::{self as store, retention::Notes};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) const NAME: &str = "expire";
+const PERIOD: Duration = Duration::from_secs(3600);
+/// After a start, the agent needs a moment.
+const FIRST: Duration = Duration::from_secs(60);
+/// Several backups often end together, and the transaction that woke this task has to be committed first.
+const SOON: Duration = Duration::from_secs(2);
+
+pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
+    let mut hour = tokio::time::interval_at(tokio::time::Instant::now() + FIRST, PERIOD);
+    hour.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            () = shutdown.cancelled() => return,
+            _ = hour.tick() => activate(&app, NAME, all(&app)).await,
+            () = app.dirty.bell.notified() => {
+                if shutdown.run_until_cancelled(tokio::time::sleep(SOON)).await.is_none() {
+                    return;
+                }
+                activate(&app, NAME, apply_to(&app, app.dirty.take())).await.map(drop)
+            }
+        };
+    }
+}
+
+/// All clusters that may have something to delete, and the recycle bin.
+pub async fn all(app: &App) -> Result<()> {
+    let clock = apply_to(app, worth_a_look(app).await?).await?;
+    sweep::empty_bin(app, clock).await
+}
+
+/// Only time and new backups can make a backup expire, and a new backup triggers a check of its cluster. So this
+/// returns clusters with something that has expired, clusters with warnings, and once a day all clusters.
+async fn worth_a_look(app: &App) -> Result<BTreeSet<ClusterId>> {
+    let now = app.now();
+    let mut conn = app.store.read().await?;
+    let mut clusters: BTreeSet<ClusterId> = store::backups::lapsed(&mut conn, now).await?.into_iter().collect();
+    let notes: HashMap<ClusterId, Notes> = store::retention::all_notes(&mut conn).await?.into_iter().collect();
+    let rests = |id: &ClusterId| notes.get(id).is_some_and(|n| n.warnings.is_empty() && !sweep::is_due(n, now));
+    clusters.extend(store::retention::clusters(&mut conn).await?.into_iter().filter(|id| !rests(id)));
+    Ok(clusters)
+}
+
+/// An error in one cluster does not affect the others.
+async fn apply_to(app: &App, clusters: BTreeSet<ClusterId>) -> Result<Clock> {
+    let clock = look_at_clock(app).await?;
+    for cluster in &clusters {
+        if let Err(e) = sweep::run(app, cluster, clock, false).await {
+            tracing::warn!(inside = e.inside, "retention did not run for cluster {cluster}: {e}");
+        }
+    }
+    Ok(clock)
+}
+
+const LAST_LOOK: &str = "retention/last_look";
+
+async fn look_at_clock(app: &App) -> Result<Clock> {
+    let mut tx = app.store.begin_write().await?;
+    let last = store::kv::get(&mut tx, LAST_LOOK).await?.as_deref().and_then(Time::parse);
+    let now = app.now();
+    store::kv::put(&mut tx, LAST_LOOK, &now.to_string()).await?;
+    store::commit(tx).await?;
+    Ok(Clock { now, last })
+}

@@ -1,0 +1,249 @@
+//! Locks backups and parts of WAL archives in storages that support it, so that a stolen access key cannot delete them.
+//!
+//! A backup that is kept until a certain day is locked until then. Others, for example pinned ones, are locked for
+//! [`SPAN_SECONDS`], and the lock is renewed as long as something else keeps them. So they can be deleted soon after
+//! they expire, and an attacker would have to stop Mainstay for days. Parts of a WAL archive are locked for as long as
+//! the recovery window goes back.
+//!
+//! The storage's own clock counts. A lock is extended if the backup is kept longer, and never shortened. An error is
+//! shown with the copy, and the lock is tried again.
+
+use crate::{
+    App,
+    requests::backups::retention::{self, catalogue},
+    state::{
+        backups::{self, archive_wal::is_grown, wal_archive},
+        storages::repositories,
+    },
+};
+use mainstay_drivers::storage::RepositoryRef;
+use mainstay_model::{
+    BackupId, ClusterId, OptionalExtension, Result, StorageId, Time,
+    backup::{Backup, BackupStatus, Copy, CopyLock},
+    cluster::Cluster,
+    log::Part,
+};
+use mainstay_rpc::verbs::LockSnapshot;
+use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
+use std::collections::{HashMap, HashSet};
+
+/// After a failed attempt.
+const AGAIN_SECONDS: f64 = 600.0;
+/// The length of a renewable lock: not longer than the announcement of a deletion.
+pub const SPAN_SECONDS: i64 = catalogue::GRACE_SECONDS;
+/// It is renewed when less than this is left.
+const RENEW_SECONDS: i64 = SPAN_SECONDS / 2;
+
+/// Checks all backups, a page at a time, as old ones may be kept longer than planned.
+pub async fn all(app: &App) -> Result<()> {
+    let able = able(app).await?;
+    let mut kept = Kept::default();
+    for storage in &able {
+        let mut paging = Paging::default();
+        while let Some(next) = page(app, storage, &mut kept, &paging).await? {
+            paging.cursor = Some(next);
+        }
+    }
+    parts(app, &able).await
+}
+
+/// Checks the latest backups only, which have no lock yet.
+pub async fn newest(app: &App) -> Result<()> {
+    let able = able(app).await?;
+    let mut kept = Kept::default();
+    for storage in &able {
+        page(app, storage, &mut kept, &Paging::default()).await?;
+    }
+    parts(app, &able).await
+}
+
+async fn able(app: &App) -> Result<HashSet<StorageId>> {
+    let rows = store::storages::all(&mut *app.store.read().await?).await?;
+    Ok(rows.iter().filter(|row| can_lock(row)).map(|row| row.id.clone()).collect())
+}
+
+async fn parts(app: &App, able: &HashSet<StorageId>) -> Result<()> {
+    if able.is_empty() {
+        return Ok(());
+    }
+    for cluster in store::log::with_parts(&mut *app.store.read().await?).await? {
+        all_parts(app, &cluster, able).await?;
+    }
+    Ok(())
+}
+
+/// Returns the start of the next page.
+async fn page(app: &App, storage: &StorageId, kept: &mut Kept, paging: &Paging) -> Result<Option<String>> {
+    let filter = BackupFilter { storage: Some(storage.clone()), ..Default::default() };
+    let page = store::backups::list(&mut *app.store.read().await?, &filter, paging).await?;
+    for backup in &page.items {
+        let copy = backup.copies.iter().find(|c| &c.storage == storage);
+        let Some((copy, due)) = copy.and_then(|c| Some((c, due(backup, c, app.now())?))) else { continue };
+        if due.has_day || kept.is_kept(app, backup).await? {
+            lock(app, backup, copy, due.until).await?;
+        }
+    }
+    Ok(page.next)
+}
+
+/// What retention keeps, cached for each cluster.
+#[derive(Default)]
+struct Kept(HashMap<ClusterId, HashSet<BackupId>>);
+
+impl Kept {
+    async fn is_kept(&mut self, app: &App, backup: &Backup) -> Result<bool> {
+        if !self.0.contains_key(&backup.cluster) {
+            let catalogue = retention::Catalogue::load(&mut *app.store.read().await?, &backup.cluster, app.now()).await;
+            let ids = catalogue.optional()?.map(|c| c.kept_without_locks(app.now())).unwrap_or_default();
+            self.0.insert(backup.cluster.clone(), ids);
+        }
+        Ok(self.0.get(&backup.cluster).is_some_and(|ids| ids.contains(&backup.id)))
+    }
+}
+
+/// By the storage's latest check.
+fn can_lock(row: &StorageRow) -> bool {
+    row.last_check.iter().flat_map(|l| &l.rows).any(|r| r.name == "object_lock" && r.ok)
+}
+
+/// A lock that is needed.
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct Due {
+    until: Time,
+    /// Whether the backup has a fixed end, so that the lock is not renewed.
+    has_day: bool,
+}
+
+/// The lock that the copy needs, if it does not have it yet.
+fn due(backup: &Backup, copy: &Copy, now: Time) -> Option<Due> {
+    let settled = matches!(backup.status, BackupStatus::Completed | BackupStatus::Partial);
+    if !settled || !copy.is_good() {
+        return None;
+    }
+    // A copy whose own retention has ended is kept for another reason, but not by a lock.
+    if copy.expires_at.is_some_and(|t| t <= now) {
+        return None;
+    }
+    match copy.expires_at.or(backup.expires_at.filter(|t| *t > now)) {
+        Some(until) => is_due(copy.lock.as_ref(), until, now).then_some(Due { until, has_day: true }),
+        None => {
+            let least = now.plus_seconds(RENEW_SECONDS);
+            is_due(copy.lock.as_ref(), least, now).then_some(Due { until: now.plus_seconds(SPAN_SECONDS), has_day: false })
+        }
+    }
+}
+
+/// Whether a longer lock is needed, and it is time to try.
+fn is_due(lock: Option<&CopyLock>, until: Time, now: Time) -> bool {
+    !lock.is_some_and(|l| match l.error {
+        None => l.wanted >= until,
+        Some(_) => l.tried_at <= now && now.seconds_since(l.tried_at) < AGAIN_SECONDS,
+    })
+}
+
+async fn lock(app: &App, backup: &Backup, copy: &Copy, until: Time) -> Result<()> {
+    let (repository, snapshot): (RepositoryRef, String) = backups::good_copy(app, backup, Some(&copy.storage)).await?;
+    let made = make(app, repository, snapshot, until).await;
+    if let Some(e) = &made.error {
+        tracing::warn!("backup {} could not be locked in storage {}: {e}", backup.id, copy.storage_name);
+    }
+    let mut tx = app.store.begin_write().await?;
+    let mut fresh = store::backups::get(&mut tx, &backup.id).await?;
+    if let Some(kept) = fresh.copies.iter_mut().find(|c| c.storage == copy.storage && c.snapshot == copy.snapshot) {
+        kept.lock = Some(extended(made, kept.lock.as_ref()));
+        store::backups::update(&mut tx, &fresh).await?;
+    }
+    store::commit(tx).await
+}
+
+async fn make(app: &App, repository: RepositoryRef, snapshot: String, until: Time) -> CopyLock {
+    let tried_at = app.now();
+    let keep_seconds = until.seconds_since(tried_at).ceil().max(0.0) as u64;
+    let made = app.agent.look(&LockSnapshot { repository, snapshot, keep_seconds }).await;
+    let error = made.as_ref().err().map(|e| e.message.clone());
+    CopyLock { until: made.ok().and_then(|m| m.until), wanted: until, tried_at, error }
+}
+
+/// A storage cannot shorten a lock, so the later end counts.
+fn extended(made: CopyLock, before: Option<&CopyLock>) -> CopyLock {
+    CopyLock { until: made.until.max(before.and_then(|l| l.until)), ..made }
+}
+
+// ---- parts of logs ----
+
+/// Locks the parts that will not be replaced by longer ones.
+async fn all_parts(app: &App, id: &ClusterId, able: &HashSet<StorageId>) -> Result<()> {
+    let now = app.now();
+    let Some(cluster) = store::clusters::get(&mut *app.store.read().await?, id).await.optional()? else { return Ok(()) };
+    let days = cluster.log.as_ref().map_or(0, |k| k.keep_days);
+    let parts = store::log::parts(&mut *app.store.read().await?, id).await?;
+    let due: Vec<(Part, Time)> =
+        parts.into_iter().filter(|p| able.contains(&p.storage) && is_grown(p, now)).filter_map(|p| part_due(p, days, now)).collect();
+    if due.is_empty() {
+        return Ok(());
+    }
+    // Parts before the oldest base backup are not locked again.
+    let from = retention::Catalogue::load(&mut *app.store.read().await?, id, now).await?.log_from(now);
+    for (part, until) in due.into_iter().filter(|(part, _)| from.is_none_or(|from| part.until >= from)) {
+        lock_part(app, &cluster, &part, until).await?;
+    }
+    Ok(())
+}
+
+fn part_due(part: Part, days: i64, now: Time) -> Option<(Part, Time)> {
+    let least = now.plus_seconds(RENEW_SECONDS);
+    let until = part.until.plus_days(days).max(now.plus_seconds(SPAN_SECONDS));
+    is_due(part.lock.as_ref(), least, now).then_some((part, until))
+}
+
+async fn lock_part(app: &App, cluster: &Cluster, part: &Part, until: Time) -> Result<()> {
+    let repository = repositories::repository(app, cluster, &part.storage).await?;
+    let made = make(app, repository, part.snapshot.clone(), until).await;
+    if let Some(e) = &made.error {
+        tracing::warn!("a part of the WAL archive of {} could not be locked: {e}", cluster.name);
+    }
+    wal_archive::note_lock(app, part, extended(made, part.lock.as_ref())).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::backups::suspicious::tests::{backup, good_copy};
+    use mainstay_model::backup::Facts;
+
+    const HOUR: i64 = 3_600_000_000;
+
+    #[test]
+    fn a_copy_with_a_time_of_its_own_is_locked_until_then_and_not_beyond() {
+        let mut backup = backup(1, Facts::default());
+        (backup.status, backup.expires_at) = (BackupStatus::Completed, Some(Time(2000 * HOUR)));
+        let mut copy = good_copy(&StorageId::new());
+        let until = |copy: &Copy, now| due(&backup, copy, Time(now * HOUR)).map(|d| (d.until.0 / HOUR, d.has_day));
+        assert_eq!(until(&copy, 100), Some((2000, true)));
+        copy.expires_at = Some(Time(500 * HOUR));
+        assert_eq!((until(&copy, 100), until(&copy, 500)), (Some((500, true)), None));
+    }
+
+    fn locked(wanted: i64) -> CopyLock {
+        CopyLock { until: Some(Time(wanted)), wanted: Time(wanted), tried_at: Time(0), error: None }
+    }
+
+    #[test]
+    fn what_has_no_day_is_locked_again_when_half_of_it_is_over() {
+        let now = Time(1000 * HOUR);
+        let due = |lock: Option<CopyLock>| is_due(lock.as_ref(), now.plus_seconds(RENEW_SECONDS), now);
+        assert!(due(None) && due(Some(locked(1000 * HOUR))) && due(Some(locked(1035 * HOUR))));
+        assert!(!due(Some(locked(1036 * HOUR))) && !due(Some(locked(2000 * HOUR))));
+        let failed = |at: i64| CopyLock { error: Some("away".into()), tried_at: Time(at), ..locked(0) };
+        assert!(!due(Some(failed(1000 * HOUR - 1))), "it was tried a moment ago");
+        assert!(due(Some(failed(999 * HOUR))));
+    }
+
+    #[test]
+    fn a_lock_is_never_said_to_be_shorter_than_it_was() {
+        let away = CopyLock { until: None, error: Some("away".into()), ..locked(9) };
+        assert_eq!(extended(away, Some(&locked(5))).until, Some(Time(5)));
+        assert_eq!(extended(locked(3), Some(&locked(5))).until, Some(Time(5)));
+        assert_eq!(extended(locked(7), None).until, Some(Time(7)));
+    }
+}

@@ -1,0 +1,175 @@
+//! Runs restore tests, one at a time: regularly for the latest good backup of each cluster, and soon for a suspicious
+//! one.
+//!
+//! A test without enough disk space is skipped with a sentence, and tried again the next day. After a failed test, a
+//! new backup is started at once, as the cluster may have none that works.
+
+use crate::{
+    Actor, App, ops,
+    plan::{self, backups::pitr},
+    requests::{self, restores::recovery_keys},
+    state::backups::restore_tests,
+    tasks::{backups::store_test_results, supervisor::repeat},
+};
+use mainstay_model::{
+    ClusterId, Kind, OptionalExtension, Result, Time,
+    backup::{Backup, BackupKind},
+    cluster::{Cluster, Wanted},
+    drill::{DrillRecord, DrillResult},
+};
+use mainstay_operations::{Filter, Operation};
+use mainstay_rpc::verbs::Describe;
+use mainstay_store::{self as store, Paging};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) const NAME: &str = "drill";
+const PERIOD: Duration = Duration::from_secs(600);
+/// How many good backups of a cluster are searched for one that is old enough.
+const NEWEST: i64 = 20;
+
+pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
+    repeat(&app, NAME, PERIOD, &app.signals.drill_ended, shutdown, |app| Box::pin(all(app))).await;
+}
+
+/// Each part runs although an earlier one failed.
+pub async fn all(app: &App) -> Result<()> {
+    replace_failed(app).await.and(once(app).await).and(store_test_results::all(app).await)
+}
+
+// ---- what a failed one means ----
+
+/// Starts a backup of each cluster whose latest restore test failed and that has no good backup since.
+pub async fn replace_failed(app: &App) -> Result<()> {
+    let clusters = store::drills::with_failures(&mut *app.store.read().await?).await?;
+    for id in &clusters {
+        if let Err(e) = replace(app, id).await {
+            tracing::warn!(inside = e.inside, "cluster {id} has no new backup yet after its restore test failed; retrying: {e}");
+        }
+    }
+    Ok(())
+}
+
+async fn replace(app: &App, id: &ClusterId) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let Some(failed) = store::drills::failed_since(&mut tx, id).await? else { return Ok(()) };
+    let Some(cluster) = store::clusters::get(&mut tx, id).await.optional()? else { return Ok(()) };
+    let newest = store::backups::newest(&mut tx, id, NEWEST).await?;
+    if !runs(&cluster) || !plan::backups::test_schedule::needs_another(app.now(), &failed, &newest) {
+        return Ok(());
+    }
+    let places = store::backups::get(&mut tx, &failed.backup).await.optional()?;
+    let Some(places) = places.or(newest.into_iter().next()) else { return Ok(()) };
+    let begun = requests::backups::begin_after_drill(app, &mut tx, &cluster, &places).await?;
+    store::commit(tx).await?;
+    tracing::warn!("starting backup {begun} of {} because the restore test of {} failed", cluster.name, failed.backup);
+    app.runner.wake();
+    Ok(())
+}
+
+fn runs(cluster: &Cluster) -> bool {
+    cluster.wanted == Wanted::Running && cluster.phase.is_none() && cluster.deleted_at.is_none()
+}
+
+// ---- which is next ----
+
+/// A cluster that needs a restore test.
+struct Due {
+    backup: Backup,
+    history: Vec<DrillRecord>,
+    why: &'static str,
+}
+
+fn rules(app: &App) -> plan::backups::test_schedule::Rules {
+    plan::backups::test_schedule::Rules {
+        interval_days: app.options.drill_interval_days,
+        quiet_seconds: app.options.drill_quiet_seconds,
+        again_seconds: 86_400,
+    }
+}
+
+/// Starts at most one restore test: that of the cluster whose last one is the longest ago.
+pub async fn once(app: &App) -> Result<()> {
+    if app.options.drill_interval_days <= 0 || is_drilling(app).await? {
+        return Ok(());
+    }
+    let mut free = None;
+    for cluster in in_turn(app).await? {
+        let Some(due) = due_test(app, &cluster).await? else { continue };
+        let free = match free {
+            Some(free) => free,
+            None => *free.insert(app.agent.look(&Describe {}).await?.host.disk_free_bytes),
+        };
+        match plan::backups::test_schedule::no_room(app.now(), &due.backup, free, &due.history) {
+            Some(why) => leave_out(app, &due.backup, why).await?,
+            None if begin(app, &due).await? => return Ok(()),
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+async fn is_drilling(app: &App) -> Result<bool> {
+    let drilling = Filter { kind: Some(ops::backups::restore_test::Drill::KIND.into()), active_only: true, ..Filter::default() };
+    Ok(!app.runner.list(drilling, None, 1).await?.items.is_empty())
+}
+
+/// Running clusters: those with a suspicious backup first, then by the time of their last restore test.
+async fn in_turn(app: &App) -> Result<Vec<Cluster>> {
+    let mut conn = app.store.read().await?;
+    let last: HashMap<ClusterId, Time> = store::drills::last_tries(&mut conn).await?.into_iter().collect();
+    let mut clusters = store::clusters::all_alive(&mut conn).await?;
+    let doubtful: HashSet<ClusterId> = store::backups::with_doubtful(&mut conn).await?.into_iter().collect();
+    clusters.retain(|cluster| runs(cluster) && !cluster.setup.attached);
+    clusters.sort_by_key(|c| (!doubtful.contains(&c.id), last.get(&c.id).copied().unwrap_or(Time(0))));
+    Ok(clusters)
+}
+
+async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<Due>> {
+    let mut conn = app.store.read().await?;
+    let mut newest = store::backups::newest_good(&mut conn, &cluster.id, NEWEST).await?;
+    newest.extend(
+        store::backups::newest(&mut conn, &cluster.id, NEWEST).await?.into_iter().filter(plan::backups::test_schedule::is_doubtful),
+    );
+    newest.sort_by(|a, b| (b.created_at, &b.id).cmp(&(a.created_at, &a.id)));
+    // A cluster with nothing but safety backups needs no test.
+    if newest.iter().any(|b| b.kind != BackupKind::PreRestore) {
+        newest.retain(|b| b.kind != BackupKind::PreRestore);
+    }
+    let Some(backup) = plan::backups::test_schedule::candidate(app.now(), &newest, rules(app)) else { return Ok(None) };
+    let history = store::drills::list(&mut conn, &cluster.id, &Paging::default()).await?.items;
+    let keys_changed = recovery_keys::changed_at(&mut conn, &cluster.project).await?;
+    let why = plan::backups::test_schedule::due(app.now(), backup, &history, keys_changed, rules(app));
+    Ok(why.map(|why| Due { backup: backup.clone(), history, why }))
+}
+
+async fn leave_out(app: &App, backup: &Backup, why: String) -> Result<()> {
+    tracing::warn!("no restore test of cluster {}: {why}", backup.cluster_name);
+    let mut tx = app.store.begin_write().await?;
+    store::drills::insert(&mut tx, &restore_tests::record(app, backup, DrillResult::NotDone, None, Some(why))).await?;
+    store::commit(tx).await
+}
+
+/// Half of the tests, chosen at random, also replay WAL to a random point in time, if there is an archive.
+async fn moment(app: &App, backup: &Backup) -> Result<Option<Time>> {
+    let parts = store::log::parts(&mut *app.store.read().await?, &backup.cluster).await?;
+    let Some(span) = pitr::span_of(backup, &parts).filter(|_| backup.is_good() && rand::random::<bool>()) else { return Ok(None) };
+    Ok(Some(Time(rand::random_range(span.from.micros()..=span.to.micros()))))
+}
+
+/// `false` if another operation is using the backup.
+async fn begin(app: &App, due: &Due) -> Result<bool> {
+    let by = Actor::mainstay();
+    match requests::backups::drill_to(app, &by, &due.backup, moment(app, &due.backup).await?).await {
+        Ok(id) => {
+            tracing::info!("testing the restore of backup {} of {}: {} ({id})", due.backup.id, due.backup.cluster_name, due.why);
+            Ok(true)
+        }
+        Err(e) if e.kind == Kind::Conflict => Ok(false),
+        Err(e) => Err(e),
+    }
+}

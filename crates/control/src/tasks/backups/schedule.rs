@@ -1,0 +1,235 @@
+//! Starts scheduled backups.
+//!
+//! One transaction marks the run as used and submits its backup, so that a crash never causes two backups or none. Only
+//! schedules that are due are read.
+
+use crate::{
+    App,
+    plan::backups::schedule,
+    requests::backups::{self, groups, schedules},
+    tasks::supervisor::activate,
+};
+use mainstay_model::{
+    Error, Kind, OptionalExtension, Result, ScheduleId, Time,
+    backup::BackupStatus,
+    cluster::{Cluster, Wanted},
+    schedule::{Overlap, Owner, RunStatus, Schedule, ScheduleRun},
+};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+use std::{sync::Arc, time::Duration};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) const NAME: &str = "schedule";
+/// The longest pause between two checks, so that a changed clock is noticed.
+const PERIOD: Duration = Duration::from_secs(30);
+/// The shortest pause.
+const PAUSE: Duration = Duration::from_millis(200);
+/// How long a run that cannot start yet waits for the next attempt.
+const AGAIN_SECONDS: i64 = 30;
+/// How many schedules are read at once.
+const BATCH: i64 = 200;
+/// How many runs start in one transaction. Each transaction has to be written to disk, and at 3 a.m. there may be
+/// thousands of runs.
+const TOGETHER: usize = 50;
+
+pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
+    loop {
+        let wait = activate(&app, NAME, tick(&app)).await.map_or(PERIOD, |next| until(app.now(), next));
+        tokio::select! {
+            () = shutdown.cancelled() => return,
+            () = tokio::time::sleep(wait) => {}
+            // The change may not be committed yet.
+            () = app.signals.schedules_changed.notified() => tokio::time::sleep(PAUSE).await,
+        }
+    }
+}
+
+fn until(now: Time, next: Option<Time>) -> Duration {
+    let seconds = next.map_or(PERIOD.as_secs_f64(), |at| at.seconds_since(now));
+    Duration::from_secs_f64(seconds.clamp(PAUSE.as_secs_f64(), PERIOD.as_secs_f64()))
+}
+
+/// Starts everything that is due, and returns when the next run is due. An error in one schedule does not affect the
+/// others.
+pub async fn tick(app: &App) -> Result<Option<Time>> {
+    loop {
+        let due = {
+            let mut conn = app.store.read().await?;
+            store::schedules::due(&mut conn, app.now(), BATCH).await?
+        };
+        for some in due.chunks(TOGETHER) {
+            if together(app, some).await.unwrap_or(false) {
+                continue;
+            }
+            for id in some {
+                if let Err(e) = handle_alone(app, id).await {
+                    tracing::warn!(inside = e.inside, "schedule {id} could not run, retrying: {e}");
+                    postpone(app, id, e.message).await?;
+                }
+            }
+        }
+        if due.is_empty() {
+            return store::schedules::next_at(&mut *app.store.read().await?).await;
+        }
+        app.runner.wake();
+    }
+}
+
+/// Starts several runs in one transaction. `false` if one of them has to wait or failed: then nothing was written, and
+/// each has to be started alone.
+async fn together(app: &App, ids: &[ScheduleId]) -> Result<bool> {
+    let mut tx = app.store.begin_write().await?;
+    for id in ids {
+        match handle(app, &mut tx, id).await? {
+            Handled::Done => {}
+            Handled::Held(_) => return Ok(false),
+        }
+    }
+    store::commit(tx).await?;
+    Ok(true)
+}
+
+/// The result for one schedule.
+enum Handled {
+    Done,
+    /// The cluster is in use, or the previous backup is still running. Nothing was written.
+    Held(String),
+}
+
+async fn handle_alone(app: &App, id: &ScheduleId) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    match handle(app, &mut tx, id).await? {
+        Handled::Done => store::commit(tx).await,
+        Handled::Held(by) => {
+            drop(tx);
+            postpone(app, id, by).await
+        }
+    }
+}
+
+async fn handle(app: &App, tx: &mut Tx, id: &ScheduleId) -> Result<Handled> {
+    let Some(mut schedule) = store::schedules::get(tx, id).await.optional()? else { return Ok(Handled::Done) };
+    let now = app.now();
+    let decision = schedule::decide(now, &schedule, schedules::rules(app))?;
+    for (nominal, why) in decision.missed {
+        tracing::warn!("schedule {} of {} missed its run of {nominal}: {why}", schedule.name, schedule.owner);
+        store::schedules::claim(tx, &written(&schedule, nominal, RunStatus::Missed, Some(why), now)).await?;
+    }
+    if let Some(nominal) = decision.run
+        && let Some(by) = make(app, tx, &schedule, nominal).await?
+    {
+        return Ok(Handled::Held(by));
+    }
+    (schedule.done_until, schedule.next_at, schedule.waiting) = (decision.done_until, decision.next_at, None);
+    store::schedules::update(tx, &schedule).await?;
+    Ok(Handled::Done)
+}
+
+fn written(schedule: &Schedule, nominal: Time, status: RunStatus, reason: Option<String>, now: Time) -> ScheduleRun {
+    ScheduleRun { schedule: schedule.id.clone(), nominal, status, reason, backup: None, group_backup: None, recorded_at: now }
+}
+
+/// Why a run cannot start.
+enum Obstacle {
+    LeftOut(String),
+    Waits(String),
+}
+
+/// Starts the backup, or records why not. Returns what it has to wait for, and then the transaction must be rolled
+/// back.
+async fn make(app: &App, tx: &mut Tx, schedule: &Schedule, nominal: Time) -> Result<Option<String>> {
+    let obstacle = match obstacle(app, tx, schedule).await? {
+        Some(Obstacle::Waits(why)) => return Ok(Some(why)),
+        Some(Obstacle::LeftOut(why)) => Some(why),
+        None => None,
+    };
+    let status = if obstacle.is_some() { RunStatus::Skipped } else { RunStatus::Started };
+    let mut run = written(schedule, nominal, status, obstacle, app.now());
+    if !store::schedules::claim(tx, &run).await? || status == RunStatus::Skipped {
+        return Ok(None);
+    }
+    match begin(app, tx, schedule, &mut run).await {
+        Ok(()) => {}
+        Err(e) if e.kind == Kind::Conflict => return Ok(Some(e.message)),
+        Err(e) => return Err(e),
+    }
+    store::schedules::set_run(tx, &run).await?;
+    Ok(None)
+}
+
+/// Starts the backup of a cluster, or those of all members of a group.
+async fn begin(app: &App, tx: &mut Tx, schedule: &Schedule, run: &mut ScheduleRun) -> Result<()> {
+    match &schedule.owner {
+        Owner::Cluster { cluster, .. } => {
+            let cluster = store::clusters::get(tx, cluster).await?;
+            run.backup = Some(backups::begin_scheduled(app, tx, &cluster, schedule).await?);
+        }
+        Owner::Group { group, .. } => run.group_backup = Some(groups::begin_scheduled(app, tx, group, schedule).await?),
+    }
+    Ok(())
+}
+
+/// Why a run is skipped or has to wait.
+async fn obstacle(app: &App, tx: &mut Tx, schedule: &Schedule) -> Result<Option<Obstacle>> {
+    if let Some(why) = absent(app, tx, &schedule.owner).await? {
+        return Ok(Some(Obstacle::LeftOut(why)));
+    }
+    for id in &schedule.storages {
+        match store::storages::get(tx, id).await {
+            Err(e) if e.kind == Kind::NotFound => {
+                return Ok(Some(Obstacle::LeftOut(format!("storage {id} was removed; change the storages of the schedule"))));
+            }
+            found => found.map(drop)?,
+        }
+    }
+    let Some(before) = store::schedules::last_started(tx, &schedule.id).await? else { return Ok(None) };
+    let is_running = schedules::backup_status(tx, &before).await? == Some(BackupStatus::Running);
+    let id = before.backup.map(|b| b.to_string()).or(before.group_backup.map(|b| b.to_string())).unwrap_or_default();
+    let why = format!("its previous backup {id} was still running");
+    let obstacle = match schedule.overlap {
+        Overlap::Skip => Obstacle::LeftOut(why),
+        Overlap::Queue => Obstacle::Waits(why),
+    };
+    Ok(is_running.then_some(obstacle))
+}
+
+/// A cluster, or a member of the group, that is not supposed to run, or whose data is still to be restored.
+async fn absent(app: &App, tx: &mut Tx, owner: &Owner) -> Result<Option<String>> {
+    let said = |cluster: &Cluster| match cluster.wanted {
+        Wanted::Running => {
+            cluster.primary.as_ref().filter(|node| app.observed(node).missing).map(|_| "has no data until a backup is restored")
+        }
+        Wanted::Stopped => Some("is stopped"),
+        Wanted::Deleted => Some("is deleted"),
+    };
+    match owner {
+        Owner::Cluster { cluster, .. } => Ok(said(&store::clusters::get(tx, cluster).await?).map(|how| format!("the cluster {how}"))),
+        Owner::Group { group, .. } => {
+            for member in store::groups::get(tx, group).await?.members {
+                let cluster = store::clusters::get(tx, &member).await?;
+                if let Some(how) = said(&cluster) {
+                    return Ok(Some(format!("member {} {how}; start it, or remove it from the group", cluster.name)));
+                }
+            }
+            Ok(None)
+        }
+    }
+}
+
+/// The run stays due and is tried again soon.
+async fn postpone(app: &App, id: &ScheduleId, why: String) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    match store::schedules::get(&mut tx, id).await {
+        Ok(mut schedule) if schedule.enabled => {
+            (schedule.next_at, schedule.waiting) = (Some(app.now().plus_seconds(AGAIN_SECONDS)), Some(why));
+            // A time in the future would be found again at once.
+            schedule.done_until = schedule.done_until.min(app.now());
+            store::schedules::update(&mut tx, &schedule).await?;
+            store::commit(tx).await
+        }
+        Ok(_) => Ok(()),
+        Err(Error { kind: Kind::NotFound, .. }) => Ok(()),
+        Err(e) => Err(e),
+    }
+}

@@ -1,0 +1,290 @@
+//! Backs up Mainstay's own database: a consistent copy of it, and the key for its secrets, into every encrypted storage
+//! of the default project.
+//!
+//! It runs soon after a change, when there was a short pause, and at least once a day. The administrator's token is not
+//! included; a recovered Mainstay creates a new one.
+//!
+//! This is a task, not an operation, because an operation would change the database that it copies.
+
+use crate::{
+    App,
+    state::backups::self_backup::{self, KEEP, Last, Standing},
+    tasks::supervisor::activate,
+};
+use mainstay_drivers::storage::{CONTROL_PLANE, SnapshotLabel};
+use mainstay_model::{
+    BackupId, Error, OperationId, Result, Time,
+    alert::{AlertKind, Condition},
+};
+use mainstay_operations::Filter;
+use mainstay_rpc::verbs::{StoreControlPlane, StoredCopy};
+use mainstay_store::{self as store, storages::StorageRow};
+use serde::{Deserialize, Serialize};
+use std::{
+    fs::{DirBuilder, OpenOptions},
+    io::Write,
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) const NAME: &str = "self_backup";
+/// How often changes are checked.
+const LOOK: Duration = Duration::from_secs(5);
+/// Without a pause in the changes, a copy is made after this time.
+const AT_LAST_SECONDS: f64 = 600.0;
+/// The same if there is no copy yet.
+const FIRST_SECONDS: f64 = 60.0;
+const DAY_SECONDS: f64 = 86_400.0;
+/// After a failure.
+const AGAIN_SECONDS: f64 = 300.0;
+/// A copy that is this late causes an alert: two attempts have failed by then.
+const LATE_SECONDS: f64 = 3_600.0;
+/// How many of the latest operations are compared to notice a change.
+const RECENT: usize = 50;
+
+/// The copies in one storage.
+#[derive(Debug, Clone, PartialEq)]
+pub struct CopyView {
+    pub storage_name: String,
+    pub last: Option<Last>,
+    pub late: bool,
+    pub tried_at: Option<Time>,
+    pub error: Option<String>,
+}
+
+/// The known changes.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Seen {
+    mark: String,
+    /// The latest change.
+    at: Time,
+    /// The first change that may not have been copied yet.
+    since: Time,
+}
+
+/// Runs until `shutdown`. Without `is_automatic` it makes only the copies that are asked for.
+pub async fn run(app: Arc<App>, is_automatic: bool, shutdown: CancellationToken) {
+    let Some(dir) = app.options.control_plane_copies.clone() else { return };
+    let mut seen: Option<Seen> = None;
+    loop {
+        let asked = tokio::select! {
+            () = shutdown.cancelled() => return,
+            () = app.signals.control_plane_changed.notified() => true,
+            () = tokio::time::sleep(LOOK), if is_automatic => false,
+        };
+        activate(&app, NAME, check(&app, &dir, &mut seen, asked)).await;
+    }
+}
+
+/// Makes the copies that are due, by way of `dir`.
+pub async fn check(app: &App, dir: &Path, seen: &mut Option<Seen>, asked: bool) -> Result<()> {
+    let (mark, now) = (mark(app).await?, app.now());
+    let last = seen.get_or_insert_with(|| Seen { mark: String::new(), at: now, since: now });
+    if last.mark != mark {
+        (last.mark, last.at) = (mark, now);
+    }
+    let quiet = now.seconds_since(last.at) >= app.options.control_plane_quiet_seconds;
+    let waited = now.seconds_since(last.since);
+    let ready = asked || quiet || waited >= AT_LAST_SECONDS;
+    let mut due = Vec::new();
+    for row in taking(app).await? {
+        let standing = self_backup::standing(app, &row).await?;
+        let is_time = ready || standing.last.is_none() && waited >= FIRST_SECONDS;
+        if asked || (is_time && is_due(&standing, &last.mark, now)) {
+            due.push((row, standing));
+        }
+    }
+    if due.is_empty() {
+        if ready {
+            last.since = now;
+        }
+        return Ok(());
+    }
+    copy(app, dir, &last.mark.clone(), due).await
+}
+
+fn is_due(standing: &Standing, mark: &str, now: Time) -> bool {
+    let waits = standing.error.is_some() && standing.tried_at.is_some_and(|t| now.seconds_since(t) < AGAIN_SECONDS);
+    let covered = standing.last.as_ref().is_some_and(|l| l.covers == mark && now.seconds_since(l.at) < DAY_SECONDS);
+    !waits && !covered
+}
+
+/// Identifies the current state. Reads and the copies themselves do not change it.
+async fn mark(app: &App) -> Result<String> {
+    let acts = store::audit::head(&mut *app.store.read().await?).await?.rows;
+    let recent = app.runner.list(Filter::default(), None, RECENT).await?.items;
+    let ended = recent.iter().filter_map(|o| o.finished_at).max().map_or(0, Time::micros);
+    let newest = recent.first().map(|o| o.id.clone());
+    Ok(format!("{acts}/{ended}/{}", newest.as_ref().map_or("", OperationId::as_str)))
+}
+
+/// The storages that get new copies.
+async fn taking(app: &App) -> Result<Vec<StorageRow>> {
+    let mut rows = self_backup::all_storages(app).await?;
+    rows.retain(crate::plan::storages::place::takes_backups);
+    Ok(rows)
+}
+
+/// Makes a copy in each of the storages. An error in one does not affect the others.
+async fn copy(app: &App, dir: &Path, mark: &str, due: Vec<(StorageRow, Standing)>) -> Result<()> {
+    let id = BackupId::new();
+    let made_at = app.now();
+    let laid = lay(app, dir, &id).await;
+    for (row, mut standing) in due {
+        let stored = match &laid {
+            Ok(_) => put(app, &row, &id, made_at).await,
+            Err(e) => Err(e.clone()),
+        };
+        standing.tried_at = Some(made_at);
+        match stored {
+            Ok(StoredCopy { stored, stays }) => {
+                standing.stays = stays;
+                let covers = mark.to_string();
+                standing.last = Some(Last { at: made_at, snapshot: stored.snapshot, data_bytes: stored.data_bytes, covers });
+                standing.error = None;
+            }
+            Err(e) => {
+                tracing::warn!(inside = e.inside, "Mainstay's own database was not backed up to storage {}: {e}", row.name);
+                standing.error = Some(e.message);
+            }
+        }
+        keep(app, &row, &standing).await?;
+    }
+    // Deletes the local copy, as it contains the key.
+    clear(dir).await
+}
+
+async fn keep(app: &App, row: &StorageRow, standing: &Standing) -> Result<()> {
+    let text = serde_json::to_string(standing).map_err(Error::internal)?;
+    let mut tx = app.store.begin_write().await?;
+    store::kv::put(&mut tx, &self_backup::standing_key(row), &text).await?;
+    store::commit(tx).await
+}
+
+/// Writes the database and its key to a directory that only Mainstay can read, for the agent.
+async fn lay(app: &App, dir: &Path, id: &BackupId) -> Result<()> {
+    clear(dir).await?;
+    let copy = dir.join(id.as_str());
+    let (made, key) = (copy.clone(), *app.store.sealer().reveal_key());
+    blocking(move || {
+        DirBuilder::new().recursive(true).mode(0o700).create(&made)?;
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(made.join("key"))?;
+        file.write_all(&key)
+    })
+    .await?;
+    let file = copy.join("mainstay.db");
+    if app.store.kind() == store::Kind::Sqlite {
+        return app.store.copy_to(&file).await;
+    }
+    let target = store::Store::open(&store::sqlite_url(&file)?, store::Sealer::from_key(key)).await?;
+    let copied = crate::state::journal::transfer(&app.store, &target).await;
+    target.close().await;
+    copied
+}
+
+async fn clear(dir: &Path) -> Result<()> {
+    let dir: PathBuf = dir.into();
+    blocking(move || match std::fs::remove_dir_all(&dir) {
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(e),
+        _ => Ok(()),
+    })
+    .await
+}
+
+async fn blocking(work: impl FnOnce() -> std::io::Result<()> + Send + 'static) -> Result<()> {
+    let done = tokio::task::spawn_blocking(work).await.map_err(Error::internal)?;
+    done.map_err(|e| Error::from(e).context("the copy of Mainstay's own database"))
+}
+
+async fn put(app: &App, row: &StorageRow, id: &BackupId, made_at: Time) -> Result<StoredCopy> {
+    let repository = self_backup::repository(app, row).await?;
+    let label = SnapshotLabel {
+        backup: id.clone(),
+        cluster: repository.cluster.clone(),
+        cluster_name: "control-plane".into(),
+        kind: CONTROL_PLANE.into(),
+        description: "Mainstay's own database and its key".into(),
+        created_at: made_at,
+    };
+    let verb = StoreControlPlane { repository, label, keep: KEEP };
+    // The copy's own ID takes the place of an operation's, so that a repeated request stores it only once.
+    app.agent.perform(id.as_str(), app.now().micros(), &verb, |_| {}).await
+}
+
+/// The copies in each storage of the default project.
+pub async fn list(app: &App) -> Result<Vec<CopyView>> {
+    let (mark, now) = (mark(app).await?, app.now());
+    let mut all = Vec::new();
+    for row in taking(app).await? {
+        let standing = self_backup::standing(app, &row).await?;
+        let late = is_late(&standing, &mark, row.created_at, now);
+        let Standing { last, tried_at, error, .. } = standing;
+        all.push(CopyView { storage_name: row.name.to_string(), last, late, tried_at, error });
+    }
+    Ok(all)
+}
+
+/// A condition for each storage whose latest copy is late.
+pub(crate) async fn late(app: &App) -> Result<Vec<Condition>> {
+    if app.options.control_plane_copies.is_none() {
+        return Ok(vec![]);
+    }
+    let (mark, now) = (mark(app).await?, app.now());
+    let mut all = Vec::new();
+    for row in taking(app).await? {
+        let standing = self_backup::standing(app, &row).await?;
+        if is_late(&standing, &mark, row.created_at, now) {
+            all.push(condition(&row, &standing));
+        }
+    }
+    Ok(all)
+}
+
+fn condition(row: &StorageRow, standing: &Standing) -> Condition {
+    let last = standing.last.as_ref().map_or("there is none".into(), |l| format!("the last one is from {}", l.at));
+    let why = standing.error.as_ref().map(|e| format!(": {e}")).unwrap_or_default();
+    let sentence = format!("storage {} should have a newer backup of Mainstay's own database, but {last}{why}", row.name);
+    Condition::of_object(&row.project, AlertKind::ControlPlaneLate, ("storage", row.id.as_str(), row.name.as_str()), sentence)
+}
+
+/// Whether the latest copy is too old. For a new storage, the time counts from when it was added.
+fn is_late(standing: &Standing, mark: &str, added: Time, now: Time) -> bool {
+    let newest = standing.last.as_ref().map_or(added, |l| l.at);
+    let age = now.seconds_since(newest);
+    let covered = standing.last.as_ref().is_some_and(|l| l.covers == mark);
+    age >= DAY_SECONDS + LATE_SECONDS || (!covered && age >= LATE_SECONDS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn standing(at: i64, covers: &str) -> Standing {
+        let last = Last { at: Time(0).plus_seconds(at), snapshot: "s".into(), data_bytes: 1, covers: covers.into() };
+        Standing { last: Some(last), ..Standing::default() }
+    }
+
+    #[test]
+    fn due_after_a_change_after_a_day_and_not_at_once_after_a_failure() {
+        let now = Time(0).plus_seconds(100_000);
+        assert!(is_due(&Standing::default(), "a", now));
+        assert!(!is_due(&standing(99_000, "a"), "a", now));
+        assert!(is_due(&standing(99_000, "a"), "b", now));
+        assert!(is_due(&standing(1, "a"), "a", now));
+        let failed = |at| Standing { error: Some("full".into()), tried_at: Some(Time(0).plus_seconds(at)), ..Standing::default() };
+        assert!(!is_due(&failed(99_900), "a", now) && is_due(&failed(99_000), "a", now));
+    }
+
+    #[test]
+    fn late_is_said_and_never_before_its_time() {
+        let now = Time(0).plus_seconds(200_000);
+        assert!(!is_late(&standing(199_999, "a"), "b", Time(0), now), "a change is given time");
+        assert!(is_late(&standing(196_000, "a"), "b", Time(0), now));
+        assert!(!is_late(&standing(196_000, "a"), "a", Time(0), now));
+        assert!(is_late(&standing(100_000, "a"), "a", Time(0), now), "at least once a day");
+        assert!(is_late(&Standing::default(), "a", Time(0), now) && !is_late(&Standing::default(), "a", now, now));
+    }
+}

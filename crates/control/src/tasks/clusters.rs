@@ -1,0 +1,11 @@
+//! Background tasks for clusters: their life, settings, versions, databases and users.
+
+pub mod keep_running;
+pub mod maintenance;
+pub mod plan_limits;
+pub mod pooling;
+pub mod refresh_copies;
+pub mod replication_rights;
+pub mod settings;
+pub mod slots;
+pub mod upgrade;

@@ -1,0 +1,55 @@
+//! Starts planned restarts and resizes in their window.
+
+use crate::{
+    Actor, App,
+    plan::backups::schedule,
+    requests::clusters::{self, resize},
+    state::{clusters::topology::census, monitoring::alerts},
+};
+use mainstay_model::{
+    ErrorCode, Result,
+    alert::{AlertKind, Condition},
+    cluster::{Cluster, Maintenance},
+};
+
+/// Nothing begins when less of the window is left.
+const EXPECTED_SECONDS: f64 = 300.0;
+
+pub async fn all(app: &App) -> Result<()> {
+    let census = census(app).await?;
+    alerts::settle(
+        app,
+        &[AlertKind::MaintenanceRefused],
+        &Vec::from_iter(census.staying().filter_map(|topology| refusal(&topology.cluster))),
+    )
+    .await?;
+    for cluster in census.serving().map(|topology| &topology.cluster) {
+        let Some(planned) = &cluster.setup.maintenance else { continue };
+        if !schedule::has_time(&planned.window, app.now(), EXPECTED_SECONDS)? || app.runner.holder(cluster.id.as_str()).await?.is_some() {
+            continue;
+        }
+        match begin(app, cluster, planned).await {
+            Ok(()) => resize::set_maintenance(app, cluster, None).await?,
+            Err(e) if e.code == ErrorCode::OperationInProgress || planned.problem.as_ref() == Some(&e.message) => {}
+            Err(e) => resize::set_maintenance(app, cluster, Some(Maintenance { problem: Some(e.message), ..planned.clone() })).await?,
+        }
+    }
+    Ok(())
+}
+
+/// A size is checked again, as the data may have grown.
+async fn begin(app: &App, cluster: &Cluster, planned: &Maintenance) -> Result<()> {
+    let by = Actor { name: planned.requested_by.clone(), ..Actor::mainstay() };
+    match planned.size.clone() {
+        Some(size) => resize::resize(app, &by, cluster, resize::plan(app, cluster, size).await?).await.map(drop),
+        None => clusters::restart(app, &by, cluster).await.map(drop),
+    }
+}
+
+fn refusal(cluster: &Cluster) -> Option<Condition> {
+    let planned = cluster.setup.maintenance.as_ref()?;
+    let (verb, name, problem) = (if planned.size.is_some() { "resize" } else { "restart" }, &cluster.name, planned.problem.as_ref()?);
+    let sentence =
+        format!("the planned {verb} of cluster {name} could not start: {problem}. To cancel it: `mainstay cluster {verb} {name} --cancel`");
+    Some(Condition::of_cluster(cluster, AlertKind::MaintenanceRefused, sentence))
+}

@@ -1,0 +1,24 @@
+//! Holds nodes to the processors and memory of their cluster's plan, also after a reboot of their host.
+
+use crate::{App, ops::clusters::resize::limits, state::clusters::topology::census};
+use futures::future::join_all;
+use mainstay_model::Result;
+use mainstay_rpc::verbs::LimitNode;
+use std::collections::HashMap;
+
+pub async fn all(app: &App) -> Result<()> {
+    let mut unlimited = HashMap::new();
+    for topology in census(app).await?.serving() {
+        let cluster = &topology.cluster;
+        let nodes = topology.nodes.iter().filter(|node| node.phase.is_none() && !app.agent.is_silent(node.host.as_ref()));
+        let sized: Vec<_> =
+            nodes.filter_map(|node| Some((node, cluster.setup.size_of(&node.id)?))).filter(|_| !cluster.setup.is_resizing).collect();
+        let verbs: Vec<_> = sized.iter().map(|(node, plan)| LimitNode { node: node.id.clone(), limits: limits(Some(plan)) }).collect();
+        let answers = join_all(verbs.iter().map(|verb| app.agent.look(verb))).await;
+        let refused = sized.iter().zip(answers).find_map(|((node, plan), answer)| Some((&node.name, &plan.name, answer.err()?)));
+        unlimited
+            .extend(refused.map(|(node, plan, why)| (cluster.id.clone(), format!("node {node} is not limited to the plan {plan}: {why}"))));
+    }
+    app.limit_problems.replace_all(unlimited);
+    Ok(())
+}

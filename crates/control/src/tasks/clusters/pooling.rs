@@ -1,0 +1,20 @@
+//! Starts connection poolers again, as after a reboot, and gives them new users and passwords.
+
+use crate::{
+    App,
+    state::clusters::{
+        pooling,
+        topology::{Topology, census},
+    },
+};
+use mainstay_model::Result;
+
+pub async fn all(app: &App) -> Result<()> {
+    let census = census(app).await?;
+    let clusters: Vec<_> = census.staying().map(|topology| &topology.cluster).filter(|cluster| cluster.setup.pooling.is_some()).collect();
+    app.pooler_problems.keep_only(|id| clusters.iter().any(|cluster| cluster.id == *id));
+    let keep = async |id| pooling::keep(app, &Topology::load(app, id).await?).await;
+    // What went wrong is shown with the cluster.
+    futures::future::join_all(clusters.iter().map(|cluster| keep(&cluster.id))).await;
+    Ok(())
+}

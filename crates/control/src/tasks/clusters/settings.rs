@@ -1,0 +1,48 @@
+//! Returns a cluster to its previous settings if its nodes did not start with the new ones. The project's owners get an
+//! alert.
+
+use crate::{
+    App,
+    ops::{clusters::configure, submit},
+    state::clusters::{
+        settings,
+        topology::{Topology, census},
+    },
+};
+use mainstay_model::{Error, Kind, Result, engine::RefusedTuning};
+use mainstay_operations::Operation;
+
+/// Uses the latest probes.
+pub async fn all(app: &App) -> Result<()> {
+    for topology in census(app).await?.serving() {
+        let refused = topology.nodes.iter().find_map(|n| app.observed(&n.id).refused);
+        if let Some(refused) = refused {
+            return_to_previous(app, &Topology::load(app, &topology.cluster.id).await?, refused).await?;
+        }
+    }
+    Ok(())
+}
+
+/// If the settings were changed in the meantime, the nodes get those instead, without an alert.
+async fn return_to_previous(app: &App, topology: &Topology, refused: RefusedTuning) -> Result<()> {
+    let cluster = &topology.cluster;
+    let is_set = cluster.settings == refused.refused.settings && cluster.setup.server_defaults == refused.refused.server_defaults;
+    let state = if is_set {
+        tracing::warn!("{}", settings::refusal(cluster, &refused));
+        configure::State {
+            settings: refused.runs_with.settings.clone(),
+            server_defaults: Some(refused.runs_with.server_defaults),
+            refused: Some(refused),
+            ..configure::State::of(cluster)
+        }
+    } else {
+        configure::State { refused: cluster.setup.refused.clone(), ..configure::State::of(cluster) }
+    };
+    let submit =
+        submit::submission::<configure::Configure>(&state, Some(submit::subject(cluster)), configure::Configure::LOCK, "mainstay")?;
+    match app.runner.submit(submit).await {
+        // Tried again when the other operation has ended.
+        Ok(_) | Err(Error { kind: Kind::Conflict, .. }) => Ok(()),
+        Err(e) => Err(e),
+    }
+}

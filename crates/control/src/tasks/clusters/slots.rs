@@ -1,0 +1,137 @@
+//! Sets replication slots up to follow a promotion, and raises an alert for one that holds much WAL back or was lost.
+
+use crate::{
+    App,
+    plan::clusters::slots::{SeenSlots, lost, usable},
+    state::{
+        clusters::{
+            slots,
+            topology::{Topology, census},
+        },
+        monitoring::alerts,
+    },
+};
+use futures::future::join_all;
+use mainstay_model::{
+    Result,
+    alert::{Alert, AlertKind, Condition},
+    amount::about,
+    cluster::Cluster,
+    db_user::ReplicationSlot,
+};
+use mainstay_operations::Lock;
+use mainstay_rpc::verbs::{KeepSlots, SyncedSlots};
+use mainstay_store as store;
+use mainstay_store::{Paging, restores::RestoreFilter};
+use std::collections::HashMap;
+
+const KINDS: [AlertKind; 2] = [AlertKind::SlotBehind, AlertKind::SlotLost];
+
+/// What one check of a cluster has found.
+#[derive(Default)]
+struct Findings {
+    listed: Vec<ReplicationSlot>,
+    conditions: Vec<Condition>,
+    /// The slots that are new since the last check.
+    created: Vec<String>,
+    /// What the next check compares with, if that has changed.
+    seen: Option<SeenSlots>,
+}
+
+pub async fn all(app: &App) -> Result<()> {
+    let census = census(app).await?;
+    let clusters: Vec<&Topology> = census.staying().filter(|topology| topology.accounts.has_replication_user()).map(|t| &**t).collect();
+    let found = join_all(clusters.iter().map(|topology| check(app, topology))).await;
+    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let mut holding = vec![];
+    let mut listed = HashMap::new();
+    for (topology, findings) in clusters.iter().zip(&found) {
+        let findings = findings.as_ref().ok();
+        holding.extend(open.iter().filter(|alert| stays(alert, &topology.cluster, findings)).map(|alert| alert.condition.clone()));
+        holding.extend(findings.map(|findings| findings.conditions.clone()).unwrap_or_default());
+        listed.extend(findings.map(|findings| (topology.cluster.id.clone(), findings.listed.clone())));
+    }
+    app.slots.replace_all(listed);
+    // The alerts come first, so that a loss is found again after a crash.
+    alerts::settle(app, &KINDS, &holding).await?;
+    for (topology, findings) in clusters.iter().zip(found) {
+        if let Some(seen) = findings.ok().and_then(|findings| findings.seen) {
+            slots::remember(app, &topology.cluster.id, &seen).await?;
+        }
+    }
+    slots::remember_only(app, &clusters).await
+}
+
+/// Whether this alert stays open although it was not found again. There are no findings if the primary did not answer.
+fn stays(alert: &Alert, cluster: &Cluster, findings: Option<&Findings>) -> bool {
+    let known = &alert.condition;
+    let is_about = |slot: &String| object(cluster, slot) == known.object;
+    let is_outdated =
+        |findings: &Findings| findings.created.iter().any(is_about) || findings.conditions.iter().any(|c| c.is(known.kind, &known.object));
+    match known.kind {
+        _ if known.cluster.as_ref() != Some(&cluster.id) => false,
+        // Unknown is not resolved.
+        AlertKind::SlotBehind => findings.is_none(),
+        AlertKind::SlotLost => alert.acknowledged_at.is_none() && !findings.is_some_and(is_outdated),
+        _ => false,
+    }
+}
+
+async fn check(app: &App, topology: &Topology) -> Result<Findings> {
+    if !slots::may_have(app, topology).await? {
+        return Ok(Findings::default());
+    }
+    let cluster = &topology.cluster;
+    let listed = app.agent.look(&KeepSlots { plan: topology.primary_plan()? }).await?;
+    let mut conditions: Vec<Condition> = listed.iter().filter_map(|slot| behind(cluster, slot)).collect();
+    let is_busy = app.runner.blocker(cluster.id.as_str(), Lock::Shared).await?.is_some();
+    let now = with_data(app, cluster, usable(&listed)).await?;
+    let Some(before) = slots::last_seen(app, &cluster.id).await? else {
+        return Ok(Findings { listed, conditions, created: vec![], seen: Some(now) });
+    };
+    let has_new_primary = before.primary != now.primary && !now.names.is_empty();
+    let copied = if has_new_primary { Some(app.agent.look(&SyncedSlots { plan: topology.primary_plan()? }).await?) } else { None };
+    let losses = lost(cluster.name.as_str(), &before, &now, copied.as_deref());
+    let created = now.names.iter().filter(|name| !before.names.contains(name)).cloned().collect();
+    // An operation does not replace the data at the moment at which it records that. Until it ends, a missing slot is not taken as dropped.
+    let is_settled = !is_busy || !losses.is_empty();
+    conditions.extend(losses.into_iter().map(|(slot, sentence)| condition(cluster, AlertKind::SlotLost, &slot, sentence)));
+    let seen = (is_settled && now != before).then_some(now);
+    Ok(Findings { listed, conditions, created, seen })
+}
+
+async fn with_data(app: &App, cluster: &Cluster, names: Vec<String>) -> Result<SeenSlots> {
+    let filter = RestoreFilter { target: Some(cluster.id.clone()), ..RestoreFilter::default() };
+    let paging = Paging { limit: 10, cursor: None };
+    let latest = store::restores::list(&mut *app.store.read().await?, &filter, &paging).await?;
+    let restores = latest.items.into_iter().map(|restore| (restore.id, restore.status)).collect();
+    Ok(SeenSlots { names, primary: cluster.primary.clone(), version: cluster.version.clone(), restores })
+}
+
+fn behind(cluster: &Cluster, slot: &ReplicationSlot) -> Option<Condition> {
+    let (name, delete) = (&slot.name, format!("`mainstay cluster slots {} --delete {}`", cluster.name, slot.name));
+    let sentence = match slot.retained_bytes.zip(slot.limit_bytes) {
+        _ if slot.lost => format!(
+            "the replication slot {name} of cluster {} is lost: changes that its consumer has not read are gone. Delete it with {delete}, and \
+             start the consumer again from a new snapshot",
+            cluster.name
+        ),
+        Some((retained, limit)) if retained > limit / 2 => format!(
+            "the replication slot {name} of cluster {} holds back more than {} of WAL, and is lost at {}. Start its consumer, raise the \
+             setting max_slot_wal_keep_size, or delete the slot with {delete}",
+            cluster.name,
+            about(limit / 2),
+            about(limit)
+        ),
+        _ => return None,
+    };
+    Some(condition(cluster, AlertKind::SlotBehind, name, sentence))
+}
+
+fn condition(cluster: &Cluster, kind: AlertKind, slot: &str, sentence: String) -> Condition {
+    Condition { object_kind: "slot".into(), object: object(cluster, slot), ..Condition::of_cluster(cluster, kind, sentence) }
+}
+
+fn object(cluster: &Cluster, slot: &str) -> String {
+    format!("{}/{slot}", cluster.id)
+}

@@ -1,0 +1,31 @@
+//! Starts rehearsed upgrades in their window.
+
+use crate::{Actor, App, plan::backups::schedule, requests::clusters::upgrades};
+use mainstay_model::{
+    Result,
+    cluster::{Cluster, Wanted},
+};
+use mainstay_store as store;
+
+pub async fn all(app: &App) -> Result<()> {
+    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    for cluster in clusters.into_iter().filter(|c| c.wanted == Wanted::Running && c.phase.is_none()) {
+        if let Err(e) = begin(app, &cluster).await {
+            tracing::warn!(cluster = %cluster.name, inside = e.inside, "the planned upgrade could not start and is tried again: {e}");
+        }
+    }
+    Ok(())
+}
+
+/// While another operation works on the cluster, the upgrade waits, if necessary for the next window. It also waits for that if
+/// it would not end in this one.
+async fn begin(app: &App, cluster: &Cluster) -> Result<()> {
+    let Some(wanted) = &cluster.setup.planned_upgrade else { return Ok(()) };
+    let has_time = schedule::has_time(&wanted.window, app.now(), wanted.pause_seconds.unwrap_or(0.0))?;
+    if !has_time || app.runner.holder(cluster.id.as_str()).await?.is_some() {
+        return Ok(());
+    }
+    let planned = upgrades::plan(app, cluster, Some(&wanted.version)).await?;
+    let by = Actor { name: wanted.requested_by.clone(), ..Actor::mainstay() };
+    upgrades::upgrade(app, &by, cluster, planned, false).await.map(drop)
+}

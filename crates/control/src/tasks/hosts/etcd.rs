@@ -1,0 +1,106 @@
+//! Keeps etcd on three hosts unless the user has one, and tells all hosts where it is.
+//!
+//! A member is never replaced by itself: etcd begins anew, empty, as all that it holds can be made again. That needs every host, as
+//! one that is not asked could go on by an old key. First they all stop using it, so that no takeover can begin; then what they have
+//! seen is recorded; only then does the new life begin.
+
+use crate::{
+    App,
+    plan::nodes::leader::etcd_members,
+    state::{
+        hosts,
+        nodes::leaders::{self, Stored},
+    },
+};
+use futures::future::{join_all, try_join_all};
+use mainstay_model::{OptionalExtension, Result, fleet::Host, leader::Coordination};
+use mainstay_rpc::verbs::{CheckEtcd, Leaders, SetCoordination};
+use mainstay_store as store;
+
+/// A host that has just failed must not delay the news of it.
+const ANSWERS: std::time::Duration = std::time::Duration::from_secs(2);
+
+pub async fn all(app: &App) -> Result<()> {
+    let mut stored = leaders::stored(app).await?;
+    if app.agent.is_alone() && !stored.coordination.has_etcd() {
+        return Ok(());
+    }
+    let all = hosts::all(app).await?;
+    join_all(all.iter().map(|host| check(app, host))).await;
+    let able: Vec<&Host> = all.iter().filter(|host| app.leaders.etcd.lock().get(&host.id).is_some_and(|etcd| etcd.is_installed)).collect();
+    let now = &stored.coordination;
+    let is_whole = now.etcd.iter().all(|id| all.iter().any(|host| host.id == *id && host.address.as_ref() == now.hosts.get(id)));
+    let can_begin = !now.has_etcd() && !etcd_members(&able, &[]).is_empty();
+    let is_due = stored.is_rebuilding || !is_whole || can_begin || now.external != external(app);
+    if is_due && all.iter().all(|host| app.leaders.etcd.lock().contains_key(&host.id)) {
+        rebuild(app, &all, &able, &stored).await?;
+        stored = leaders::stored(app).await?;
+    }
+    if stored.is_rebuilding {
+        return Ok(());
+    }
+    let answering = all.iter().filter(|host| !app.agent.is_silent(host.key().as_ref()));
+    join_all(answering.map(|host| tell(app, host, &all, &stored))).await.into_iter().collect()
+}
+
+fn external(app: &App) -> Vec<String> {
+    app.options.external_etcd.as_ref().map(|(members, _)| members.clone()).unwrap_or_default()
+}
+
+async fn check(app: &App, host: &Host) {
+    let health = tokio::time::timeout(ANSWERS, app.agent.on(host.key().as_ref()).look(&CheckEtcd {})).await;
+    let mut all = app.leaders.etcd.lock();
+    all.retain(|id, _| *id != host.id && (host.member.is_some() || app.agent.known(id).is_some()));
+    all.extend(health.ok().and_then(Result::ok).map(|health| (host.id.clone(), health)));
+}
+
+async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<()> {
+    let hosts = all.iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
+    let (first, removed) = (all.first().and_then(|first| first.address), stored.removed.keys().cloned().collect());
+    let coordination = Coordination { hosts, listen: host.listen_address, first, removed, ..stored.coordination.clone() };
+    if app.leaders.told.lock().get(&host.id).is_some_and(|told| told.coordination.as_ref() == Some(&coordination)) {
+        return Ok(());
+    }
+    let login = app.options.external_etcd.as_ref().map(|(_, login)| login.clone());
+    if login.is_none() && !coordination.external.is_empty() {
+        // The hosts go on with the login that they have until all of them answer, and etcd can be rebuilt.
+        return Ok(());
+    }
+    let verb = SetCoordination { own: host.id.clone(), coordination, primaries: stored.primaries.clone(), login };
+    app.agent.on(host.key().as_ref()).look(&verb).await?;
+    app.leaders.told.lock().entry(host.id.clone()).or_default().coordination = Some(verb.coordination);
+    Ok(())
+}
+
+async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Result<()> {
+    leaders::change(app, |stored| stored.is_rebuilding = true).await?;
+    let stopped = Stored { coordination: Coordination { etcd: vec![], external: vec![], ..before.coordination.clone() }, ..before.clone() };
+    join_all(all.iter().map(|host| tell(app, host, all, &stopped))).await.into_iter().collect::<Result<()>>()?;
+    let seen = try_join_all(all.iter().map(|host| async { app.agent.on(host.key().as_ref()).look(&Leaders {}).await })).await?;
+    seen.into_iter().flatten().for_each(|(cluster, value)| app.leaders.note(&cluster, value));
+    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    let mut unknown = vec![];
+    for cluster in &clusters {
+        let _turn = app.leaders.locks.acquire(&cluster.id).await;
+        if let Some(value) = app.leaders.key(&cluster.id).filter(|value| !value.key.paused) {
+            // Mainstay's own database may be an old copy, which does not have that node.
+            unknown.extend(leaders::record(app, &cluster.id, &value.key).await.optional()?.is_none().then_some(value.key.by));
+        }
+    }
+    let external = external(app);
+    let etcd = if external.is_empty() { etcd_members(able, &before.coordination.etcd) } else { vec![] };
+    let hosts = all.iter().filter(|host| etcd.contains(&host.id)).filter_map(|host| Some((host.id.clone(), host.address?))).collect();
+    let lease_ms = if before.coordination.life == 0 { app.options.lease_ms } else { before.coordination.lease_ms };
+    let life = app.now().micros().max(before.coordination.life + 1);
+    let mut tx = app.store.begin_write().await?;
+    let primaries = store::clusters::all_alive(&mut tx).await?.into_iter().filter_map(|cluster| cluster.primary).chain(unknown).collect();
+    let begin = |stored: &mut Stored| {
+        let lease_ms = stored.next_lease_ms.take().or(lease_ms);
+        let coordination = Coordination { life, etcd, external, hosts, lease_ms, ..Coordination::default() };
+        *stored = Stored { coordination, primaries, is_rebuilding: false, led: Default::default(), ..stored.clone() };
+    };
+    leaders::change_in(&mut tx, begin).await?;
+    store::commit(tx).await?;
+    app.leaders.forget_keys();
+    Ok(())
+}

@@ -1,0 +1,92 @@
+//! Prepares for the loss of the first host: other hosts can report it, and an alert names the backups that depend on it.
+
+use crate::{
+    App,
+    app::agents::Known,
+    plan::storages::place::place_of,
+    requests::monitoring::notifiers,
+    state::{clusters::topology::census, hosts, monitoring::alerts},
+};
+use mainstay_model::{
+    ProjectId, Result, StorageId,
+    alert::{AlertKind, Condition},
+    cluster::Cluster,
+    notice::NoticeKind,
+};
+use mainstay_rpc::{
+    Verb,
+    verbs::{SetWatch, Watch, WatchChannel, since},
+};
+use mainstay_store as store;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// So many hosts get the logins of the notification channels.
+const WATCHERS: usize = 2;
+const MOST_NAMED: usize = 20;
+
+/// Gives the hosts that watch the first one the channels for their alert, and takes them from all others.
+pub async fn appoint_watchers(app: &App) -> Result<()> {
+    let mut able = app.agent.others();
+    able.retain(|known| known.seen.silent.is_none() && known.seen.protocol() >= Some(since(SetWatch::NAME)));
+    if able.is_empty() {
+        return Ok(());
+    }
+    let (first, mut channels) = (hosts::first(app).await?.name, vec![]);
+    for row in notifiers::wanting(app, NoticeKind::AlertRaised).await? {
+        let (spec, wants_resolved) = (notifiers::spec(app, &row.id).await?, row.events.wants(NoticeKind::AlertCleared));
+        channels.push(WatchChannel { project: row.project, spec, wants_resolved });
+    }
+    let watchers = &able[..able.len().min(if channels.is_empty() { 0 } else { WATCHERS })];
+    let watch = |(rank, known): (usize, &Known)| {
+        let partner = watchers.iter().find(|other| other.host.id != known.host.id).map(|other| (other.host.id.clone(), rank > 0));
+        (rank < watchers.len()).then(|| Watch { first: first.clone(), own: known.host.name.clone(), partner, channels: channels.clone() })
+    };
+    let told = able.iter().enumerate().map(|(rank, known)| tell(app, known, watch((rank, known))));
+    futures::future::join_all(told).await.into_iter().collect()
+}
+
+async fn tell(app: &App, known: &Known, watch: Option<Watch>) -> Result<()> {
+    if known.seen.watch.as_ref() != Some(&watch) {
+        app.agent.on(Some(&known.host.id)).look(&SetWatch { watch: watch.clone() }).await?;
+        app.agent.note(&known.host.id, |seen| seen.watch = Some(watch));
+    }
+    Ok(())
+}
+
+/// On one machine everything depends on it, and each cluster's page says so.
+pub async fn check_backups(app: &App) -> Result<()> {
+    let (census, mut exposed) = (census(app).await?, BTreeMap::<&ProjectId, Vec<&Cluster>>::new());
+    if !app.agent.is_alone() {
+        let has_standby = app.options.for_standbys.is_some() && app.agent.others().iter().any(|known| known.host.standby);
+        let mut conn = app.store.read().await?;
+        let directories =
+            store::storages::all(&mut conn).await?.into_iter().filter(|row| place_of(row).is_ok_and(|p| p.directory().is_some()));
+        let directories: BTreeSet<StorageId> = directories.map(|row| row.id).collect();
+        let are_here = |storages: &[StorageId]| !storages.is_empty() && storages.iter().all(|storage| directories.contains(storage));
+        for cluster in census.staying().map(|topology| &topology.cluster).filter(|cluster| !cluster.setup.attached) {
+            let schedules = if has_standby { store::schedules::of_cluster(&mut conn, &cluster.id).await? } else { vec![] };
+            if are_here(&store::backups::storages_with_good(&mut conn, &cluster.id).await?)
+                || cluster.log.as_ref().is_some_and(|log| are_here(&log.storages))
+                || schedules.iter().any(|schedule| schedule.enabled && are_here(&schedule.storages))
+            {
+                exposed.entry(&cluster.project).or_default().push(cluster);
+            }
+        }
+    }
+    let first = if exposed.is_empty() { String::new() } else { hosts::first(app).await?.name };
+    let holding: Vec<_> = exposed.iter().map(|(project, clusters)| condition(project, &first, clusters)).collect();
+    alerts::settle(app, &[AlertKind::BackupsOnFirstHost], &holding).await
+}
+
+fn condition(project: &ProjectId, first: &str, clusters: &[&Cluster]) -> Condition {
+    let names: BTreeSet<&str> = clusters.iter().map(|cluster| cluster.name.as_str()).collect();
+    let more = names.len().checked_sub(MOST_NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more")).unwrap_or_default();
+    let sentence = format!(
+        "backups or WAL archives of {}{more} are stored only in directories of the first host, {first}. If it is lost, they are lost with \
+         it, and a standby cannot continue them. Add a storage elsewhere with `mainstay storage add`, and use it in `mainstay schedule set` \
+         and `mainstay cluster pitr`",
+        names.into_iter().take(MOST_NAMED).collect::<Vec<_>>().join(", ")
+    );
+    let of_host = Condition::of_object(project, AlertKind::BackupsOnFirstHost, ("host", project.as_str(), first), sentence);
+    Condition { clusters: clusters.iter().map(|cluster| cluster.id.clone()).collect(), ..of_host }
+}

@@ -1,0 +1,97 @@
+//! Keeps the firewalls of providers current, and alerts on what is paid for there without a record. It never deletes that: after a
+//! recovery, Mainstay's own database is older than the provider's.
+
+use crate::{
+    App,
+    state::{
+        clusters::topology::census,
+        hosts::{self, firewalls, providers},
+        monitoring::alerts,
+        people::projects,
+    },
+};
+use mainstay_model::{
+    ProjectId, Result,
+    alert::{AlertKind, Condition},
+    fleet::Host,
+    provider::Account,
+};
+use mainstay_store as store;
+
+/// A new machine may wait so long for its first node.
+const UNUSED_SECONDS: f64 = 3600.0;
+
+pub async fn firewalls(app: &App) -> Result<()> {
+    let results = firewalls::update_all(app, firewalls::Send::IfDue).await?;
+    let mut holding = vec![];
+    for (provider, e) in results.into_iter().filter_map(|(provider, result)| Some((provider, result.err()?))) {
+        let (account, project) = (providers::resolve(app, provider.as_str()).await?, project(app).await?);
+        let sentence = format!("the firewall at {} may not match the hosts and allow-lists: {e}", account.name);
+        holding.push(condition(&project, AlertKind::FirewallOutdated, &account, sentence));
+    }
+    holding.dedup_by(|a, b| a.object == b.object);
+    alerts::settle(app, &[AlertKind::FirewallOutdated], &holding).await
+}
+
+/// A drained host is meant to have no nodes.
+pub async fn unused_machines(app: &App) -> Result<()> {
+    let (machines, mut holding) = (providers::machines(app).await?, vec![]);
+    let (hosts, census, project) = (hosts::all(app).await?, census(app).await?, project(app).await?);
+    for machine in machines.iter().filter(|machine| app.now().seconds_since(machine.created_at) > UNUSED_SECONDS) {
+        let has_nodes = |host: &Host| census.all().any(|cluster| cluster.nodes.iter().any(|node| node.host == host.key()));
+        let way_out = match hosts.iter().find(|host| host.id == machine.host) {
+            Some(host) if host.drained || host.member.is_none() || has_nodes(host) => continue,
+            Some(Host { name, .. }) => format!("run `mainstay host remove {name} --destroy`, or keep it with `mainstay host drain {name}`"),
+            None => format!("run `mainstay provider destroy-machine {}`", machine.name),
+        };
+        let sentence = format!("machine {} has no nodes, and costs {}; {way_out}", machine.name, machine.cost());
+        holding.push(Condition::of_object(&project, AlertKind::MachineUnused, ("provider", machine.id.as_str(), &machine.name), sentence));
+    }
+    alerts::settle(app, &[AlertKind::MachineUnused], &holding).await
+}
+
+pub async fn unknown_machines(app: &App) -> Result<()> {
+    let (open, project, mut holding) = (store::alerts::all_open(&mut *app.store.read().await?).await?, project(app).await?, vec![]);
+    for account in providers::all(app).await? {
+        let name = &account.name;
+        match strangers(app, &account).await {
+            Ok(found) if found.is_empty() => {}
+            Ok(found) => {
+                let sentence = format!(
+                    "{name} has {} with the label of this installation, but Mainstay has no record of them. They are paid for, and Mainstay \
+                     never deletes them; delete them at the provider if they are not needed",
+                    found.join(", ")
+                );
+                holding.push(condition(&project, AlertKind::UnknownMachines, &account, sentence));
+            }
+            Err(e) => {
+                let before = open.iter().map(|alert| &alert.condition).find(|c| c.is(AlertKind::UnknownMachines, account.id.as_str()));
+                let sentence = format!("the machines at {name} could not be checked: {e}");
+                holding.extend(before.cloned().into_iter().chain([condition(
+                    &project,
+                    AlertKind::ProviderUnreachable,
+                    &account,
+                    sentence,
+                )]));
+            }
+        }
+    }
+    alerts::settle(app, &[AlertKind::UnknownMachines, AlertKind::ProviderUnreachable], &holding).await
+}
+
+async fn strangers(app: &App, account: &Account) -> Result<Vec<String>> {
+    // Before and after the question, as machines come and go meanwhile.
+    let (mut rows, provider) = (providers::machines(app).await?, providers::open(app, &account.id).await?);
+    let (mut found, leftovers) = (provider.find(None).await?, provider.leftovers().await?);
+    rows.extend(providers::machines(app).await?);
+    found.retain(|found| !rows.iter().any(|row| row.is(found.machine.as_ref(), &found.remote_id)));
+    Ok(found.iter().map(|found| format!("machine {} ({})", found.name, found.remote_id)).chain(leftovers).collect())
+}
+
+async fn project(app: &App) -> Result<ProjectId> {
+    Ok(projects::resolve(app, projects::DEFAULT).await?.id)
+}
+
+fn condition(project: &ProjectId, kind: AlertKind, account: &Account, sentence: String) -> Condition {
+    Condition::of_object(project, kind, ("provider", account.id.as_str(), &account.name), sentence)
+}

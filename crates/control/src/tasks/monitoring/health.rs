@@ -1,0 +1,165 @@
+//! Checks nodes, disks, operations and certificates, and raises alerts.
+
+use crate::{
+    Actor, App,
+    ops::{backups::back_up::BackUp, clusters::upgrade::rehearse::RehearseUpgrade, restores::extract::Extract},
+    plan::{
+        clusters::collations,
+        monitoring::{
+            activity::KILLED, alert_delays::Pending, certificate, damaged_nodes, disk_alerts, health, node_limits, transactions,
+            usage_alerts,
+        },
+        nodes::single_copy,
+    },
+    requests::{
+        hosts::{coordination, disks},
+        monitoring::{activity, thresholds::AllThresholds},
+    },
+    state::{clusters::topology::census, hosts, monitoring::alerts, nodes::leaders, people::projects},
+};
+use mainstay_model::{
+    Kind, NodeId, Result, Time,
+    alert::{Alert, AlertKind, Condition},
+    cluster::Cluster,
+    node::{EngineState, Node},
+    threshold::Threshold,
+};
+use mainstay_operations::{Filter, Operation, Status, View};
+use mainstay_store as store;
+use std::collections::HashMap;
+
+/// The others get an alert when these are resolved.
+const MOST_STUCK: usize = 100;
+/// A part of the reserved disk space, so that Mainstay can record that the disk is full.
+const SPACE_TO_TELL: u64 = 8 << 20;
+
+#[derive(Default)]
+pub(crate) struct Memory {
+    pending: Pending,
+    /// The last crash and the last kill of each node that are in the audit log.
+    crashes: HashMap<(NodeId, &'static str), Time>,
+}
+
+pub(crate) async fn all(app: &App, memory: &mut Memory) -> Result<()> {
+    match check(app, memory).await {
+        Err(e) if e.kind == Kind::NoSpace && disks::release(app, Some(SPACE_TO_TELL)).await? > 0 => check(app, memory).await,
+        done => done,
+    }
+}
+
+async fn check(app: &App, memory: &mut Memory) -> Result<()> {
+    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let clusters = clusters(app).await?;
+    note_crashes(app, &clusters, memory).await?;
+    let found = disks::list(app).await?;
+    let mut holding = disk_alerts::conditions(&found, |kind, object| open.iter().any(|a| a.condition.is(kind, object)));
+    holding.extend(stuck(app).await?);
+    holding.extend(lasting(app, &clusters, &open, &mut memory.pending).await?);
+    for health in &clusters {
+        let nodes: Vec<_> = health.nodes.iter().map(|n| (&n.node, &n.seen)).collect();
+        holding.extend(collations::condition(&health.cluster, &nodes, &open));
+        holding.extend(damaged_nodes::conditions(health, &open));
+    }
+    let kinds = [
+        &health::KINDS[..],
+        &disk_alerts::KINDS,
+        &usage_alerts::KINDS,
+        &node_limits::KINDS,
+        &transactions::KINDS,
+        &[AlertKind::CertificateExpiring, AlertKind::EtcdUnwell, AlertKind::WritesBlocked],
+        &[AlertKind::CollationChanged, AlertKind::SingleCopy],
+    ]
+    .concat();
+    alerts::settle_where(app, |c: &Condition| kinds.contains(&c.kind) || damaged_nodes::decides(c), &holding).await?;
+    disks::keep_reserve(app).await
+}
+
+/// Records each crash once, when the engine works again, and each kill.
+async fn note_crashes(app: &App, clusters: &[health::ClusterHealth], memory: &mut Memory) -> Result<()> {
+    for health in clusters {
+        for node in &health.nodes {
+            let crash = node.seen.crash.as_ref().filter(|_| node.seen.state == EngineState::Ready);
+            for (action, end) in [(activity::CRASHED, crash), (KILLED, node.seen.kill.as_ref())] {
+                let Some(end) = end else { continue };
+                let key = (node.node.id.clone(), action);
+                if memory.crashes.get(&key) != Some(&end.at) {
+                    activity::note_crash(app, &health.cluster, &node.node, action, end).await?;
+                    memory.crashes.insert(key, end.at);
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Conditions that must last for a while before they are an alert.
+async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert], pending: &mut Pending) -> Result<Vec<Condition>> {
+    let (thresholds, project) = {
+        let mut conn = app.store.read().await?;
+        (AllThresholds::read(&mut conn).await?, projects::resolve(app, projects::DEFAULT).await?.id)
+    };
+    let hosts = hosts::all(app).await?;
+    let held: Vec<_> = clusters.iter().map(|c| (c, thresholds.holding(&c.cluster.project, Some(&c.cluster.id)))).collect();
+    let etcd = if app.agent.is_alone() { None } else { Some(coordination::show(app).await?) };
+    let (mut blocked, mut without_lease, stored) = (vec![], vec![], leaders::stored(app).await?);
+    for health in clusters {
+        let outlook = leaders::outlook(app, &stored, &health.cluster, health.nodes.iter().map(|n| &n.node).collect()).await?;
+        let refuses_writes = health.nodes.iter().any(|n| n.seen.write_refusal().is_some());
+        match outlook.filter(|outlook| !health.cluster.has_own_failover() && (outlook.is_blocked || !refuses_writes)) {
+            Some(outlook) => blocked.push((&health.cluster, outlook.is_blocked.then_some(outlook.sentence))),
+            None => without_lease.push(health),
+        }
+    }
+    let now = app.now();
+    let mut all = health::nodes_down(clusters, open, pending, now);
+    for (cluster, why) in blocked {
+        // The advice for a primary that is down would mislead.
+        if let Some(primary) = cluster.primary.as_ref().filter(|_| why.is_some()) {
+            all.retain(|down| down.object != primary.as_str());
+        }
+        all.extend(health::writes_blocked(cluster, why.as_ref(), (open, &mut *pending, now)));
+    }
+    all.extend(without_lease.iter().filter_map(|health| health::writes_refused(health, (open, &mut *pending, now))));
+    all.extend(clusters.iter().filter_map(|health| single_copy::condition(health, (open, &mut *pending, now))));
+    all.extend(health::nodes_slow(clusters, open, pending, now));
+    all.extend(clusters.iter().flat_map(|health| node_limits::conditions(health, open, pending, now)));
+    for host in &hosts {
+        let key = host.key();
+        let there: Vec<_> = held.iter().filter(|(health, _)| health.nodes.iter().any(|n| n.node.host == key)).cloned().collect();
+        all.extend(usage_alerts::machine(&there, &host.name, app.machines.now(&key, now), open, pending, now));
+    }
+    all.extend(usage_alerts::lagging(&held, open, pending, now));
+    all.extend(held.iter().flat_map(|(health, thresholds)| transactions::conditions(health, thresholds, open, pending, now)));
+    all.extend(etcd.and_then(|etcd| health::etcd_unwell(etcd.is_unwell, etcd.sentence, &project, (open, &mut *pending, now))));
+    pending.forget(now);
+    let days = thresholds.holding(&project, None).value(Threshold::CertificateDays);
+    all.extend(app.options.certificate.as_ref().and_then(|c| certificate::expiring(c, &project, days, now)));
+    Ok(all)
+}
+
+async fn clusters(app: &App) -> Result<Vec<health::ClusterHealth>> {
+    let mut all = vec![];
+    for topology in census(app).await?.staying() {
+        all.push(cluster_health(app, topology.cluster.clone(), topology.nodes.clone()).await?);
+    }
+    Ok(all)
+}
+
+async fn cluster_health(app: &App, cluster: Cluster, nodes: Vec<Node>) -> Result<health::ClusterHealth> {
+    let health = |node: Node| health::NodeHealth { role: cluster.role_of(&node.id), seen: app.observed(&node.id), node };
+    let nodes: Vec<_> = nodes.into_iter().map(health).collect();
+    let all_serve = nodes.iter().all(|n| n.seen.state == EngineState::Ready && n.seen.trouble.is_none() && n.seen.blocked.is_none());
+    let is_worked_on = !all_serve && app.runner.holder(cluster.id.as_str()).await?.is_some_and(|h| stops_nodes(&h));
+    Ok(health::ClusterHealth { nodes, is_worked_on, cluster })
+}
+
+/// Operations of users may stop nodes for a while. Mainstay's own attempts to start a node do not delay the alert.
+fn stops_nodes(o: &View) -> bool {
+    const NEVER: [&str; 3] = [BackUp::KIND, Extract::KIND, RehearseUpgrade::KIND];
+    o.status != Status::Stuck && !NEVER.contains(&o.kind.as_str()) && o.requested_by != Actor::mainstay().name
+}
+
+async fn stuck(app: &App) -> Result<Vec<Condition>> {
+    let stuck = Filter { status: Some(Status::Stuck), ..Filter::default() };
+    Ok(health::stuck(&app.runner.list(stuck, None, MOST_STUCK).await?.items))
+}

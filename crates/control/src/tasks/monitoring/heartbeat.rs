@@ -1,0 +1,44 @@
+//! Tells a monitoring service that Mainstay runs. Heartbeats are not queued: a late one would say nothing.
+
+use super::deliver;
+use crate::{
+    App,
+    plan::monitoring::{delivery, notices::Draft},
+    requests::monitoring::notifiers,
+    state::monitoring::{alerts, notices},
+};
+use mainstay_model::{Result, alert::AlertKind, notice::NoticeKind};
+use mainstay_store::{
+    self as store,
+    notifiers::{Failing, NotifierRow},
+};
+
+pub async fn all(app: &App) -> Result<()> {
+    let channels = notifiers::wanting(app, NoticeKind::Heartbeat).await?;
+    futures::future::join_all(channels.iter().map(|row| send(app, row))).await.into_iter().collect()
+}
+
+async fn send(app: &App, row: &NotifierRow) -> Result<()> {
+    let (title, text) = ("heartbeat".into(), "Mainstay is running.".into());
+    let draft =
+        Draft { kind: NoticeKind::Heartbeat, cluster: None, object_kind: "notifier", object: row.id.to_string(), good: true, title, text };
+    let notice = notices::notice(&row.project, draft, app.now());
+    let sent = async { notifiers::open(app, &row.id).await?.send(&notice, app.now()).await }.await;
+    let (mut tx, now) = (app.store.begin_write().await?, app.now());
+    let mut row = store::notifiers::get(&mut tx, &row.id).await?;
+    match sent {
+        Ok(_) => {
+            (row.delivered_at, row.failing) = (Some(now), None);
+            alerts::over(&mut tx, now, AlertKind::NotifierUnwell, row.id.as_str()).await?;
+        }
+        Err(e) => {
+            let (since, failures) = row.failing.as_ref().map_or((now, 1), |f| (f.since, f.failures.saturating_add(1)));
+            row.failing = Some(Failing { since, failures, error: e.message, next_at: now });
+            if failures >= delivery::TROUBLE {
+                alerts::hold(&mut tx, now, &deliver::unwell(&row)).await?;
+            }
+        }
+    }
+    store::notifiers::update(&mut tx, &row).await?;
+    store::commit(tx).await
+}

@@ -1,0 +1,67 @@
+//! Deletes old records of what Mainstay did, so that its database does not grow with its age.
+
+use crate::{
+    App,
+    ops::backups::child_backup,
+    state::{clusters::topology::census, storages::repositories},
+    tasks::backups::store_test_results,
+};
+use mainstay_model::{ClusterId, OperationId, OptionalExtension, Result};
+use mainstay_store as store;
+
+/// How long operations, restores, and group backups without parts are listed.
+pub const KEPT_DAYS: i64 = 90;
+/// These stay however old they are, also if the clock is wrong.
+pub const KEPT_OPERATIONS: u32 = 200;
+/// The key for the number of the latest change at the previous run.
+const LAST_CHANGE: &str = "history/last_change";
+
+pub async fn prune(app: &App) -> Result<()> {
+    let now = app.now();
+    let before = app.runner.active_since().await?.unwrap_or(now).min(now.plus_days(-KEPT_DAYS));
+    app.runner.delete_ended(before, KEPT_OPERATIONS).await?;
+    let mut tx = app.store.begin_write().await?;
+    store::restores::prune(&mut tx, before).await?;
+    store::groups::prune_backups(&mut tx, before).await?;
+    store::drills::prune(&mut tx, before).await?;
+    store::idempotency::forget_old(&mut tx, now).await?;
+    store::commit(tx).await?;
+    prune_keys(app).await?;
+    prune_changes(app).await
+}
+
+/// Deletes the notes of operations and clusters that were deleted.
+async fn prune_keys(app: &App) -> Result<()> {
+    let of_operations = store::kv::keys(&mut *app.store.read().await?, child_backup::KEY_PREFIX).await?;
+    let mut unused = vec![];
+    for key in of_operations {
+        let Some(operation) = key.split('/').nth(1).and_then(OperationId::parse) else { continue };
+        if app.runner.get(&operation).await.optional()?.is_none() {
+            unused.push(key);
+        }
+    }
+    let census = census(app).await?;
+    let bin = store::clusters::in_bin(&mut *app.store.read().await?).await?;
+    let is_deleted = |id: ClusterId| census.get(&id).is_none() && bin.iter().all(|cluster| cluster.id != id);
+    for prefix in [store_test_results::KEY_PREFIX, repositories::PRUNED_PREFIX] {
+        let keys = store::kv::keys(&mut *app.store.read().await?, prefix).await?;
+        unused.extend(keys.into_iter().filter(|key| key.split('/').nth(1).and_then(ClusterId::parse).is_some_and(is_deleted)));
+    }
+    let mut tx = app.store.begin_write().await?;
+    for key in &unused {
+        store::kv::delete(&mut tx, key).await?;
+    }
+    store::commit(tx).await
+}
+
+/// Deletes the changes from before the previous run. The event stream has read them long ago, and the census reads them here.
+async fn prune_changes(app: &App) -> Result<()> {
+    census(app).await?;
+    let mut tx = app.store.begin_write().await?;
+    if let Some(last) = store::kv::get(&mut tx, LAST_CHANGE).await?.and_then(|text| text.parse().ok()) {
+        store::changes::forget(&mut tx, last).await?;
+    }
+    let head = store::changes::head(&mut tx).await?;
+    store::kv::put(&mut tx, LAST_CHANGE, &head.to_string()).await?;
+    store::commit(tx).await
+}

@@ -1,0 +1,104 @@
+//! Measures every node that runs, keeps the last hour in memory and stores averages. What cannot be measured leaves a gap.
+
+use crate::{
+    App,
+    app::measures::Sample,
+    plan::monitoring::metrics::{BUCKET_SECONDS, HOUR, fine_since, hourly, stored_since},
+    state::{
+        clusters::topology::census,
+        hosts::{self, Counted},
+    },
+};
+use mainstay_model::{HostId, Result, Time, node::Node};
+use mainstay_rpc::verbs::Measured;
+use mainstay_store as store;
+use std::collections::HashMap;
+
+/// What the gateway of each host had counted at the last measurement.
+pub(crate) type Meters = HashMap<Option<HostId>, (Time, Counted)>;
+
+pub(crate) async fn all(app: &App, meters: &mut Meters) -> Result<()> {
+    let census = census(app).await?;
+    let nodes: Vec<&Node> = census.staying().flat_map(|topology| &topology.nodes).collect();
+    app.measures.keep_only(&nodes.iter().map(|n| n.id.clone()).collect::<Vec<_>>());
+    if !nodes.is_empty() && app.measures.is_due(nodes.len(), app.now()) {
+        measure(app, nodes, meters).await?;
+    }
+    record(app).await
+}
+
+async fn measure(app: &App, nodes: Vec<&Node>, meters: &mut Meters) -> Result<()> {
+    let (Measured { nodes: measured, host, .. }, traffic) = hosts::measure(app, nodes.clone()).await?;
+    let now = app.now();
+    app.machines.note(None, now, host);
+    let traffic = traffic_rates(meters, now, traffic);
+    for Node { id: node, address, .. } in nodes {
+        if let Some(found) = measured.get(node.as_str()) {
+            let seen = app.observed(node);
+            app.measures.note(node.clone(), Sample::of(now, found, &seen).with_traffic(traffic.get(&address.to_string())));
+        }
+    }
+    Ok(())
+}
+
+/// Bytes received and sent in a second since the last call, by address. A gateway that has restarted since is left out.
+fn traffic_rates(meters: &mut Meters, now: Time, hosts: Vec<(Option<HostId>, Counted)>) -> HashMap<String, [f32; 2]> {
+    let mut sums = HashMap::<String, [f32; 2]>::new();
+    for (host, counted) in &hosts {
+        let Some((at, before)) = meters.get(host).filter(|(at, _)| now.seconds_since(*at) >= 0.5) else { continue };
+        for (address, traffic) in counted {
+            let Some(before) = before.get(address) else { continue };
+            let grown = traffic.received.checked_sub(before.received).zip(traffic.sent.checked_sub(before.sent));
+            let Some((received, sent)) = grown else { continue };
+            let sum = sums.entry(address.clone()).or_default();
+            sum.iter_mut().zip([received, sent]).for_each(|(sum, bytes)| *sum += (bytes as f64 / now.seconds_since(*at)) as f32);
+        }
+    }
+    *meters = hosts.into_iter().map(|(host, counted)| (host, (now, counted))).collect();
+    sums
+}
+
+/// One write for all nodes every five minutes. What could not be written is with the next one.
+async fn record(app: &App) -> Result<()> {
+    let now = app.now().micros().div_euclid(1_000_000);
+    let until = now.div_euclid(BUCKET_SECONDS) * BUCKET_SECONDS;
+    let buckets = app.measures.buckets(until);
+    if buckets.is_empty() {
+        return Ok(());
+    }
+    let mut tx = app.store.begin_write().await?;
+    for bucket in buckets {
+        store::metrics::put(&mut tx, &bucket).await?;
+    }
+    for hour in hourly(&store::metrics::take_before(&mut tx, BUCKET_SECONDS, fine_since(now)).await?) {
+        store::metrics::put(&mut tx, &hour).await?;
+    }
+    store::metrics::take_before(&mut tx, HOUR, stored_since(now)).await?;
+    store::commit(tx).await?;
+    app.measures.stored(until);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::route::Traffic;
+
+    #[test]
+    fn the_rates_of_all_hosts_add_up_and_a_restart_is_no_traffic() {
+        let mut meters = Meters::new();
+        let other = Some(HostId::new());
+        let mut rates = |second, counts: [u64; 2]| {
+            let counted = |received| Counted::from([("node".into(), Traffic { received, sent: 2 * received })]);
+            traffic_rates(
+                &mut meters,
+                Time::default().plus_seconds(second),
+                vec![(None, counted(counts[0])), (other.clone(), counted(counts[1]))],
+            )
+            .remove("node")
+        };
+        assert_eq!(rates(0, [1000, 500]), None);
+        assert_eq!(rates(5, [1050, 600]), Some([30.0, 60.0]));
+        assert_eq!(rates(10, [1100, 7]), Some([10.0, 20.0]));
+    }
+}

@@ -1,0 +1,262 @@
+//! Lets the agents decide the roles of each cluster that they can look after, records their takeovers, and keeps the endpoints on
+//! all hosts as they should be.
+
+use crate::{
+    App,
+    app::{census::Census, leaders::Standing},
+    ops::backups::child_backup,
+    plan::nodes::{candidate, leader::why_not, stopped_replicas},
+    state::{
+        backups::copies,
+        clusters::{
+            routes::{self, Lead},
+            topology::{Topology, census},
+        },
+        hosts,
+        nodes::{
+            leaders::{self, Stored},
+            replication,
+        },
+    },
+};
+use futures::future::join_all;
+use mainstay_model::{
+    ClusterId, ErrorCode, Kind, NodeId, OptionalExtension, Result,
+    cluster::{Cluster, Mode, Wanted},
+    fleet::Host,
+    leader::{Key, Members, Phase},
+    node::{EngineState, Node, NodeRole},
+    route::{ClusterRoute, RouteStatus},
+};
+use mainstay_operations::Lock;
+use mainstay_rpc::verbs::{BeginLead, Leaders, PauseLead, RemoveRoute, RouteStatuses, SetMembers, SetRoute};
+use mainstay_store as store;
+use rand::seq::SliceRandom;
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// A host that has just failed must not delay the news of it.
+const HEARD_WITHIN: Duration = Duration::from_secs(2);
+/// After so long the other clusters wait for the next round, so that new takeovers are recorded first.
+const ROUND: Duration = Duration::from_secs(3);
+/// Every host tells of every cluster. The first one is heard in each round, and of the others as many as stay within this number.
+const HEARD_A_ROUND: usize = 5_000;
+
+pub async fn all(app: &App) -> Result<()> {
+    let stored = leaders::stored(app).await?;
+    if app.agent.is_alone() && stored.led.is_empty() || stored.is_rebuilding {
+        return Ok(());
+    }
+    let all = hosts::all(app).await?;
+    app.leaders.told.lock().retain(|id, _| all.iter().any(|host| host.id == *id && !app.agent.is_silent(host.key().as_ref())));
+    let is_told = |host: &&Host| {
+        app.leaders
+            .told
+            .lock()
+            .get(&host.id)
+            .and_then(|told| told.coordination.as_ref())
+            .is_some_and(|told| told.life == stored.coordination.life)
+    };
+    let told: Vec<&Host> = all.iter().filter(is_told).collect();
+    let (routes, census) = (app.agent.look(&RouteStatuses {}).await?, census(app).await?);
+    let told = hear_in_turn(app, told, &census).await;
+    note_hosts(app, &all, &told);
+    app.leaders.settled.lock().clusters.retain(|id, _| census.get(id).is_some());
+    let mut open = vec![];
+    for topology in census.all().filter(|topology| !topology.cluster.setup.attached) {
+        let (id, route) = (&topology.cluster.id, routes.get(topology.cluster.id.as_str()));
+        let key = app.leaders.key(id).map(|value| Key { position: None, ..value.key });
+        let standing = Standing {
+            topology: topology.clone(),
+            key,
+            route: route.map(|route| (route.generation, route.held)),
+            outdated: outdated(app, topology),
+        };
+        if stored.to_back_up.contains(id) || app.leaders.settled.lock().clusters.get(id) != Some(&standing) {
+            open.push((id, route, standing));
+        }
+    }
+    // In any order, or those that are never settled could take up every round.
+    open.shuffle(&mut rand::rng());
+    open.sort_by_key(|(_, _, standing)| {
+        standing.key.as_ref().is_none_or(|key| standing.topology.cluster.primary.as_ref() == Some(&key.by))
+    });
+    let began = Instant::now();
+    for (id, route, standing) in open.into_iter().take_while(|_| began.elapsed() < ROUND) {
+        match keep(app, id, (&all, &told), route).await {
+            Ok(true) => drop(app.leaders.settled.lock().clusters.insert(id.clone(), standing)),
+            Ok(false) => drop(app.leaders.settled.lock().clusters.remove(id)),
+            Err(e) => {
+                let name = &standing.topology.cluster.name;
+                tracing::warn!(inside = e.inside, "failover and endpoints of {name} are not up to date, retrying: {e}");
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the hosts without those that did not answer in time.
+async fn hear_in_turn<'a>(app: &App, told: Vec<&'a Host>, census: &Census) -> Vec<&'a Host> {
+    let round = {
+        let mut settled = app.leaders.settled.lock();
+        settled.round += 1;
+        settled.round
+    };
+    let rounds = (told.len() * census.all().len()).div_ceil(HEARD_A_ROUND).max(1);
+    let mut heard = vec![];
+    for (n, host) in told.into_iter().enumerate() {
+        let is_due = host.key().is_none() || (n + round).is_multiple_of(rounds);
+        heard.push(async move { (!is_due || tokio::time::timeout(HEARD_WITHIN, hear(app, host, census)).await.is_ok()).then_some(host) });
+    }
+    join_all(heard).await.into_iter().flatten().collect()
+}
+
+/// All clusters are gone through again for a host that has changed, or is new or back.
+fn note_hosts(app: &App, all: &[Host], told: &[&Host]) {
+    let mut settled = app.leaders.settled.lock();
+    if settled.hosts != all || told.iter().any(|host| !settled.told.contains(&host.id)) {
+        settled.clusters.clear();
+        settled.hosts = all.to_vec();
+    }
+    settled.told = told.iter().map(|host| host.id.clone()).collect();
+}
+
+/// Takes in the keys that a host has seen, and closes its endpoints of clusters that were deleted.
+async fn hear(app: &App, host: &Host, census: &Census) -> Result<()> {
+    let key = host.key();
+    let agent = app.agent.on(key.as_ref());
+    agent.look(&Leaders {}).await?.into_iter().for_each(|(cluster, value)| app.leaders.note(&cluster, value));
+    let mut problem = None;
+    for (id, status) in if key.is_some() { agent.look(&RouteStatuses {}).await? } else { BTreeMap::new() } {
+        let Some(id) = ClusterId::parse(&id) else { continue };
+        if let Some(Topology { cluster, .. }) = census.get(&id) {
+            problem = problem.or(status.problem.map(|why| format!("clients cannot reach {} on this host: {why}", cluster.name)));
+            continue;
+        }
+        // One that is unknown may be missing because Mainstay's own database is an old copy.
+        let cluster = store::clusters::get(&mut *app.store.read().await?, &id).await.optional()?;
+        if cluster.is_some_and(|cluster| cluster.deleted_at.is_some()) {
+            agent.look(&RemoveRoute { cluster: id }).await?;
+        }
+    }
+    app.agent.note(&host.id, |seen| seen.endpoint_trouble = problem);
+    Ok(())
+}
+
+/// Returns whether nothing is left to do until the cluster, its key, its route or a host changes.
+async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route: Option<&RouteStatus>) -> Result<bool> {
+    let turn = app.leaders.locks.acquire(id).await;
+    let (key, stored) = (app.leaders.key(id).map(|value| value.key).filter(|key| !key.paused), leaders::stored(app).await?);
+    if let Some(key) = &key {
+        leaders::record(app, id, key).await?;
+        if !stored.led.contains(id) {
+            leaders::change(app, |stored| _ = stored.led.insert(id.clone())).await?;
+        }
+    }
+    let is_idle = app.runner.blocker(id.as_str(), Lock::Joining).await?.is_none();
+    let topology = Topology::load(app, id).await?;
+    let (cluster, nodes) = (&topology.cluster, topology.nodes.iter().collect::<Vec<&Node>>());
+    if is_idle {
+        let_in_again(app, &topology).await?;
+    }
+    let route = route.filter(|_| is_idle && cluster.phase.is_none() && cluster.wanted != Wanted::Deleted);
+    // A route that an operation left paused is mended by starting the cluster; one that the key pauses is not meant here.
+    let Some(generation) = route.filter(|route| !route.held || key.is_some()).map(|route| route.generation) else {
+        return Ok(false);
+    };
+    let lead = if cluster.wanted == Wanted::Running { Lead::Roles { without: outdated(app, &topology) } } else { Lead::Closed };
+    let (members, route) = (
+        Arc::new(replication::members(app, &topology, all, cluster.wanted == Wanted::Running).await?),
+        Arc::new(routes::route(&topology, &lead, generation, app.options.hold_ms)),
+    );
+    let are_told = join_all(told.iter().map(|host| tell(app, host, cluster, &members, &route))).await;
+    let are_told = !are_told.into_iter().collect::<Result<Vec<bool>>>()?.contains(&false);
+    if stored.to_back_up.contains(id) && serves(app, &topology) {
+        back_up(app, cluster).await?;
+    }
+    let replication = leaders::replication(app, cluster).await?;
+    let is_wanted = why_not(cluster, &nodes, stored.coordination.has_etcd()).is_none();
+    let is_told = |node: &&Node| told.iter().any(|host| host.key() == node.host);
+    match key {
+        Some(key) if key.replication != replication || !is_wanted => {
+            drop(turn);
+            leaders::pause(app, &topology, false).await.map(|()| false)
+        }
+        None if is_wanted && serves(app, &topology) && is_told(&topology.primary()?) => {
+            leaders::change(app, |stored| _ = stored.led.insert(id.clone())).await?;
+            let value = app.agent.look(&BeginLead { node: topology.primary()?.id.clone(), replication }).await?;
+            value.into_iter().for_each(|value| app.leaders.note(id, value));
+            Ok(false)
+        }
+        Some(_) => Ok(are_told),
+        None => Ok(are_told && !is_wanted && app.leaders.key(id).is_none_or(|value| value.key.phase != Phase::Vacant)),
+    }
+}
+
+/// A primary that was shut out for a promotion which was then undone.
+async fn let_in_again(app: &App, topology: &Topology) -> Result<()> {
+    let (cluster, primary) = (&topology.cluster.id, topology.primary()?);
+    let is_shut_out = app.leaders.key(cluster).is_some_and(|v| v.key.paused && v.key.phase == Phase::Vacant && v.key.by == primary.id);
+    if is_shut_out && !app.agent.is_silent(primary.host.as_ref()) {
+        let value = app.agent.look(&PauseLead { cluster: cluster.clone(), node: primary.id.clone(), is_lost: false }).await?;
+        value.into_iter().for_each(|value| app.leaders.note(cluster, value));
+    }
+    Ok(())
+}
+
+fn outdated(app: &App, topology: &Topology) -> Vec<NodeId> {
+    match topology.cluster.mode {
+        Mode::MultiPrimary => crate::plan::nodes::multi_primary::absent(&crate::state::nodes::shards::looks(app, &topology.nodes)),
+        Mode::Sharded => vec![],
+        _ => {
+            let replicas: Vec<_> = topology.replicas().map(|node| (node, app.observed(&node.id))).collect();
+            let stopped = stopped_replicas::all(&crate::state::nodes::shards::looks(app, &topology.nodes));
+            [candidate::outdated(&replicas, app.now()), stopped].concat()
+        }
+    }
+}
+
+fn serves(app: &App, topology: &Topology) -> bool {
+    topology
+        .primary()
+        .map(|node| app.observed(&node.id))
+        .is_ok_and(|seen| seen.state == EngineState::Ready && seen.role == Some(NodeRole::Primary))
+}
+
+/// What the host has not confirmed of the cluster's nodes and route. Returns whether it has them now.
+async fn tell(app: &App, host: &Host, cluster: &Cluster, members: &Arc<Members>, route: &Arc<ClusterRoute>) -> Result<bool> {
+    let (id, key, route) = (&cluster.id, host.key(), (route.clone(), host.address));
+    let agent = app.agent.on(key.as_ref());
+    let is_new = app.leaders.told.lock().get(&host.id).is_none_or(|told| told.members.get(id) != Some(members));
+    if is_new {
+        agent.look(&SetMembers { members: Members::clone(members), primary: None }).await?;
+    }
+    if is_new || app.leaders.told.lock().get(&host.id).is_none_or(|told| told.routes.get(id) != Some(&route)) {
+        match agent.look(&SetRoute { route: routes::on_host(ClusterRoute::clone(&route.0), host), engine: cluster.engine.clone() }).await {
+            // An operation has begun meanwhile.
+            Err(e) if e.code == ErrorCode::StaleGeneration => return Ok(false),
+            set => drop(set?),
+        }
+    }
+    if let Some(told) = app.leaders.told.lock().get_mut(&host.id) {
+        told.members.insert(id.clone(), members.clone());
+        told.routes.insert(id.clone(), route);
+    }
+    Ok(true)
+}
+
+async fn back_up(app: &App, cluster: &Cluster) -> Result<()> {
+    let storage = copies::first_places(app, &cluster.id).await?.into_iter().take(1).map(|storage| storage.id).collect::<Vec<_>>();
+    let mut tx = app.store.begin_write().await?;
+    match child_backup::begin_after_failover(app, &mut tx, cluster, &storage).await {
+        Err(e) if e.kind == Kind::Conflict => return Ok(()),
+        begun => begun?,
+    }
+    leaders::change_in(&mut tx, |stored: &mut Stored| _ = stored.to_back_up.remove(&cluster.id)).await?;
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok(())
+}

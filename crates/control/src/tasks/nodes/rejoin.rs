@@ -1,0 +1,73 @@
+//! Makes a primary that was replaced by a takeover a replica again, by a new copy. Its old data may have writes that no other node
+//! has, so it stays beside the copy for some days, and until there is a newer backup.
+
+use crate::{
+    Actor, App,
+    ops::nodes::resync_node::{self, ResyncNode},
+    requests::submit::submit_with,
+    state::{
+        clusters::topology::Topology,
+        nodes::leaders::{self, Aside},
+    },
+};
+use mainstay_model::{
+    Kind, NodeId, OptionalExtension, Result,
+    cluster::Wanted,
+    node::{EngineState, Node},
+};
+use mainstay_operations::Lock;
+use mainstay_rpc::verbs::{DropBeside, NodeUsage};
+use mainstay_store as store;
+
+/// After an attempt that may have failed, or found no room.
+const AGAIN_SECONDS: i64 = 600;
+
+pub async fn all(app: &App) -> Result<()> {
+    let stored = leaders::stored(app).await?;
+    for (id, _) in stored.to_bring_back.iter().filter(|(_, due)| **due <= app.now()) {
+        match find(app, id).await?.filter(Node::is_fenced) {
+            None => leaders::change(app, |stored| _ = stored.to_bring_back.remove(id)).await?,
+            Some(node) if !app.agent.is_silent(node.host.as_ref()) => attempt(app, &node).await?,
+            Some(_) => {}
+        }
+    }
+    for aside in stored.asides.iter().filter(|aside| aside.since.plus_days(app.options.previous_days) <= app.now()) {
+        expire(app, aside).await?;
+    }
+    Ok(())
+}
+
+async fn find(app: &App, id: &NodeId) -> Result<Option<Node>> {
+    store::nodes::get(&mut *app.store.read().await?, id).await.optional()
+}
+
+async fn attempt(app: &App, node: &Node) -> Result<()> {
+    let topology = Topology::load(app, &node.cluster).await?;
+    let (cluster, primary) = (&topology.cluster, topology.primary()?);
+    let is_there = |node: &Node| !app.observed(&node.id).missing && app.observed(&node.id).state != EngineState::Unknown;
+    let serves = cluster.wanted == Wanted::Running && cluster.phase.is_none() && app.observed(&primary.id).state == EngineState::Ready;
+    if !serves || !is_there(node) || app.runner.blocker(cluster.id.as_str(), Lock::Exclusive).await?.is_some() {
+        return Ok(());
+    }
+    let needed = app.agent.look(&NodeUsage { node: primary.id.clone() }).await?.data_bytes;
+    if app.agent.look(&NodeUsage { node: node.id.clone() }).await?.disk_free_bytes > needed + needed / 4 {
+        let state = resync_node::State { cluster: cluster.id.clone(), node: node.id.clone(), was_fenced: false, keeps_old: true };
+        match submit_with::<ResyncNode>(app, &Actor::mainstay(), cluster, &state, Lock::Exclusive).await {
+            Err(e) if e.kind == Kind::Conflict => return Ok(()),
+            submitted => drop(submitted?),
+        }
+    }
+    leaders::change(app, |stored| _ = stored.to_bring_back.insert(node.id.clone(), app.now().plus_seconds(AGAIN_SECONDS))).await
+}
+
+async fn expire(app: &App, aside: &Aside) -> Result<()> {
+    if let Some(node) = find(app, &aside.node).await? {
+        let newest = store::backups::last_good(&mut *app.store.read().await?, &aside.cluster).await?;
+        let is_busy = app.agent.is_silent(node.host.as_ref()) || app.runner.holder(aside.cluster.as_str()).await?.is_some();
+        if is_busy || newest.is_none_or(|backup| backup.created_at < aside.since) {
+            return Ok(());
+        }
+        app.agent.perform("tidy", app.now().micros(), &DropBeside { node: node.id, label: aside.label.clone() }, |_| {}).await?;
+    }
+    leaders::change(app, |stored| stored.asides.retain(|other| other != aside)).await
+}

@@ -1,0 +1,28 @@
+//! Deletes the previous data of restores and upgrades after its retention.
+
+use crate::{App, state::restores::replaced_data::ReplacedData};
+use mainstay_model::Result;
+use mainstay_store as store;
+
+/// Clusters that are in use are skipped until the next run.
+pub async fn all(app: &App) -> Result<()> {
+    let due = {
+        let mut conn = app.store.read().await?;
+        store::restores::previous_due(&mut conn, app.now()).await?
+    };
+    for restore in due {
+        ReplacedData::Restore(Box::new(restore)).delete(app).await?;
+    }
+    Ok(())
+}
+
+/// Also lets the next look at the host find packages that were upgraded.
+pub async fn upgrades(app: &App) -> Result<()> {
+    app.forget_description();
+    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    for cluster in clusters {
+        let Some(old) = cluster.setup.previous_version.filter(|old| old.until <= app.now()) else { continue };
+        ReplacedData::Upgrade(cluster.id, Box::new(old)).delete(app).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,6 @@
+//! Background tasks for backup storages.
+
+pub mod check_storages;
+pub mod prune;
+pub mod scrub;
+pub mod undeletable;

@@ -1,0 +1,46 @@
+//! Prunes each repository once a day. A WAL archive leaves unused data behind even when nothing expires, and a prune only marks what
+//! the next one deletes.
+
+use crate::{
+    App,
+    state::{backups, storages::repositories},
+};
+use mainstay_model::{Result, Time, cluster::Cluster};
+use mainstay_rpc::verbs::PruneRepository;
+use mainstay_store as store;
+
+const DAY_SECONDS: f64 = 86_400.0;
+
+/// One after the other, as nobody waits for it.
+pub async fn all(app: &App) -> Result<()> {
+    let mut clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    clusters.extend(store::clusters::in_bin(&mut *app.store.read().await?).await?);
+    for cluster in &clusters {
+        if let Err(e) = prune_if_due(app, cluster).await {
+            tracing::info!(inside = e.inside, "the repositories of {} will be pruned later: {e}", cluster.name);
+        }
+    }
+    Ok(())
+}
+
+async fn prune_if_due(app: &App, cluster: &Cluster) -> Result<()> {
+    let (key, now) = (repositories::pruned_at(&cluster.id), app.now());
+    let last = store::kv::get(&mut *app.store.read().await?, &key).await?.as_deref().and_then(Time::parse);
+    if (0.0..DAY_SECONDS).contains(&now.seconds_since(last.unwrap_or(cluster.created_at))) {
+        return Ok(());
+    }
+    let mut postponed = Ok(());
+    for storage in backups::storages_used(app, &cluster.id).await? {
+        let Some(repository) = repositories::repository_there(app, cluster, &storage).await? else { continue };
+        let name = repository.storage.name.clone();
+        match app.agent.look(&PruneRepository { repository }).await {
+            Err(e) if e.is_transient() => postponed = Err(e),
+            Err(e) => tracing::warn!(inside = e.inside, "the repository of {} in storage {name} was not pruned: {e}", cluster.name),
+            Ok(_) => {}
+        }
+    }
+    postponed?;
+    let mut tx = app.store.begin_write().await?;
+    store::kv::put(&mut tx, &key, &now.to_string()).await?;
+    store::commit(tx).await
+}
