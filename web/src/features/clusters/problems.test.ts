@@ -15,7 +15,7 @@ it('leaves out the commands that have a button, and no others', () => {
   expect(withoutCommands('CPU above 90.5 %; `mainstay node metrics` shows the use. Add resources')).toBe('CPU above 90.5 %. Add resources');
   const full = 'the disk is full; databases stop: `mainstay disk release` frees 1GB; table `orders` is large';
   expect(withoutCommands(full)).toBe(full);
-  expect(problemsOf(cluster({ alerts: [{ ...alert('disk_full'), sentence: full }] }), false)[0]?.text).toContain('`Release reserve` frees 1GB');
+  expect(problemsOf(cluster({ alerts: [{ ...alert('disk_full'), sentence: full }] }), false)[0]?.text).toContain('“Release reserve” frees 1GB');
 });
 
 it('puts an outage before the status, and that before other alerts', () => {

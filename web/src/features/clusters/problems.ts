@@ -111,7 +111,7 @@ export function problemsOf(c: Cluster, isWorkedOn: boolean): Problem[] {
   const problem = (key: string, shade: Tone, text: string, all: Remedy[]): Problem => {
     const remedies = c.status === 'deleted' ? [] : all.filter((r) => !c.attached || OF_BACKUPS.has(r));
     // This clause also says how much is freed, so the button's name takes the command's place.
-    const named = remedies.includes(RELEASE) ? text.replace('`mainstay disk release`', '`Release reserve`') : text;
+    const named = remedies.includes(RELEASE) ? text.replace('`mainstay disk release`', '“Release reserve”') : text;
     return { key, tone: shade, text: remedies.length > 0 ? withoutCommands(named) : text, remedies };
   };
   const alerts = (c.alerts ?? []).filter((a) => a.state !== 'cleared');

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { asSentence, localTimes } from './localTimes';
+import { asSentence, localTimes, piecesOf } from './localTimes';
 
 const now = Date.parse('2026-11-20T13:00:00Z');
 const clock = { timeZone: 'Europe/Berlin' };
@@ -16,6 +16,11 @@ it('makes a sentence of what the server says', () => {
 
 it('quotes what the server marks as a command', () => {
   expect(asSentence('the old data stands aside for 3 days; `restore undo` brings it back')).toBe('The old data stands aside for 3 days; “restore undo” brings it back.');
+});
+
+it('tells commands that can be copied from parts of commands', () => {
+  const marked = piecesOf('run `mainstay disk list` or `XA ROLLBACK 1`, and add `--yes`').filter((piece) => piece.kind !== 'text');
+  expect(marked.map((piece) => `${piece.kind}: ${piece.text}`)).toEqual(['command: mainstay disk list', 'command: XA ROLLBACK 1', 'code: --yes']);
 });
 
 it('keeps the name etcd in lower case', () => {

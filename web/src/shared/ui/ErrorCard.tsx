@@ -3,6 +3,7 @@ import { Link } from '@tanstack/react-router';
 import { isProblem, Unreachable } from '~/api/problem';
 import { CopyButton } from './CopyField';
 import { InstallButton } from './InstallButton';
+import { WithCommands } from './Message';
 import { Sentence } from './Sentence';
 
 interface Props {
@@ -62,7 +63,7 @@ export function ActError({ error }: { error: unknown }) {
     <div role="alert">
       <Sentence tone="bad" banner>
         {stale}
-        {text}
+        <WithCommands text={text} />
         {problem?.requestId ? (
           <details>
             <summary>Details</summary>

@@ -1,9 +1,9 @@
 import type { ReactNode } from 'react';
 import type { UseQueryResult } from '@tanstack/react-query';
 import { isProblem } from '~/api/problem';
-import { asSentence } from '~/shared/lib/localTimes';
 import { useStanding } from '~/shared/lib/role';
 import { ErrorCard } from './ErrorCard';
+import { Message } from './Message';
 import { Sentence } from './Sentence';
 import { Waiting } from './Skeletons';
 
@@ -23,7 +23,7 @@ export function Loaded<T>({ query, things, skeleton, children }: Props<T>) {
   if (isProblem(query.error, 403)) {
     return (
       <Sentence tone="warn" banner>
-        The {role} role has no access to {things} in {project}. {asSentence(query.error.detail)}
+        The {role} role has no access to {things} in {project}. <Message text={query.error.detail} />
       </Sentence>
     );
   }

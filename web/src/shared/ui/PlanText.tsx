@@ -1,6 +1,6 @@
 import { Stack } from '@mantine/core';
 import type { Plan } from '~/api/schema';
-import { asSentence } from '~/shared/lib/localTimes';
+import { Message } from './Message';
 import { PlannedSteps } from './StepList';
 import { Sentence } from './Sentence';
 
@@ -10,12 +10,12 @@ export function PlanText({ plan, steps = true, summary = true }: { plan: Plan; s
     <Stack gap="sm">
       {(summary ? plan.summary : []).map((line) => (
         <p key={line} style={{ margin: 0 }}>
-          {asSentence(line)}
+          <Message text={line} />
         </p>
       ))}
       {plan.warnings.map((line) => (
         <Sentence key={line} tone="warn">
-          {asSentence(line)}
+          <Message text={line} />
         </Sentence>
       ))}
       {steps && plan.steps.length > 0 ? (

@@ -8,6 +8,7 @@ import { asSentence } from '~/shared/lib/localTimes';
 import { useTitle } from '~/shared/lib/title';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message } from '~/shared/ui/Message';
 import { PageHead } from '~/shared/ui/PageHead';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -108,7 +109,7 @@ function Row({ project, alert: a }: { project: string; alert: Alert }) {
         <Badge look={alertLook(a)} />
       </span>
       <div className={classes.text}>
-        {asSentence(a.sentence)}
+        <Message text={a.sentence} />
         <span className={classes.detail}>
           {alertKind(a.kind)} · <About project={project} alert={a} /> · since <Time at={a.raised_at} />
           {a.cleared_at ? (

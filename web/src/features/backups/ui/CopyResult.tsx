@@ -1,14 +1,14 @@
 import { Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { operationQuery } from '~/features/operations';
-import { asSentence } from '~/shared/lib/localTimes';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 
 /** How the copy of a table goes, and what did not come with it. */
 export function CopyResult({ project, id }: { project: string; id: string }) {
   const { data: operation } = useQuery(operationQuery(project, id));
   if (!operation) return null;
-  if (operation.error) return <Sentence tone="bad">{asSentence(operation.error.message)}</Sentence>;
+  if (operation.error) return <Sentence tone="bad"><Message text={operation.error.message} /></Sentence>;
   if (operation.status !== 'succeeded') return <Sentence tone="idle">{operation.status === 'cancelled' ? 'The copy was cancelled.' : `Copying: ${operation.sentence}`}</Sentence>;
   const { name, left_out: leftOut } = (operation.output as { copied: { name: string; left_out: string[] } }).copied;
   return (

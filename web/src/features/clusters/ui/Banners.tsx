@@ -4,8 +4,8 @@ import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Operation } from '~/api/schema';
 import { UndeleteDialog } from '~/features/bin';
 import { clusterOperationsQuery, doneText, ObjectBar, type Banner } from '~/features/operations';
-import { asSentence } from '~/shared/lib/localTimes';
 import { LinkButton } from '~/shared/ui/LinkButton';
+import { Message } from '~/shared/ui/Message';
 import { active } from '~/shared/ui/OperationBar';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -32,7 +32,7 @@ export function Banners({ project, cluster: c }: Props) {
     urgent: p.tone === 'bad' || p.tone === 'unknown',
     render: (more) => (
       <Sentence tone={p.tone} banner action={p.remedies.length > 0 || more ? <Group gap="xs">{p.remedies.map(button)}{more}</Group> : undefined}>
-        {asSentence(p.text)}
+        <Message text={p.text} />
       </Sentence>
     ),
   });

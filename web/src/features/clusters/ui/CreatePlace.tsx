@@ -4,9 +4,9 @@ import { Link } from '@tanstack/react-router';
 import type { Host, SizePlan } from '~/api/schema';
 import { HostSelect } from '~/features/hosts';
 import { MachinePicker, useProviders } from '~/features/providers';
-import { asSentence } from '~/shared/lib/localTimes';
 import { useStanding } from '~/shared/lib/role';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { monthText, planText, planWords, rentBlocked, togetherText } from '../create';
 import { plansQuery } from '../queries';
@@ -106,7 +106,7 @@ function OnHosts({ project, hosts, choice, change }: Props) {
       <Loaded query={query} things="the plans">
         {({ items, warning }) => (
           <>
-            {warning ? <Sentence tone="warn">{asSentence(warning)}</Sentence> : null}
+            {warning ? <Sentence tone="warn"><Message text={warning} /></Sentence> : null}
             <Plans plans={items} choice={choice} change={change} />
           </>
         )}
@@ -130,7 +130,7 @@ function Plans({ plans, choice, change }: Part & { plans: readonly SizePlan[] })
           p.unavailable ? (
             <div key={p.name} className={classes.noRoom}>
               <span className={classes.title}>{p.title}</span>
-              <span className={classes.dim}>{asSentence(p.unavailable)}</span>
+              <span className={classes.dim}><Message text={p.unavailable} /></span>
             </div>
           ) : (
             <Radio.Card key={p.name} value={p.name} className={classes.choice} aria-label={`Plan ${planText(p, choice.severalHosts)}`}>

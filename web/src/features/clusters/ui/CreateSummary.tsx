@@ -1,7 +1,7 @@
 import { useQuery } from '@tanstack/react-query';
 import { priceText as machinesPrice, sizeText } from '~/features/providers';
 import { count } from '~/shared/lib/bytes';
-import { asSentence } from '~/shared/lib/localTimes';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { dailyText, modeNotes, nodesOf, nodesText, planWords, priceText, type Choice, type Kept } from '../create';
 import { titlesOf } from '../model';
@@ -42,7 +42,7 @@ export function CreateSummary({ project, choice, kept, name }: { project: string
           <strong>Total: {machinesPrice(rented.offer.price, nodesOf(choice))}</strong>
         </>
       ) : null}
-      {rented && error ? <Sentence tone="bad">{asSentence(error.message)}</Sentence> : null}
+      {rented && error ? <Sentence tone="bad"><Message text={error.message} /></Sentence> : null}
       {choice.severalHosts && !rented ? <span>Host: {choice.host ?? 'automatic'}</span> : null}
       {words ? (
         <span>
@@ -57,7 +57,7 @@ export function CreateSummary({ project, choice, kept, name }: { project: string
           <summary>{count(settings.length, 'setting')} chosen for this size</summary>
           <ul className={classes.settings}>
             {settings.map((line) => (
-              <li key={line}>{asSentence(line)}</li>
+              <li key={line}><Message text={line} /></li>
             ))}
           </ul>
         </details>
@@ -66,7 +66,7 @@ export function CreateSummary({ project, choice, kept, name }: { project: string
       {choice.mode === 'single' ? <Sentence tone="warn">Single node: if its host is lost, you can recover only from backups.</Sentence> : null}
       {warnings.map((w) => (
         <Sentence key={w} tone="warn">
-          {asSentence(w)}
+          <Message text={w} />
         </Sentence>
       ))}
     </section>

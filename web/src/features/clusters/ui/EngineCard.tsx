@@ -2,8 +2,8 @@ import { Checkbox, Group, Radio, Select, Stack } from '@mantine/core';
 import { IconFlask } from '@tabler/icons-react';
 import type { EngineEntry, SizePlan } from '~/api/schema';
 import { engineBytes } from '~/shared/lib/bytes';
-import { asSentence } from '~/shared/lib/localTimes';
 import { CopyField } from '~/shared/ui/CopyField';
+import { Message } from '~/shared/ui/Message';
 import { Badge } from '~/shared/ui/StatusBadge';
 import { isAttached, modesText, postgisBuild, versionsOf, versionText } from '../catalogue';
 import { planText, type Choice } from '../create';
@@ -109,7 +109,7 @@ export function AbsentCard({ engine: e }: { engine: EngineEntry }) {
         <summary>How to install {e.title}</summary>
         <Stack gap="xs" mt="xs">
           <span>Not installed on this machine. It can be chosen once it is installed:</span>
-          {e.install_command ? <CopyField command value={e.install_command} what={`command that installs ${e.title}`} /> : <span>{asSentence(e.install_hint)}</span>}
+          {e.install_command ? <CopyField command value={e.install_command} what={`command that installs ${e.title}`} /> : <span><Message text={e.install_hint} /></span>}
           <span>{runsAs(e)}</span>
         </Stack>
       </details>

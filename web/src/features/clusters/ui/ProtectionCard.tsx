@@ -1,8 +1,8 @@
 import { Switch } from '@mantine/core';
 import type { Cluster } from '~/api/schema';
-import { asSentence } from '~/shared/lib/localTimes';
 import { hasOwnFailover, isSharded } from '~/shared/lib/nodes';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { Message } from '~/shared/ui/Message';
 import { useBlocked } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { failoverText, SENT_PAST, shardFailoverText } from '../failover';
@@ -49,7 +49,7 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
         .filter((w) => !w.includes('any IP address can connect'))
         .map((w) => (
           <div key={w} className={classes.line}>
-            <Sentence tone="warn">{asSentence(w)}</Sentence>
+            <Sentence tone="warn"><Message text={w} /></Sentence>
           </div>
         ))}
       <ActError error={patch.error} />

@@ -2,10 +2,10 @@ import { useState } from 'react';
 import { Card, Group, NumberInput, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
-import { asSentence } from '~/shared/lib/localTimes';
 import { useStanding } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
+import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { coordinationTone, memberLook } from '../coordination';
@@ -30,7 +30,7 @@ export function CoordinationCard({ project }: { project: string }) {
             </ActButton>
           ) : null}
         </Group>
-        <Sentence tone={coordinationTone(data)}>{asSentence(data.sentence)}</Sentence>
+        <Sentence tone={coordinationTone(data)}><Message text={data.sentence} /></Sentence>
         {data.members.map((m, n) => {
           const { tone, text } = memberLook(m);
           // Hosts that were removed all have the same name.

@@ -5,11 +5,11 @@ import type { Host, HostNode } from '~/api/schema';
 import { clustersQuery, useEngineTitle } from '~/features/clusters';
 import { monthlyText } from '~/features/providers';
 import { count } from '~/shared/lib/bytes';
-import { asSentence } from '~/shared/lib/localTimes';
 import { useStanding } from '~/shared/lib/role';
 import { RowMenu, type MenuItem } from '~/shared/ui/DataTable';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Facts } from '~/shared/ui/Facts';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Unknown } from '~/shared/ui/Time';
@@ -45,7 +45,7 @@ export function HostCard({ project, host: h, hosts, onAsk }: { project: string; 
         </Group>
         {h.status_reason ? (
           <Sentence tone={reasonTone(h)} banner>
-            {asSentence(h.status_reason)}
+            <Message text={h.status_reason} />
           </Sentence>
         ) : null}
         {h.first && hosts.length > 1 ? <Sentence tone="idle">Runs the dashboard and the API.</Sentence> : null}

@@ -5,9 +5,9 @@ import type { Host, HostRemoved } from '~/api/schema';
 import { OperationDialog } from '~/features/operations/ui/OperationDialog';
 import { monthlyText, useReloadProviders } from '~/features/providers';
 import { count } from '~/shared/lib/bytes';
-import { asSentence } from '~/shared/lib/localTimes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { Message } from '~/shared/ui/Message';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
@@ -25,7 +25,7 @@ export function RemoveHostDialog({ project, host: h, onClose }: { project: strin
   const { data, error } = useQuery({ ...removePlanQuery(project, h.id, how), enabled: !undecided && !act.isPending && !act.isSuccess });
   const lost = act.data?.lost.map((line) => (
     <Sentence key={line} tone="warn">
-      {asSentence(line)}
+      <Message text={line} />
     </Sentence>
   ));
   const removed = (result: HostRemoved) => {

@@ -3,9 +3,9 @@ import { Select } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import type { Host } from '~/api/schema';
-import { asSentence } from '~/shared/lib/localTimes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { Message } from '~/shared/ui/Message';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
@@ -27,7 +27,7 @@ export function ReplaceHostDialog({ project, host: h, onClose }: { project: stri
         <Moves moves={moves} />
         {refused.map((why) => (
           <Sentence key={why} tone="warn" banner>
-            {asSentence(why)}
+            <Message text={why} />
           </Sentence>
         ))}
       </ConfirmDialog>

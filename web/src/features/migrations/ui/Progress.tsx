@@ -2,11 +2,11 @@ import { Button, Group, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import { operationQuery, OperationSteps } from '~/features/operations';
-import { asSentence } from '~/shared/lib/localTimes';
 import { duration } from '~/shared/lib/time';
 import { CopyField } from '~/shared/ui/CopyField';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { awaitsCutover, cutoverFailed, resultOf } from '../model';
 import { useCutOver } from '../queries';
@@ -32,7 +32,7 @@ export function Progress({ project, cluster, id, onClose }: { project: string; c
                   </Button>
                 }
               >
-                {asSentence(operation.sentence)} The source becomes read-only and stays read-only, and {cluster} accepts connections about a second later.
+                <Message text={operation.sentence} /> The source becomes read-only and stays read-only, and {cluster} accepts connections about a second later.
               </Sentence>
             ) : null}
             <ActError error={cutOver.error} />

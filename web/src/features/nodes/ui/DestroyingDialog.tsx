@@ -3,7 +3,7 @@ import type { Host, Operation } from '~/api/schema';
 import { notDestroyed } from '~/features/hosts/setup';
 import { OperationDialog } from '~/features/operations/ui/OperationDialog';
 import { useReloadProviders } from '~/features/providers';
-import { asSentence } from '~/shared/lib/localTimes';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 
 interface Props {
@@ -22,7 +22,7 @@ export function DestroyingDialog({ project, host, removal, destruction, error, o
     <OperationDialog project={project} operation={destruction ?? removal} onEnd={reload} onClose={onClose}>
       {error ? (
         <Sentence tone="bad" banner>
-          {notDestroyed(host)} {asSentence(error.message)}{' '}
+          {notDestroyed(host)} <Message text={error.message} />{' '}
           <Link to="/p/$project/hosts" params={{ project }}>
             View hosts
           </Link>

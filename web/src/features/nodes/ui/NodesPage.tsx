@@ -20,6 +20,7 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
 import { clean, sortOf, sortText } from '~/search';
+import { WithCommands } from '~/shared/ui/Message';
 import { planName, promoteBlocked, removeBlocked, together } from '../model';
 import { NodeDrawer } from './NodeDrawer';
 import { TakeoverCard } from './TakeoverCard';
@@ -144,7 +145,7 @@ function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => Re
       cell: (n) => (
         <>
           <StatusBadge noun="node" status={n.status} observedAt={n.observed_at} />
-          {n.status_reason ? <span className={classes.reason}>{n.status_reason}</span> : null}
+          {n.status_reason ? <span className={classes.reason}><WithCommands text={n.status_reason} /></span> : null}
         </>
       ),
     },

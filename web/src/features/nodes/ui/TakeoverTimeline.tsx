@@ -1,7 +1,7 @@
 import { Card, Loader, Stack, Text, Timeline } from '@mantine/core';
 import { IconCheck } from '@tabler/icons-react';
 import type { FailoverTimeline } from '~/api/schema';
-import { asSentence } from '~/shared/lib/localTimes';
+import { Message } from '~/shared/ui/Message';
 import { Time } from '~/shared/ui/Time';
 
 const seconds = (n: number): string => `${n.toFixed(1)} s`;
@@ -36,7 +36,7 @@ export function TakeoverTimeline({ timeline: t }: { timeline: FailoverTimeline }
             );
           })}
         </Timeline>
-        {t.lost ? <Text>{asSentence(t.lost)}</Text> : null}
+        {t.lost ? <Text><Message text={t.lost} /></Text> : null}
       </Stack>
     </Card>
   );

@@ -2,10 +2,10 @@ import { useState } from 'react';
 import { Group, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Machine } from '~/api/schema';
-import { asSentence } from '~/shared/lib/localTimes';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { RowsSkeleton } from '~/shared/ui/Skeletons';
 import { Badge } from '~/shared/ui/StatusBadge';
@@ -19,7 +19,7 @@ const place = (m: Machine) => `${m.provider} · ${m.region} · ${m.plan}`;
 const reason = (m: Machine) =>
   m.status_reason ? (
     <Text size="sm" c="dimmed" maw={360} style={{ whiteSpace: 'normal' }}>
-      {asSentence(m.status_reason)}
+      <Message text={m.status_reason} />
     </Text>
   ) : null;
 
@@ -64,7 +64,7 @@ export function MachinesTable({ project }: { project: string }) {
         {({ items, warning }) => (
           <>
             {query.isError ? <ErrorCard error={query.error} things="the current status of the machines" /> : null}
-            {warning ? <Sentence tone="warn">{asSentence(warning)}</Sentence> : null}
+            {warning ? <Sentence tone="warn"><Message text={warning} /></Sentence> : null}
             {items.length > 0 ? (
               <DataTable caption="Machines" table="machines" rows={items} columns={columns} id={(m) => m.id} name={(m) => `machine ${m.name}`} menu={menu} card={card} />
             ) : warning ? null : (

@@ -14,7 +14,7 @@ import { Time } from '~/shared/ui/Time';
 import type { Where } from '../model';
 import { inWords } from '../moment';
 import confirm from '~/shared/ui/ConfirmDialog.module.css';
-import { asSentence } from '~/shared/lib/localTimes';
+import { Message } from '~/shared/ui/Message';
 import classes from './Restores.module.css';
 
 interface Props {
@@ -108,7 +108,7 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
           <strong>What is lost</strong>
           <ul className={classes.lost}>
             {plan.loses.map((text) => (
-              <li key={text}>{asSentence(text)}</li>
+              <li key={text}><Message text={text} /></li>
             ))}
           </ul>
         </Sentence>
@@ -117,7 +117,7 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
       )}
       {plan.warnings.map((text) => (
         <Sentence key={text} tone="warn">
-          {asSentence(text)}
+          <Message text={text} />
         </Sentence>
       ))}
       <details open={plan.steps.length <= 9}>

@@ -7,6 +7,7 @@ import { count } from '~/shared/lib/bytes';
 import { useClock } from '~/shared/lib/clock';
 import { asSentence } from '~/shared/lib/localTimes';
 import { serverNow, useNow } from '~/shared/lib/now';
+import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
@@ -60,7 +61,7 @@ function Standing({ kept: p }: { kept: PointInTime }) {
             ? `PITR off. You can restore to any second from ${from} to ${inWords(window.to, now, clock)}${gaps}.`
             : 'PITR off. You can restore only to the time of a backup.'}
       </Sentence>
-      {p.trouble ? <Sentence tone="warn">{asSentence(p.trouble)}</Sentence> : null}
+      {p.trouble ? <Sentence tone="warn"><Message text={p.trouble} /></Sentence> : null}
       {p.on || p.breaks.length > 0 ? <Archive kept={p} /> : null}
     </>
   );
@@ -82,7 +83,7 @@ function Archive({ kept: p }: { kept: PointInTime }) {
         ))}
         {p.breaks.toReversed().map((b) => (
           <li key={b.at + b.sentence}>
-            <Time at={b.at} />: {asSentence(b.sentence)}
+            <Time at={b.at} />: <Message text={b.sentence} />
           </li>
         ))}
       </ul>

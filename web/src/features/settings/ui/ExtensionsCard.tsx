@@ -3,9 +3,9 @@ import { Card, Group, NativeSelect, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Extension } from '~/api/schema';
 import { useEngine } from '~/features/clusters';
-import { asSentence } from '~/shared/lib/localTimes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { extensionsQuery, useSetExtension } from '../queries';
@@ -76,8 +76,8 @@ function AddDialog({ project, cluster, offered, onClose }: Props & { offered: re
   return (
     <ConfirmDialog opened onClose={onClose} title={`Add an extension to ${cluster}`} action="Add extension" busy={set.isPending} error={set.error} blocked={blocked} onConfirm={() => set.mutate({ name, wanted: true }, { onSuccess: onClose })}>
       <NativeSelect label="Extension" data={data} value={name} onChange={(e) => setName(e.currentTarget.value)} />
-      {chosen ? <span>{asSentence(chosen.about)}</span> : null}
-      {chosen?.install_hint ? <Sentence tone="warn">Not installed on the host. {asSentence(chosen.install_hint)}</Sentence> : null}
+      {chosen ? <span><Message text={chosen.about} /></span> : null}
+      {chosen?.install_hint ? <Sentence tone="warn">Not installed on the host. <Message text={chosen.install_hint} /></Sentence> : null}
       {chosen?.preload ? <Sentence tone="idle">The server loads this extension at its start, so it may need a restart of {cluster}.</Sentence> : null}
     </ConfirmDialog>
   );

@@ -5,10 +5,10 @@ import { api, ask } from '~/api/client';
 import type { Cluster, Operation, PoolMode, SetPooling } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
 import { began } from '~/features/operations';
-import { asSentence } from '~/shared/lib/localTimes';
 import { useMay } from '~/shared/lib/role';
 import { CopyField } from '~/shared/ui/CopyField';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import classes from './SettingsPage.module.css';
@@ -56,7 +56,7 @@ export function PoolingCard({ project, cluster: c }: { project: string; cluster:
             <CopyField what="the pooled endpoint" value={c.pooling.endpoint.url} />
           </Box>
         ) : null}
-        {c.pooling?.problem ? <Sentence tone="warn">{asSentence(c.pooling.problem)}</Sentence> : null}
+        {c.pooling?.problem ? <Sentence tone="warn"><Message text={c.pooling.problem} /></Sentence> : null}
         <ActError error={set.error} />
         <ActButton needs="admin" blocked={blocked} loading={set.isPending} onClick={() => set.mutate(mode === 'off' ? {} : { mode, size: Number(size) })}>
           Change pooling

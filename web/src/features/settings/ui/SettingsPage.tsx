@@ -8,11 +8,11 @@ import type { Parameter } from '~/api/schema';
 import { clusterQuery } from '~/features/clusters';
 import { SafeguardsCard } from '~/features/safeguards';
 import { count } from '~/shared/lib/bytes';
-import { asSentence } from '~/shared/lib/localTimes';
 import { useMay } from '~/shared/lib/role';
 import { useTitle } from '~/shared/lib/title';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
+import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
@@ -38,7 +38,7 @@ export function SettingsPage() {
     <Stack gap="lg">
       {(query.data.warnings ?? []).map((text) => (
         <Sentence key={text} tone="warn" banner>
-          {asSentence(text)}
+          <Message text={text} />
         </Sentence>
       ))}
       <Editor project={project} cluster={cluster} {...query.data} reload={() => void query.refetch()} />

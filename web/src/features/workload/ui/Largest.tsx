@@ -2,11 +2,11 @@ import { Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { LargeItem } from '~/api/schema';
 import { bytes } from '~/shared/lib/bytes';
-import { asSentence } from '~/shared/lib/localTimes';
 import { Bytes } from '~/shared/ui/Bytes';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message } from '~/shared/ui/Message';
 import { Unknown } from '~/shared/ui/Time';
 import { largestQuery } from '../queries';
 import classes from './Activity.module.css';
@@ -26,7 +26,7 @@ export function Largest({ project, cluster, hasKeys }: { project: string; cluste
     <Loaded query={query} things={`the largest ${things}`}>
       {({ items, note }) => (
         <>
-          {note ? <Text c="dimmed">{asSentence(note)}</Text> : null}
+          {note ? <Text c="dimmed"><Message text={note} /></Text> : null}
           {items.length === 0 ? (
             <EmptyState>No {things}.</EmptyState>
           ) : (

@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { Anchor } from '@mantine/core';
-import { asSentence } from '~/shared/lib/localTimes';
 import { useMay } from '~/shared/lib/role';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import classes from './Activity.module.css';
 
@@ -28,7 +28,7 @@ export function QueryText({ text }: { text?: string | null }) {
 export function Warnings({ warnings }: { warnings: readonly string[] }) {
   return warnings.map((warning) => (
     <Sentence key={warning} tone="warn">
-      {asSentence(warning)}
+      <Message text={warning} />
     </Sentence>
   ));
 }
