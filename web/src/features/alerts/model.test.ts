@@ -1,10 +1,16 @@
 import { expect, it } from 'vitest';
-import { alertLook, emptyNotifier, eventsText, notifierBody, notifierFaults, notifierLook } from './model';
+import { alertLook, byUrgency, emptyNotifier, eventsText, notifierBody, notifierFaults, notifierLook } from './model';
 
 it('never shows an alert that holds as good', () => {
-  expect(alertLook({ state: 'open' }).tone).toBe('bad');
-  expect(alertLook({ state: 'open', acknowledged_at: 'x' }).tone).toBe('warn');
-  expect(alertLook({ state: 'cleared' }).tone).toBe('idle');
+  expect(alertLook({ kind: 'node_down', state: 'open' }).tone).toBe('bad');
+  expect(alertLook({ kind: 'limit_near', state: 'open' }).tone).toBe('warn');
+  expect(alertLook({ kind: 'node_down', state: 'open', acknowledged_at: 'x' }).tone).toBe('warn');
+  expect(alertLook({ kind: 'node_down', state: 'cleared' }).tone).toBe('idle');
+});
+
+it('puts outages above warnings', () => {
+  const sorted = byUrgency([{ kind: 'limit_near' }, { kind: 'node_down' }, { kind: 'cpu_high' }, { kind: 'primary_lost' }] as const);
+  expect(sorted.map((a) => a.kind)).toEqual(['primary_lost', 'node_down', 'limit_near', 'cpu_high']);
 });
 
 it('knows a notifier that never delivered from one that does', () => {

@@ -1,13 +1,20 @@
 import { IconAlertTriangle, IconCircleCheck, IconEyeCheck, IconPlayerPause, IconSend2, IconCircleX } from '@tabler/icons-react';
 import type { AddNotifier, Alert, Notifier } from '~/api/schema';
 import { nameWrong } from '~/shared/lib/name';
+import { OUTAGES } from '~/shared/lib/outages';
 import type { Look } from '~/shared/lib/statuses';
 
 /** An alert that somebody has seen is still an alert. */
-export function alertLook(a: Pick<Alert, 'state' | 'acknowledged_at'>): Look {
+export function alertLook(a: Pick<Alert, 'kind' | 'state' | 'acknowledged_at'>): Look {
   if (a.state === 'cleared') return { word: 'Resolved', tone: 'idle', icon: IconCircleCheck };
   if (a.acknowledged_at) return { word: 'Seen', tone: 'warn', icon: IconEyeCheck };
-  return { word: 'Open', tone: 'bad', icon: IconAlertTriangle };
+  return OUTAGES.includes(a.kind) ? { word: 'Critical', tone: 'bad', icon: IconCircleX } : { word: 'Warning', tone: 'warn', icon: IconAlertTriangle };
+}
+
+/** Outages first, the worst on top. The warnings keep their order. */
+export function byUrgency<A extends Pick<Alert, 'kind'>>(alerts: readonly A[]): A[] {
+  const rank = (a: A) => (OUTAGES.includes(a.kind) ? OUTAGES.indexOf(a.kind) : OUTAGES.length);
+  return alerts.toSorted((a, b) => rank(a) - rank(b));
 }
 
 const kinds: Record<string, string> = {

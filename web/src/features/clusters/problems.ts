@@ -1,4 +1,5 @@
 import type { Alert, Cluster, Role } from '~/api/schema';
+import { OUTAGES } from '~/shared/lib/outages';
 import { lookOf, type Tone } from '~/shared/lib/statuses';
 import type { Dialog } from './ui/dialogContext';
 
@@ -68,9 +69,6 @@ const BY_KIND: Partial<Record<string, Remedy[]>> = {
 
 /** What an attached cluster has of them. */
 const OF_BACKUPS = new Set<Remedy>([BACK_UP, BACKUPS, STORAGES, STUCK]);
-
-/** These say why a cluster does not serve, so they come before its status. */
-const OUTAGES = ['primary_lost', 'disk_full', 'data_damaged', 'writes_blocked', 'limit_reached', 'host_unreachable', 'node_down'];
 
 const logs = (node: string): Remedy => ({ label: 'View logs', page: 'nodes', search: { node } });
 

@@ -12,5 +12,6 @@ it('adds up what the nodes use, and says of what', () => {
   expect([memory?.now, memory?.of, memory?.values]).toEqual(['38.1 MB', 'of 2 GB', [null, 2e7, 4e7]]);
   expect([disk?.now, disk?.of, disk?.top]).toEqual(['40 GB', 'of 80 GB', 100]);
   expect([connections?.now, connections?.of]).toEqual(['40', 'of 40']);
+  expect([35, 36, 40].map((used) => usageOf(curves, machine, { used, max: 40 })[3]?.tone)).toEqual([undefined, 'warn', 'bad']);
   expect(usageOf(curves)[2]?.now).toBe('50 %');
 });

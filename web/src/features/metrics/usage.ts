@@ -12,11 +12,15 @@ export interface Usage {
   of?: string;
   /** Where the drawing ends. */
   top: number;
+  /** Near the limit, or at it. */
+  tone?: 'warn' | 'bad';
 }
 
 type Of = (known: readonly number[]) => number;
 const sum: Of = (known) => known.reduce((all, n) => all + n, 0);
 const most: Of = (known) => Math.max(...known);
+
+const toneOf = ({ used, max }: Pick<NodeLimit, 'used' | 'max'>): Usage['tone'] => (used >= max ? 'bad' : used >= max * 0.9 ? 'warn' : undefined);
 
 /** CPU and memory of the nodes add up; the fullest disk and the busiest primary count. `machine` is the one that the nodes share, if any. */
 export function usageOf(curves: Curves, machine?: SizePlan, connections?: Pick<NodeLimit, 'used' | 'max'>): Usage[] {
@@ -36,6 +40,6 @@ export function usageOf(curves: Curves, machine?: SizePlan, connections?: Pick<N
     one('CPU', 'cpu_percent', sum, percent, machine && count(machine.cpus, 'CPU'), 10),
     one('Memory', 'memory_bytes', sum, engineBytes, machine && engineBytes(machine.memory_bytes), 1000),
     one('Disk', 'disk_percent', most, (n) => (disk ? engineBytes((n / 100) * disk) : percent(n)), disk ? engineBytes(disk) : undefined, 100),
-    connections ? { ...connected, now: String(connections.used) } : connected,
+    connections ? { ...connected, now: String(connections.used), tone: toneOf(connections) } : connected,
   ];
 }

@@ -1,4 +1,15 @@
+import { IconAlertTriangle } from '@tabler/icons-react';
 import type { Cluster, Node } from '~/api/schema';
+import { lookOf, type Look } from './statuses';
+
+const REFUSALS: Partial<Record<string, string>> = { refuses_connections: 'Refuses connections', refuses_writes: 'Refuses writes', refuses_inserts: 'Refuses inserts' };
+
+/** A node that runs but has reached a limit is not shown as good. */
+export function nodeLook(n: Pick<Node, 'status' | 'limits'>): Look {
+  const reached = n.status === 'running' ? (n.limits ?? []).filter((l) => l.used >= l.max) : [];
+  const word = reached.map((l) => REFUSALS[l.effect]).find(Boolean);
+  return word ? { word, tone: 'bad', icon: IconAlertTriangle } : lookOf('node', n.status);
+}
 
 /** Whether all nodes accept writes. The endpoint leads to one of them. */
 export const isMultiPrimary = (c: Pick<Cluster, 'mode'>): boolean => c.mode === 'multi-primary';

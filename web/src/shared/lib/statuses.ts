@@ -66,7 +66,7 @@ export const statuses = {
     seeding: look('Seeding', 'busy', IconDatabaseImport),
     running: look('Running', 'good', IconCircleCheck),
     lagging: look('Lagging', 'warn', IconClockExclamation),
-    ahead: look('Ahead of the primary', 'warn', IconAlertTriangle),
+    ahead: look('Ahead', 'warn', IconAlertTriangle),
     stopped: look('Stopped', 'idle', IconPlayerStop),
     fenced: look('Fenced', 'warn', IconShieldLock),
     failed: look('Failed', 'bad', IconCircleX),

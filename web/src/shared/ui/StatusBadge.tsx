@@ -10,15 +10,17 @@ interface Props {
   observedAt?: string | null;
   /** A moment too old to be trusted as now. */
   stale?: boolean;
+  /** Replaces the look of the status. */
+  look?: Look;
 }
 
 /** Icon and word on a soft fill, with an outline of its own: no pair rests on colour alone. */
-export function StatusBadge({ noun, status, observedAt, stale }: Props) {
+export function StatusBadge({ noun, status, observedAt, stale, look }: Props) {
   const { link } = useConnection();
   const old = stale || (link === 'offline' && observedAt);
   return (
     <span className={classes.with}>
-      <Badge look={lookOf(noun, status)} />
+      <Badge look={look ?? lookOf(noun, status)} />
       {old && observedAt ? (
         <span className={classes.asOf}>
           as of <Time at={observedAt} as="wall" />
@@ -39,8 +41,7 @@ export function Badge({ look }: { look: Look }) {
 }
 
 /** The icon alone where the row says the rest; its word is its name. */
-export function StatusIcon({ noun, status, name }: { noun: Noun; status: string; name?: string }) {
-  const look = lookOf(noun, status);
+export function StatusIcon({ noun, status, name, look = lookOf(noun, status) }: { noun: Noun; status: string; name?: string; look?: Look }) {
   const Icon = look.icon;
   return (
     <span role="img" aria-label={name ?? look.word} title={name ?? look.word} className={classes.alone} data-tone={look.tone}>

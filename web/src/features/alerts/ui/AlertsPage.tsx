@@ -14,7 +14,7 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Badge } from '~/shared/ui/StatusBadge';
 import { Time } from '~/shared/ui/Time';
-import { alertKind, alertLook } from '../model';
+import { alertKind, alertLook, byUrgency } from '../model';
 import { alertsQuery, useAcknowledge } from '../queries';
 import { Notifiers } from './Notifiers';
 import { ThresholdsDialog } from './ThresholdsDialog';
@@ -38,7 +38,7 @@ export function AlertsPage() {
       <Stack gap="md">
         <Loaded query={query} things="the alerts">
           {({ items }) => {
-            const open = items.filter((a) => a.state !== 'cleared');
+            const open = byUrgency(items.filter((a) => a.state !== 'cleared'));
             return open.length === 0 ? (
               <Sentence tone="good" large>
                 No active alerts.

@@ -2,7 +2,7 @@ import { Anchor } from '@mantine/core';
 import { Link } from '@tanstack/react-router';
 import type { Cluster } from '~/api/schema';
 import { placeText, useHosts } from '~/features/hosts';
-import { roleText } from '~/shared/lib/nodes';
+import { nodeLook, roleText } from '~/shared/lib/nodes';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Lag } from '~/shared/ui/Lag';
 import { Section } from './Section';
@@ -22,7 +22,7 @@ export function NodesCard({ project, cluster: c }: { project: string; cluster: C
               {n.name}
             </Anchor>
             <span>{roleText(c, n)}</span>
-            <StatusBadge noun="node" status={n.status} observedAt={n.observed_at} />
+            <StatusBadge noun="node" status={n.status} look={nodeLook(n)} observedAt={n.observed_at} />
             {n.role === 'primary' ? null : (
               <span style={{ color: 'var(--ms-dim)' }}>
                 <Lag node={n} />

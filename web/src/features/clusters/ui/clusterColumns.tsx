@@ -4,6 +4,7 @@ import { IconLock } from '@tabler/icons-react';
 import { useConnection } from '~/api/connection';
 import type { Cluster } from '~/api/schema';
 import { serverNow, useNow } from '~/shared/lib/now';
+import { nodeLook } from '~/shared/lib/nodes';
 import { trouble } from '~/shared/lib/statuses';
 import { parse } from '~/shared/lib/time';
 import type { Column } from '~/shared/ui/DataTable';
@@ -44,7 +45,7 @@ export function clusterColumns(link: (c: Cluster) => ReactNode, engineTitle: Eng
         ) : (
           <span className={classes.nodes} role="img" aria-label={nodesSentence(c)}>
             {c.nodes.map((n) => (
-              <StatusIcon key={n.id} noun="node" status={n.status} name={`${n.name}: ${n.status}`} />
+              <StatusIcon key={n.id} noun="node" status={n.status} look={nodeLook(n)} name={`${n.name}: ${nodeLook(n).word.toLowerCase()}`} />
             ))}
           </span>
         ),

@@ -37,6 +37,7 @@ export function UsageCard({ project, cluster }: { project: string; cluster: stri
             <dt>{u.label}</dt>
             <dd>
               {u.now ?? <Unknown why="No measurement yet" />} {u.now && u.of ? <span className={classes.dim}>{u.of}</span> : null}
+              {u.tone ? <span className={classes.limit} data-tone={u.tone}>{u.tone === 'bad' ? ', limit reached' : ', near the limit'}</span> : null}
               {u.label === 'Disk' && full ? <span className={classes.dim}>, {full}</span> : null}
               <Sparkline values={u.values} top={u.top} name={`${u.label} in the last hour${u.now ? `, now ${u.now}` : ''}`} />
             </dd>

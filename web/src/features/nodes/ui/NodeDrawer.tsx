@@ -4,7 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Node } from '~/api/schema';
 import { placeText, useHosts } from '~/features/hosts';
 import { logQuery } from '~/features/logs';
-import { roleText } from '~/shared/lib/nodes';
+import { nodeLook, roleText } from '~/shared/lib/nodes';
 import { CopyButton, CopyField } from '~/shared/ui/CopyField';
 import { Bytes } from '~/shared/ui/Bytes';
 import { Drawer } from '~/shared/ui/Drawer';
@@ -50,7 +50,7 @@ function Inside({ project, cluster, node: n }: { project: string; cluster: Clust
       ) : null}
       <Facts
         facts={[
-          ['Status', <StatusBadge key="s" noun="node" status={n.status} observedAt={n.observed_at} />],
+          ['Status', <StatusBadge key="s" noun="node" status={n.status} look={nodeLook(n)} observedAt={n.observed_at} />],
           ['Role', roleText(cluster, n)],
           ['Lag', <Lag key="l" node={n} />],
           ['Host', placeText(hosts, n.host)],

@@ -9,8 +9,8 @@ import { PlannedMaintenance } from '~/features/maintenance';
 import { latest, useCurves } from '~/features/metrics';
 import { percent } from '~/shared/lib/bytes';
 import { useKeys } from '~/shared/lib/hotkeys';
-import { resyncBlocked, roleText } from '~/shared/lib/nodes';
-import { lookOf, trouble } from '~/shared/lib/statuses';
+import { nodeLook, resyncBlocked, roleText } from '~/shared/lib/nodes';
+import { trouble } from '~/shared/lib/statuses';
 import { useTitle } from '~/shared/lib/title';
 import { useMay } from '~/shared/lib/role';
 import { DataTable, type Column, type MenuItem } from '~/shared/ui/DataTable';
@@ -105,7 +105,7 @@ export function NodesPage() {
             <>
               <Group justify="space-between" wrap="nowrap" gap="sm">
                 {link(n)}
-                <StatusBadge noun="node" status={n.status} />
+                <StatusBadge noun="node" status={n.status} look={nodeLook(n)} />
               </Group>
               <Text size="sm" c="dimmed">
                 {roleText(cluster, n)} · {placeText(hosts, n.host)}
@@ -141,10 +141,10 @@ function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => Re
       id: 'status',
       head: 'Status',
       width: 140,
-      sort: (n) => trouble(lookOf('node', n.status).tone),
+      sort: (n) => trouble(nodeLook(n).tone),
       cell: (n) => (
         <>
-          <StatusBadge noun="node" status={n.status} observedAt={n.observed_at} />
+          <StatusBadge noun="node" status={n.status} look={nodeLook(n)} observedAt={n.observed_at} />
           {n.status_reason ? <span className={classes.reason}><WithCommands text={n.status_reason} /></span> : null}
         </>
       ),

@@ -1,8 +1,7 @@
 import type { Cluster, Host, Node } from '~/api/schema';
 import { useMediaQuery } from '@mantine/hooks';
 import { placeText } from '~/features/hosts';
-import { receiver } from '~/shared/lib/nodes';
-import { lookOf } from '~/shared/lib/statuses';
+import { nodeLook, receiver } from '~/shared/lib/nodes';
 import { lagText } from '~/shared/ui/Lag';
 import { BOX, FRAME, layout, type Placed } from '../layout';
 import { edge } from '../model';
@@ -90,7 +89,7 @@ function Way({ from, to, foot }: { from: Placed; to: Placed; foot: number }) {
 }
 
 function Box({ placed: { node: n, x, y }, onOpen }: { placed: Placed; onOpen: (n: Node) => void }) {
-  const look = lookOf('node', n.status);
+  const look = nodeLook(n);
   const Icon = look.icon;
   const role = n.role === 'primary' ? 'Primary' : 'Replica';
   return (

@@ -1,0 +1,2 @@
+/** The kinds of alerts that say why a cluster does not serve, the worst first. All others are warnings. */
+export const OUTAGES = ['primary_lost', 'disk_full', 'data_damaged', 'writes_blocked', 'limit_reached', 'host_unreachable', 'node_down'];
