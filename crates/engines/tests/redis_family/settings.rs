@@ -1,0 +1,37 @@
+//! Settings that change in place or with a restart.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn settings_are_changed_in_place_and_kept() {
+    for bed in beds().await {
+        let mut node = bed.primary("tuned").await;
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
+        let given =
+            [("maxmemory", "64MB"), ("maxmemory-policy", "allkeys-lru"), ("notify-keyspace-events", "KEA"), ("appendfsync", "always")];
+        node.plan.settings = given.map(|(k, v)| (k.to_string(), v.to_string())).into();
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Reloaded);
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
+        for _ in 0..2 {
+            let now: Vec<String> = admin(&node, "CONFIG GET maxmemory").await;
+            assert_eq!(now[1], (64 << 20).to_string());
+            bed.stop(&node).await;
+            bed.start(&node).await;
+        }
+        node.plan.settings.insert("io-threads".into(), "2".into());
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::RestartNeeded);
+        bed.stop(&node).await;
+        bed.start(&node).await;
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
+        node.plan.settings.clear();
+        bed.stop(&node).await;
+        bed.start(&node).await;
+        let all = bed.engine.parameters(&bed.installed.version);
+        for p in &all {
+            node.plan.settings.insert(p.name.clone(), p.default.clone());
+            let known: Vec<String> = admin(&node, &format!("CONFIG GET {}", p.name)).await;
+            assert_eq!(known.len(), 2, "{} is unknown to {}", p.name, bed.installed.version);
+        }
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged, "our defaults are the server's");
+    }
+}
