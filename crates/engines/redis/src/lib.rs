@@ -11,6 +11,7 @@
 
 mod access_list;
 mod accounts;
+mod aof_manifest;
 mod assertion_queries;
 mod browse;
 mod capture;

@@ -6,7 +6,7 @@
 //! holds. Only a directory with such a log gets a role, and without a role nothing starts from it.
 
 use crate::{
-    RedisFamily,
+    RedisFamily, aof_manifest,
     capture::capture,
     config::{isolated_files, service, text},
     connect::{Session, admin},
@@ -191,6 +191,5 @@ pub(super) async fn log_written(session: &mut Session, node: &Node) -> Result<()
 
 /// The list of the log's parts is written when all of them are.
 pub(super) fn has_log(data: &Path) -> bool {
-    files::is_file(data.join(LOG_DIR).join("appendonly.aof.manifest"))
-        || files::metadata(data.join(keydb::LOG)).is_ok_and(|log| log.len() > 0)
+    files::is_file(aof_manifest::path(data)) || files::metadata(data.join(keydb::LOG)).is_ok_and(|log| log.len() > 0)
 }

@@ -3,7 +3,7 @@
 //! The files have no offsets, but they grow by the same commands as the stream. So a probe notes the difference between the offset
 //! and the size of the files in an *anchor*. Pings and published messages are only in the stream, and change that difference.
 
-use crate::{cluster, info::Info, keydb, role, zero_tail::end_of_content};
+use crate::{aof_manifest, cluster, info::Info, keydb, role, zero_tail::end_of_content};
 use mainstay_drivers::{
     Result,
     engine::Node,
@@ -55,11 +55,8 @@ impl Log {
             return Some(Log { generation: files::metadata(&file).ok()?.ino().to_string(), files: vec![file] });
         }
         let dir = node.paths.data.join(role::LOG_DIR);
-        let manifest = files::read_to_string(dir.join("appendonly.aof.manifest")).ok()?;
-        // `file NAME seq 1 type b`; those of type `h` are about to be deleted.
-        let names: Vec<&str> =
-            manifest.lines().filter(|line| !line.contains(" type h")).filter_map(|line| line.split(' ').nth(1)).collect();
-        Some(Log { generation: (*names.first()?).into(), files: names.iter().map(|name| dir.join(name)).collect() })
+        let parts = aof_manifest::read(&node.paths.data)?;
+        Some(Log { generation: parts.first()?.name.clone(), files: parts.iter().map(|part| dir.join(&part.name)).collect() })
     }
 
     /// Its size, and when it last grew.

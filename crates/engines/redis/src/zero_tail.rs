@@ -1,7 +1,7 @@
 //! A power failure can leave zero bytes at the end of the append-only file, where the size had reached the disk and the data had
 //! not. The server refuses such a file, but accepts one whose last command is incomplete.
 
-use crate::{keydb, role::LOG_DIR};
+use crate::{aof_manifest, keydb, role::LOG_DIR};
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
@@ -50,20 +50,11 @@ pub(super) fn note(node: &Node) -> Option<String> {
 
 /// The file to which the server appends.
 fn last_part(data: &Path) -> Option<PathBuf> {
-    let directory = data.join(LOG_DIR);
-    let path = match files::read_to_string(directory.join("appendonly.aof.manifest")) {
-        Ok(manifest) => directory.join(last_increment(&manifest)?),
-        Err(_) => data.join(keydb::LOG),
+    let path = match aof_manifest::read(data) {
+        Some(parts) => data.join(LOG_DIR).join(&parts.iter().rfind(|part| part.is_increment)?.name),
+        None => data.join(keydb::LOG),
     };
     files::is_file(&path).then_some(path)
-}
-
-/// From lines of `file NAME seq NUMBER type i`.
-fn last_increment(manifest: &str) -> Option<&str> {
-    manifest.lines().rev().find_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
-        ["file", name, "seq", _, "type", "i", ..] if !name.contains('/') => Some(name),
-        _ => None,
-    })
 }
 
 fn cut(log: &Path, data: &Path) -> io::Result<()> {
@@ -135,12 +126,5 @@ mod tests {
             assert_eq!(std::fs::read(&log).unwrap(), expected, "{content:?} {zeros}");
             assert_eq!(std::fs::read(directory.path().join(COPY)).ok(), is_cut.then_some(before), "{content:?} {zeros}");
         }
-    }
-
-    #[test]
-    fn the_last_increment_of_the_manifest_is_the_end_of_the_log() {
-        let manifest = "file a.2.base.rdb seq 2 type b\nfile a.2.incr.aof seq 2 type i\nfile a.3.incr.aof seq 3 type i startoffset 7\n";
-        assert_eq!(last_increment(manifest), Some("a.3.incr.aof"));
-        assert_eq!(last_increment("file a.2.base.rdb seq 2 type b\nfile ../other seq 2 type i\n"), None);
     }
 }
