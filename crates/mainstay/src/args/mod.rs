@@ -302,6 +302,8 @@ fn duration(text: &str) -> Result<Duration, String> {
 
 #[cfg(test)]
 mod tests {
+    mod manual;
+
     use super::*;
 
     fn read(line: &str) -> Result<Args, clap::Error> {

@@ -1,0 +1,1 @@
+"""Finds the example commands of the manual, and runs them."""
