@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
+from manual import plan
+
 from . import outputs
 from .model import ROOT, RunError, Test
 
@@ -73,5 +75,13 @@ def scripts() -> Iterator[Test]:
     yield Test("api/examples::many_clusters", example, outputs.script)
 
 
+def manual() -> Iterator[Test]:
+    command = [sys.executable, "-m", "manual"]
+    yield Test("manual::not_run", command, outputs.script, ROOT / "scripts")
+    for page in plan.load():
+        if page.executed:
+            yield Test(f"manual::{page.name}", [*command, page.name], outputs.script, ROOT / "scripts")
+
+
 def discover(engines: list[str]) -> list[Test]:
-    return [*web(), *scripts(), *rust(engines)]
+    return [*web(), *scripts(), *manual(), *rust(engines)]
