@@ -72,5 +72,6 @@ mod upgrade;
 mod upkeep;
 mod voting;
 mod voting_hosts;
+mod walk;
 mod writeback;
 mod wrong_setups;
