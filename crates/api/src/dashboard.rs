@@ -1,6 +1,6 @@
 //! The dashboard's files, embedded in the binary. A debug build reads them from `web/dist` instead.
 
-use crate::{problem::Fault, rate, shared::Shared};
+use crate::{problem::Fault, shared::Shared};
 use axum::{
     Router,
     http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header},

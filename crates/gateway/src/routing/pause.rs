@@ -36,7 +36,7 @@ impl Tally {
 
     pub(crate) async fn result(&self) -> MovedSessions {
         until(ARRIVAL_LIMIT, || self.under_way.value() == 0).await;
-        MovedSessions { under_way: self.under_way.value(), ..locked(&self.counts).clone() }
+        MovedSessions { under_way: self.under_way.value(), ..self.counts.lock().clone() }
     }
 }
 

@@ -69,7 +69,6 @@ use mainstay_model::{Error, ErrorCode, Result, Secret, Time, backup::Facts};
 use parking_lot::Mutex;
 use repo::Repo;
 use rustic_core::{FileType, Id, repofile::BlobType};
-use site::guard;
 use std::{
     sync::{
         Arc,

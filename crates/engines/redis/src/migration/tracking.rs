@@ -38,7 +38,7 @@ pub(super) struct Tracking {
 
 impl Tracking {
     pub async fn open(source: &Source) -> Result<Tracking> {
-        let changes = Arc::new(Mutex::default());
+        let changes = Arc::new(Mutex::new(Changes::default()));
         let heard = changes.clone();
         let hear = move |report| {
             heard.lock().note(report);

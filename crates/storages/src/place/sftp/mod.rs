@@ -17,7 +17,7 @@ pub use link::Link;
 
 use super::{Manual, Object, Objects, Put};
 use bytes::Bytes;
-use directory::{object, room};
+use directory::room;
 use mainstay_drivers::storage::{Spot, StorageReport, parse_directory};
 use mainstay_model::{Error, ProjectId, Result};
 use russh_sftp::protocol::FileAttributes;

@@ -245,7 +245,7 @@ async fn remove(app: &App, cluster: &Cluster, due: Due, found: &Survey) -> Resul
         let state = delete_expired::State {
             backups: going.into_iter().map(|b| b.id).collect(),
             copies: copies.into_iter().map(|(b, storage)| (b.id, storage)).collect(),
-            ..expired::State::of(&cluster.id)
+            ..delete_expired::State::of(&cluster.id)
         };
         submit::<delete_expired::ExpireBackups>(app, cluster, &format!("retention/{}", cluster.id), &state).await?;
     }
