@@ -27,6 +27,7 @@ fetch() {
   clickhouse) chdb 26.11.1 ;;
   cluster-clients) cluster_clients 8.2.1 6.2.0 ;;
   released) released 23d561c ;;
+  last-release) released 8d7ff56 ;;
   linters) python linter-requirements.txt ;;
   minio) minio 2025.01.20.14.49.07 ;;
   moto) python moto-requirements.txt ;;

@@ -51,6 +51,7 @@ mod proof;
 mod providers;
 mod proxies;
 mod recover;
+mod released;
 mod repair;
 mod replication;
 mod schedules;

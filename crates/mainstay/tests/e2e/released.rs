@@ -1,0 +1,50 @@
+//! The last release is killed in the middle of operations, and today's program finishes them.
+
+use crate::{
+    kills::{end, follow},
+    soak::unpacked_dir,
+    support::{Mainstay, binary},
+};
+
+const ROWS: &str = "select count(*), sum(n) from w";
+
+/// Each case gets a data directory of its own, as the release cannot open one that today's program has changed.
+fn interrupt(release: &str, command: &str, step: &str) -> Mainstay {
+    let mut m = Mainstay::start_through(&[], release, &[]);
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"]);
+    m.psql("shop", "create table w as select n, md5(n::text) from generate_series(1, 200000) n");
+    let backup = m.cli(&["backup", "create", "shop"]);
+    let command = command.replace("BACKUP", backup["id"].as_str().unwrap());
+    let args: Vec<&str> = command.split(' ').chain(["--no-wait"]).collect();
+    let begun = m.cli(&args);
+    let operation = begun["id"].as_str().unwrap();
+    follow(&m, operation, step);
+    m.kill();
+
+    let killed_at = jiff::Timestamp::now();
+    m.program = binary().into();
+    m.up();
+    let ended = end(&m, operation);
+    assert_eq!(ended["status"], "succeeded", "{command}: {ended}");
+    let finished_at: jiff::Timestamp = ended["finished_at"].as_str().unwrap().parse().unwrap();
+    assert!(finished_at > killed_at, "the release has finished `{command}` before it was killed");
+    m
+}
+
+#[test]
+#[ignore = "soak"]
+fn unfinished_operations_continue() {
+    let Some(dir) = unpacked_dir("last-release") else { return };
+    let release = dir.join("usr/lib/mainstay/mainstay");
+    for (command, step, cluster) in [
+        ("backup create shop", "capture", "shop"),
+        ("node add shop", "seed", "shop"),
+        ("node promote shop shop-2 --yes", "follow", "shop"),
+        ("cluster restart shop --yes", "replicas", "shop"),
+        ("restore run BACKUP --to shop --yes", "start", "shop"),
+        ("restore run BACKUP --new copy --yes", "restore", "copy"),
+    ] {
+        let m = interrupt(release.to_str().unwrap(), command, step);
+        assert_eq!(m.psql(cluster, ROWS), "200000|20000100000", "{command}");
+    }
+}
