@@ -46,7 +46,8 @@ async fn an_operation_of_another_project_is_followed_as_one_of_ones_own() {
     for project in [Some("other".into()), None] {
         let client = s.client().in_project(project.clone());
         let seen = client.watch(id).await.unwrap().next().await.unwrap().unwrap();
-        assert_eq!((seen.id.as_str(), client.operation(id).await.unwrap().id.as_str()), (id, id), "{project:?}");
+        let shown = client.send(&mainstay_api_types::routes::show_operation(id)).await.unwrap();
+        assert_eq!((seen.id.as_str(), shown.id.as_str()), (id, id), "{project:?}");
     }
     assert_eq!(s.admin("GET", &format!("/operations/{id}?project=default"), json!(null)).await.0, 404);
 }

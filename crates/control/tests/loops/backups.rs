@@ -149,7 +149,7 @@ impl Story for Expire {
         let shop = cluster(app, "shop").await?;
         let backups = mainstay_store::backups::of_cluster(&mut *app.store.read().await?, &shop.id).await?;
         let going = backups.into_iter().filter(|b| b.status == BackupStatus::Deleting).map(|b| b.id).collect();
-        let state = delete_expired::State { backups: going, ..expired::State::of(&shop.id) };
+        let state = delete_expired::State { backups: going, ..delete_expired::State::of(&shop.id) };
         let key = submit::subject_of(&shop.project, "shop", &format!("retention/{}", shop.id));
         app.runner.submit(submit::submission::<ExpireBackups>(&state, Some(key), Lock::Exclusive, "test")?).await
     }

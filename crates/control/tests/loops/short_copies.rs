@@ -89,7 +89,7 @@ impl Story for Expire {
         let shop = cluster(app, "shop").await?;
         let backups = store::backups::of_cluster(&mut *app.store.read().await?, &shop.id).await?;
         let copies = backups.iter().map(|b| (b.id.clone(), here(b).storage.clone())).collect();
-        let state = delete_expired::State { copies, ..expired::State::of(&shop.id) };
+        let state = delete_expired::State { copies, ..delete_expired::State::of(&shop.id) };
         let key = submit::subject_of(&shop.project, "shop", &format!("retention/{}", shop.id));
         app.runner.submit(submit::submission::<ExpireBackups>(&state, Some(key), Lock::Exclusive, "test")?).await
     }
