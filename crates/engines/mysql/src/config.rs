@@ -6,10 +6,10 @@ use crate::{
     collations,
     connect::{Session, admin},
     dialect::dialect,
-    disk_limits, galera_config,
+    galera_config,
     names::socket,
     parameters::{self, Line, Wanted},
-    role,
+    role, start_limits,
     text_settings::TIME_ZONE,
     tools::{base_dir, environment},
     zone_setting::for_file,
@@ -122,7 +122,7 @@ fn served_lines(node: &Node) -> Vec<Line> {
         Some(peers) => galera_config::lines(node, peers),
         None => replication_lines(node),
     });
-    lines.extend(disk_limits::lines(node));
+    lines.extend(start_limits::lines(node));
     lines.extend(parameters::chosen(parameters::rows(), &node.plan.settings).into_iter().filter_map(|line| for_file(node, line)));
     lines
 }

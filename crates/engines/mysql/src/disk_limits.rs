@@ -1,4 +1,4 @@
-//! Keeps the binary logs, relay logs and temporary files of MariaDB and MySQL within the disk.
+//! Keeps the binary logs and temporary files of MariaDB and MySQL within the disk.
 
 use crate::{
     MariaDb,
@@ -6,7 +6,6 @@ use crate::{
     config::pair,
     connect::{CLIENTS, admin},
     dialect::{Vendor, dialect},
-    parameters::Line,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -19,7 +18,6 @@ use mainstay_model::{Error, ErrorCode};
 /// Only whole files can be deleted, so they are small on a small disk.
 const FILE_SIZE: &str = "max_binlog_size";
 const LEAST_FILE_BYTES: u64 = 16 << 20;
-const MOST_RELAY_FILE_BYTES: u64 = 256 << 20;
 
 /// MySQL has no limit for temporary files. MariaDB has one for each table, and from 11.5 on one for all files.
 const LIMITS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('max_binlog_size', 'tmp_disk_table_size', 'max_tmp_total_space_usage')";
@@ -68,30 +66,6 @@ impl DiskLimits for MariaDb {
     }
 }
 
-/// The limits that a running server cannot change, for its configuration file. They follow the size of the disk, not its free space.
-pub(super) fn lines(node: &Node) -> Vec<Line> {
-    let Some(disk) = node.paths.data.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok()) else { return vec![] };
-    lines_for(disk.f_blocks.saturating_mul(disk.f_frsize), dialect(node).vendor, node.plan.peers.is_some())
-}
-
-fn lines_for(disk_bytes: u64, vendor: Vendor, is_multi_primary: bool) -> Vec<Line> {
-    let mut lines = vec![];
-    if disk_bytes == 0 {
-        return lines;
-    }
-    if !is_multi_primary {
-        let relay_bytes = in_steps(disk_bytes / 10).max(4 * LEAST_FILE_BYTES);
-        lines.push(("relay_log_space_limit", relay_bytes.to_string()));
-        lines.push(("max_relay_log_size", (relay_bytes / 4).min(MOST_RELAY_FILE_BYTES).to_string()));
-    }
-    // MySQL has temporary tables in files of each session, for which there is no limit.
-    if vendor == Vendor::MariaDb {
-        let megabytes = (in_steps(disk_bytes / 4) >> 20).max(64);
-        lines.push(("innodb_temp_data_file_path", format!("ibtmp1:12M:autoextend:max:{megabytes}M")));
-    }
-    lines
-}
-
 /// The server knows them until its next start.
 async fn set_limits(node: &Node, request: &LimitRequest<'_>) -> Result<()> {
     const DOING: &str = "setting its limits of disk space";
@@ -107,23 +81,4 @@ async fn set_limits(node: &Node, request: &LimitRequest<'_>) -> Result<()> {
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn limits_of_a_start_follow_the_size_of_the_disk() {
-        for (megabytes, vendor, is_multi_primary, expected) in [
-            (200_u64, Vendor::MariaDb, false, "67108864 16777216 ibtmp1:12M:autoextend:max:64M"),
-            (20_480, Vendor::MariaDb, false, "2147483648 268435456 ibtmp1:12M:autoextend:max:5120M"),
-            (20_480, Vendor::MariaDb, true, "ibtmp1:12M:autoextend:max:5120M"),
-            (20_480, Vendor::MySql, false, "2147483648 268435456"),
-            (0, Vendor::MariaDb, false, ""),
-        ] {
-            let values: Vec<String> = lines_for(megabytes << 20, vendor, is_multi_primary).into_iter().map(|(_, value)| value).collect();
-            assert_eq!(values.join(" "), expected);
-        }
-    }
 }

@@ -50,6 +50,7 @@ mod role;
 mod script;
 mod sequences;
 mod sizing;
+mod start_limits;
 mod stored;
 mod stream_files;
 mod text_settings;

@@ -270,6 +270,9 @@ pub(super) fn quoted(value: &str) -> String {
     format!("'{escaped}'")
 }
 
+/// The slot of the WAL archive, and the name with which its receiver connects.
+pub(super) const ARCHIVE_SLOT: &str = "mainstay_log";
+
 /// The slot a node holds on its primary. Node names are lower-case letters, digits and dashes.
 pub(super) fn slot_name(node_name: &str) -> String {
     node_name.replace('-', "_")

@@ -79,7 +79,7 @@ impl Failover for Postgres {
         }
         if node.plan.keeps_log {
             // Before the new history begins: none of it may go before its keeper comes.
-            ensure_slot(&session, super::wal_archive::SLOT).await?;
+            ensure_slot(&session, crate::config::ARCHIVE_SLOT).await?;
         }
         if !standing(&session).await?.recovering {
             return Ok(());

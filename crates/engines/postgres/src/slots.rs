@@ -4,13 +4,12 @@ use crate::{
     Postgres,
     access::{ADMIN, port},
     cells::Cells,
-    config::{auto_conf, read_auto_conf, slot_name},
+    config::{ARCHIVE_SLOT, auto_conf, read_auto_conf, slot_name},
     connect::{Session, admin, ident, literal, sql},
     names::Name,
     replicate::drop_slot,
     slot_sync::{has_failover, syncs},
     tools::Tool,
-    wal_archive,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, files, users::Slots};
@@ -84,7 +83,7 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
 /// Whether Mainstay has made a physical slot with this name, for a replica or for the WAL archive.
 pub(super) fn is_own(cluster: &str, slot: &str) -> bool {
     let number = slot.strip_prefix(&slot_name(cluster)).and_then(|rest| rest.strip_prefix('_'));
-    slot == wal_archive::SLOT || number.is_some_and(|number| number.parse::<u32>().is_ok())
+    slot == ARCHIVE_SLOT || number.is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
 async fn list(session: &Session, node: &Node) -> Result<Vec<ReplicationSlot>> {
@@ -126,7 +125,7 @@ SELECT wanted FROM (SELECT coalesce(string_agg(slot_name, ',' ORDER BY slot_name
                        AND slot_name = replace(application_name, '-', '_')) connected
  WHERE wanted <> current_setting('synchronized_standby_slots')";
     let doing = "changing which replicas the replication slots wait for";
-    let changed: Option<String> = session.query_opt_scalar(CHANGED, &[&wal_archive::SLOT]).await.map_err(sql(doing))?;
+    let changed: Option<String> = session.query_opt_scalar(CHANGED, &[&ARCHIVE_SLOT]).await.map_err(sql(doing))?;
     let Some(slots) = changed else { return Ok(()) };
     session.batch_execute(&format!("ALTER SYSTEM SET synchronized_standby_slots = {}", literal(&slots))).await.map_err(sql(doing))?;
     session.batch_execute("SELECT pg_reload_conf()").await.map_err(sql(doing))
@@ -142,7 +141,7 @@ pub(super) async fn remove_all(session: &Session, node: &Node) -> Result<()> {
 /// From the data of a stopped server that will not be a primary: they would hold WAL back, and be in the way of their copies.
 pub(super) async fn remove_stopped(data: &Path) -> Result<()> {
     for entry in files::read_dir(data.join("pg_replslot")).into_iter().flatten().flatten() {
-        if entry.file_name() != wal_archive::SLOT {
+        if entry.file_name() != ARCHIVE_SLOT {
             remove_dir(&entry.path()).await?;
         }
     }

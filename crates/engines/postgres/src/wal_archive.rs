@@ -10,7 +10,7 @@
 use crate::{
     Postgres,
     access::REPLICATION,
-    config::{auto_conf, pass_file, pass_file_spec, quoted, read_auto_conf},
+    config::{ARCHIVE_SLOT, auto_conf, pass_file, pass_file_spec, quoted, read_auto_conf},
     connect::{admin, sql},
     next_timeline,
     probe::Standing,
@@ -37,9 +37,6 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 
-/// Of the slot, and what the keeper calls itself.
-pub(super) const SLOT: &str = "mainstay_log";
-
 /// How long a look waits for the keeper to come to where the server is.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -58,9 +55,9 @@ impl WalArchive for Postgres {
     async fn keep(&self, node: &Node, spool: &Path, fresh: bool) -> Result<Option<Keeper>> {
         let session = admin(node).await?;
         if fresh {
-            drop_slot(&session, SLOT).await?;
+            drop_slot(&session, ARCHIVE_SLOT).await?;
         }
-        ensure_slot(&session, SLOT).await?;
+        ensure_slot(&session, ARCHIVE_SLOT).await?;
         if !fresh {
             short_segment::empty(node, &session, spool).await?;
             next_timeline::lead(node, &session, spool).await?;
@@ -112,8 +109,8 @@ impl WalArchive for Postgres {
             FROM pg_replication_slots WHERE slot_name = $1 AND NOT active AND pg_is_in_recovery()
              AND restart_lsn < least($2::text::pg_lsn, pg_last_wal_replay_lsn())";
         let session = admin(node).await?;
-        ensure_slot(&session, SLOT).await?;
-        session.execute(ADVANCE, &[&SLOT, &lsn(from)]).await.map(drop).map_err(sql("releasing WAL that was archived"))
+        ensure_slot(&session, ARCHIVE_SLOT).await?;
+        session.execute(ADVANCE, &[&ARCHIVE_SLOT, &lsn(from)]).await.map(drop).map_err(sql("releasing WAL that was archived"))
     }
 
     /// With an empty spool, `pg_receivewal` begins with the segment in which the slot is.
@@ -132,14 +129,15 @@ impl WalArchive for Postgres {
         if !ends.iter().any(continues) {
             return Ok(Some("the new primary lacks WAL that was archived already".into()));
         }
-        let holds: bool = session.query_one_scalar(HOLDS, &[&SLOT, &lsn(after.position.bytes)]).await.map_err(sql("looking for WAL"))?;
+        let holds: bool =
+            session.query_one_scalar(HOLDS, &[&ARCHIVE_SLOT, &lsn(after.position.bytes)]).await.map_err(sql("looking for WAL"))?;
         // What an earlier keeper said is no word about the next one.
         node.put_files(vec![private_file(log_file(node), String::new())]).await?;
         Ok((!holds).then(|| "the new primary no longer has the WAL that follows the archive".into()))
     }
 
     async fn release(&self, node: &Node) -> Result<()> {
-        drop_slot(&admin(node).await?, SLOT).await
+        drop_slot(&admin(node).await?, ARCHIVE_SLOT).await
     }
 
     async fn replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
@@ -178,7 +176,7 @@ fn log_file(node: &Node) -> PathBuf {
 
 fn keeper(node: &Node, spool: &Path) -> InstanceSpec {
     let link = format!(
-        "host={} port={} user={REPLICATION} application_name={SLOT} passfile='{}' connect_timeout=5 gssencmode=disable",
+        "host={} port={} user={REPLICATION} application_name={ARCHIVE_SLOT} passfile='{}' connect_timeout=5 gssencmode=disable",
         node.plan.address,
         node.plan.port,
         arg(&pass_file(node)).replace('\\', "\\\\").replace('\'', "\\'"),
@@ -187,7 +185,7 @@ fn keeper(node: &Node, spool: &Path) -> InstanceSpec {
         "-D".into(),
         arg(spool),
         "-S".into(),
-        SLOT.into(),
+        ARCHIVE_SLOT.into(),
         "-d".into(),
         link,
         "--synchronous".into(),
