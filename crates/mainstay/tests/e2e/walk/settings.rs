@@ -177,7 +177,8 @@ fn number(kind: &ParameterKind, value: &str) -> Option<f64> {
         ParameterKind::Decimal { .. } => value.parse().ok(),
         ParameterKind::Size { .. } => size(value).map(|bytes| bytes as f64),
         ParameterKind::Duration { .. } => duration(value).map(|milliseconds| milliseconds as f64),
-        ParameterKind::Boolean => switch(value).map(f64::from),
+        // PostgreSQL shows `wal_compression = on` as the name of its method.
+        ParameterKind::Boolean => switch(value).or((value == "pglz").then_some(true)).map(f64::from),
         ParameterKind::OneOf { .. } | ParameterKind::Text { .. } => None,
     }
 }
