@@ -39,9 +39,7 @@ use mainstay_store as store;
 use mainstay_store::{Page, Paging, backups::BackupFilter};
 
 pub async fn create(app: &App, by: &Actor, cluster: &Cluster, new: NewBackup) -> Result<(Backup, OperationId)> {
-    if cluster.is_sharded() {
-        clusters::running(cluster)?;
-    }
+    may_create(app, cluster).await?;
     let backup = new_backup::wanted(app, cluster, &new).await?;
     let mut tx = app.store.begin_write().await?;
     new_backup::within_limit(app, &mut tx, cluster).await?;
