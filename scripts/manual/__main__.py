@@ -30,6 +30,8 @@ class Shell:
             "LANG": "C.UTF-8",
             "BIN": str(PROGRAM),
             "DEPS": str(ROOT / ".deps"),
+            # An engine that is missing is not downloaded.
+            "MAINSTAY_ENGINE_MIRROR": "https://localhost",
             "MAINSTAY_ENGINE_DIRS": ":".join(str((ROOT / ".deps" / name).resolve()) for name in ENGINES),
         }
         self.process = subprocess.Popen(

@@ -33,10 +33,9 @@ stop() {
 
 # Ends Mainstay and its databases, and deletes its data.
 lose_machine() {
-  local directory=${1:-/var/lib/mainstay}
-  mainstay down --engines --data-dir "$directory"
+  mainstay down --engines
   stop
-  rm -r "$directory"
+  rm -r /var/lib/mainstay
 }
 
 wait_until() {
@@ -109,7 +108,7 @@ certificate() {
   "${new[@]}" -subj /CN=ca -keyout test-ca.key -out test-ca.pem
   "${new[@]}" -subj /CN=example.com -keyout key.pem -out full.pem -CA test-ca.pem -CAkey test-ca.key \
     -addext basicConstraints=CA:FALSE -addext 'subjectAltName=DNS:*.example.com,IP:10.0.0.5'
-  export SSL_CERT_FILE=$PWD/test-ca.pem
+  cat test-ca.pem >>/etc/ssl/certs/ca-certificates.crt
 }
 
 # The bucket `backups` at https://s3.example.com. The server checks no signatures.
@@ -199,10 +198,10 @@ reflink_disk() {
   mount --no-mtab -o loop /mnt/xfs.img /var/lib/mainstay
 }
 
-# Creates the user `ada` as the invitation's page does.
-accept_invitation() {
+# Creates the user $1 with the link that a command prints, as the page behind that link does.
+accept_link() {
   local token
-  token=$(field 'it["url"].partition("token=")[2]' member invite ada@example.org --role operator --project lab)
-  curl --fail-with-body --silent http://127.0.0.1:8420/api/v1/welcome \
-    --json "{\"token\": \"$token\", \"name\": \"ada\", \"password\": \"correct horse battery\"}"
+  token=$(field 'it["url"].partition("token=")[2]' "${@:2}")
+  curl --fail-with-body --silent --header 'X-Mainstay-CSRF: 1' http://127.0.0.1:8420/api/v1/welcome \
+    --json "{\"token\": \"$token\", \"name\": \"$1\", \"password\": \"correct horse battery\"}"
 }
