@@ -15,7 +15,7 @@ BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
 CLIENTS = ("psql ", "pg_dump ", "pg_restore ", "mariadb-dump ", "redis-cli ", "curl ")
 ASSIGNMENT = re.compile(r'([a-z]+)="(.*)"')
 # The parser checks the form of these placeholders. It takes the others as they are.
-SAMPLES = {"IP": "192.0.2.1", "LOCAL_IP": "192.0.2.2"}
+SAMPLES = {"IP": "192.0.2.1", "LOCAL_IP": "192.0.2.2", "N": "1", "NUMBER": "1", "URL": "https://example.com"}
 
 
 @dataclass(frozen=True)
