@@ -84,17 +84,16 @@ impl Walk<'_> {
                 let mut in_force = self.on_host(node, || client.settings())?;
                 let has_own_size = node["size"] != cluster["size"];
                 if node["role"] != "primary" {
-                    return self.settings.compare(&in_force, has_own_size, &self.settings.pending());
+                    return self.settings.compare(&in_force, has_own_size, None);
                 }
                 let shown = settings::shown(self.m);
                 self.settings.check_stored(&shown);
-                let waiting: Vec<&str> = shown.waiting.iter().map(|setting| setting.name.as_str()).collect();
                 // What the client cannot see is taken from Mainstay.
                 for parameter in &shown.parameters {
                     let reported = shown.in_force.get(&parameter.name).ok_or(format!("{} has no value in force", parameter.name))?;
                     in_force.entry(parameter.name.clone()).or_insert_with(|| reported.clone());
                 }
-                self.settings.compare(&in_force, has_own_size, &waiting)
+                self.settings.compare(&in_force, has_own_size, Some(&shown.waiting))
             });
         }
     }

@@ -4,7 +4,7 @@ use super::{Walk, deck::Deck};
 use crate::support::Mainstay;
 use mainstay_model::{
     amount::{duration, size, switch, write_duration, write_size},
-    engine::{Parameter, ParameterKind},
+    engine::{PRELOAD, Parameter, ParameterKind, WaitingSetting},
 };
 use rand::{rngs::StdRng, seq::IndexedRandom};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -63,8 +63,7 @@ impl Settings {
 
     fn note_change(&mut self, parameter: &Parameter, value: Option<String>) {
         let name = &parameter.name;
-        if parameter.needs_restart || name.contains('.') {
-            // The setting of an extension needs a restart if its library is not loaded.
+        if parameter.needs_restart || is_of_library(name) {
             self.pending.insert(name.clone());
         }
         if let Some(value) = value {
@@ -81,10 +80,18 @@ impl Settings {
         assert_eq!(shown.settings, self.stored, "the stored settings");
     }
 
-    /// Compares the values of one node. A node with a size of its own has other recommended values.
-    pub fn compare(&self, in_force: &BTreeMap<String, String>, has_own_size: bool, waiting: &[&str]) -> Result<(), String> {
+    /// Compares the values of one node. A node with a size of its own has other recommended values. Mainstay says what is `waiting` for a
+    /// restart only of the primary.
+    pub fn compare(
+        &self,
+        in_force: &BTreeMap<String, String>,
+        has_own_size: bool,
+        waiting: Option<&[WaitingSetting]>,
+    ) -> Result<(), String> {
         for Parameter { name, kind, default, .. } in &self.parameters {
-            let waits = self.pending.contains(name) && waiting.contains(&name.as_str());
+            let listed_as = if is_of_library(name) { PRELOAD } else { name };
+            let waits =
+                self.pending.contains(name) && waiting.is_none_or(|waiting| waiting.iter().any(|setting| setting.name == listed_as));
             let is_computed = !self.stored.contains_key(name) && COMPUTED_DEFAULTS.contains(&name.as_str());
             if waits || is_computed || has_own_size && !self.chosen.contains(name) {
                 continue;
@@ -96,10 +103,11 @@ impl Settings {
         }
         Ok(())
     }
+}
 
-    pub fn pending(&self) -> Vec<&str> {
-        self.pending.iter().map(String::as_str).collect()
-    }
+/// PostgreSQL loads and unloads the library of such a setting only when it starts.
+fn is_of_library(name: &str) -> bool {
+    name.contains('.')
 }
 
 pub fn set(walk: &mut Walk) -> Option<()> {
@@ -155,6 +163,8 @@ fn other_value(Parameter { name, kind, default, .. }: &Parameter, rng: &mut StdR
         if default > 0.0 { [default / 2.0, default * 2.0] } else { [instead, instead * 2.0] }.map(|value| value.clamp(min, max))
     };
     let mut values: Vec<String> = match kind {
+        // Twice the default is more than the limit of open files allows on many machines.
+        _ if name == "maxclients" => vec!["500".into()],
         ParameterKind::Integer { min, max, .. } => near(600.0, *min as f64, *max as f64).map(|n| (n as i64).to_string()).into(),
         ParameterKind::Decimal { min, max } => near(600.0, *min, *max).map(|n| n.to_string()).into(),
         ParameterKind::Size { min, max } => near(f64::from(1 << 28), *min as f64, *max as f64).map(|n| write_size(n as u64)).into(),
