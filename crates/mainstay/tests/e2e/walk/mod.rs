@@ -16,6 +16,7 @@ use crate::{
 use client::{Client, Engine, Writer};
 use commands::{COMMANDS, Command, Needs};
 use deck::Deck;
+use mainstay_model::amount::write_size;
 use model::Model;
 use rand::{SeedableRng, rngs::StdRng, seq::SliceRandom};
 use serde_json::Value;
@@ -92,6 +93,17 @@ fn engine_flags(engine: Engine) -> Option<Vec<String>> {
     }
 }
 
+/// Returns the plans that the machine can hold. All get less disk space than they have from the start, as tests often run in memory.
+fn offer_plans(m: &Mainstay) -> Vec<String> {
+    let section = |plan: &Value| {
+        let memory = write_size(plan["memory_bytes"].as_u64().unwrap());
+        format!("[{}]\ncpus = {}\nmemory = \"{memory}\"\ndisk = \"5GB\"\n", text(&plan["name"]), plan["cpus"])
+    };
+    let file: String = items(&m.cli(&["plan", "list"])).filter(|plan| plan["shared"] == false).map(section).collect();
+    std::fs::write(m.data().join("plans.toml"), file).unwrap();
+    items(&m.cli(&["plan", "list"])).filter(|plan| plan["unavailable"].is_null()).map(|plan| text(&plan["name"])).collect()
+}
+
 #[derive(Debug, Default)]
 struct Outcomes {
     succeeded: usize,
@@ -118,12 +130,11 @@ struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     fn start(m: &'a Mainstay, fleet: Option<&'a Fleet>, engine: Engine) -> Self {
+        let plans = offer_plans(m);
         let replicas = if fleet.is_some() { 2 } else { 1 };
         m.cli(&["cluster", "create", "shop", "--engine", engine.name(), "--plan", "small", "--replicas", &replicas.to_string()]);
         let client = Client { engine, login: m.credentials("shop") };
         client.create_table();
-        let plans = m.cli(&["plan", "list"]);
-        let plans: Vec<String> = items(&plans).filter(|plan| plan["unavailable"].is_null()).map(|plan| text(&plan["name"])).collect();
         let seed = mainstay_testkit::next_seed();
         let mut walk = Walk {
             m,

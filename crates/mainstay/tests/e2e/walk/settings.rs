@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// So many steps set every setting once.
 const BATCHES: usize = 4;
+/// A larger amount would not fit the disk space of the walk's plans.
+const MAX_BYTES: u64 = 4 << 30;
 /// Their defaults depend on other settings, or on the free disk space.
 const COMPUTED_DEFAULTS: [&str; 3] = ["wal_buffers", "temp_file_limit", "max_slot_wal_keep_size"];
 
@@ -167,7 +169,9 @@ fn other_value(Parameter { name, kind, default, .. }: &Parameter, rng: &mut StdR
         _ if name == "maxclients" => vec!["500".into()],
         ParameterKind::Integer { min, max, .. } => near(600.0, *min as f64, *max as f64).map(|n| (n as i64).to_string()).into(),
         ParameterKind::Decimal { min, max } => near(600.0, *min, *max).map(|n| n.to_string()).into(),
-        ParameterKind::Size { min, max } => near(f64::from(1 << 28), *min as f64, *max as f64).map(|n| write_size(n as u64)).into(),
+        ParameterKind::Size { min, max } => {
+            near(f64::from(1 << 28), *min as f64, *max.min(&MAX_BYTES) as f64).map(|n| write_size(n as u64)).into()
+        }
         ParameterKind::Duration { min, max } => near(600_000.0, *min as f64, *max as f64).map(|n| write_duration(n as u64)).into(),
         ParameterKind::Boolean => vec!["on".into(), "off".into()],
         ParameterKind::OneOf { values } => values.clone(),

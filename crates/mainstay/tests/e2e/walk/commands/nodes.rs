@@ -18,7 +18,7 @@ pub fn resize(walk: &mut Walk) -> Option<()> {
 
 pub fn resize_by_amounts(walk: &mut Walk) -> Option<()> {
     let memory = walk.pick(&["1GB", "1500MB", "3GB"]);
-    walk.run(&format!("cluster resize shop --cpus 1 --memory {memory} --disk 20GB"))?;
+    walk.run(&format!("cluster resize shop --cpus 1 --memory {memory} --disk 5GB"))?;
     walk.model.plan = Some("custom".into());
     walk.settings.note_resize(walk.m);
     Some(())
@@ -54,7 +54,7 @@ pub fn add_node(walk: &mut Walk) -> Option<()> {
     if walk.model.nodes == MAX_NODES {
         walk.first("remove node")?;
     }
-    let size = walk.pick(&["", "", "--cpus 1 --memory 1280MB --disk 20GB"]);
+    let size = walk.pick(&["", "", "--cpus 1 --memory 1280MB --disk 5GB"]);
     walk.run(&format!("node add shop {size}"))?;
     walk.model.nodes += 1;
     Some(())
