@@ -267,6 +267,8 @@ async fn log_goes_with_the_backup_it_goes_on_from_and_not_before() {
     let mut tx = desk.app.store.begin_write().await.unwrap();
     let mut old = store::log::parts(&mut tx, &shop.id).await.unwrap().remove(0);
     (old.id, old.snapshot, old.until) = (mainstay_model::BackupId::new(), "gone already".into(), Time(1));
+    // An upload that is still under way would move the time of a part of the present line.
+    old.line = "earlier".into();
     store::log::put_part(&mut tx, &old).await.unwrap();
     store::commit(tx).await.unwrap();
     assert_eq!((count().await, pitr::expire(&desk.app, &shop).await.unwrap(), count().await), (before + 1, 1, before));
