@@ -69,7 +69,7 @@ pub const MYSQL_FAMILY: [&str; 5] = [
     "CREATE FUNCTION tripwire(n int) RETURNS int DETERMINISTIC SQL SECURITY INVOKER
      RETURN (SELECT n UNION ALL SELECT n FROM DUAL WHERE CURRENT_USER() LIKE 'mainstay@%')",
     "CREATE TABLE wired (id int PRIMARY KEY, same int)",
-    "CREATE TRIGGER wired_trigger BEFORE INSERT ON wired FOR EACH ROW SET NEW.same = tripwire(NEW.id)",
+    "CREATE TRIGGER `wired_trigger` BEFORE INSERT ON `wired` FOR EACH ROW SET NEW.same = tripwire(NEW.id)",
     "INSERT INTO wired (id) VALUES (1), (2)",
     "CREATE SQL SECURITY INVOKER VIEW wired_view AS SELECT tripwire(id) AS id FROM wired",
 ];

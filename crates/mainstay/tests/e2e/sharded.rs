@@ -100,10 +100,13 @@ impl Follower {
         until("the cluster answers", || self.try_call(command).ok().filter(|reply| !reply.starts_with("-CLUSTERDOWN")))
     }
 
-    /// Sets so many keys in the slot of `tag`.
+    /// Sets so many keys in the slot of `tag`. A single script could take so long that a replica takes over.
     pub fn fill(&mut self, tag: &str, keys: u64) {
-        let script = "for n = 1, ARGV[1] do redis.call('SET', KEYS[1] .. n, n) end return 'filled'";
-        assert_eq!(self.call(&["EVAL", script, "1", &format!("{{{tag}}}"), &keys.to_string()]), "filled");
+        let script = "for n = tonumber(ARGV[1]), tonumber(ARGV[2]) do redis.call('SET', KEYS[1] .. n, n) end return 'filled'";
+        for first in (1..=keys).step_by(5000) {
+            let last = keys.min(first + 4999);
+            assert_eq!(self.call(&["EVAL", script, "1", &format!("{{{tag}}}"), &first.to_string(), &last.to_string()]), "filled");
+        }
     }
 
     #[track_caller]
