@@ -203,5 +203,5 @@ accept_link() {
   local token
   token=$(field 'it["url"].partition("token=")[2]' "${@:2}")
   curl --fail-with-body --silent --header 'X-Mainstay-CSRF: 1' http://127.0.0.1:8420/api/v1/welcome \
-    --json "{\"token\": \"$token\", \"name\": \"$1\", \"password\": \"correct horse battery\"}"
+    --json "{\"token\": \"$token\", \"name\": \"$1\", \"email\": \"$1@example.org\", \"password\": \"correct horse battery\"}"
 }
