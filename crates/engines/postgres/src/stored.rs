@@ -27,6 +27,7 @@ struct Wal {
     timeline: u32,
     /// Where a recovery begins, or joins this timeline.
     start: u64,
+    starts_at_checkpoint: bool,
 }
 
 pub(super) async fn read(node: &Node) -> Result<Stored> {
@@ -34,6 +35,9 @@ pub(super) async fn read(node: &Node) -> Result<Stored> {
     let role = if is_replica { NodeRole::Replica } else { NodeRole::Primary };
     let dir = node.paths.data.join("pg_wal");
     let wal = Wal::find(dir, &control_file(node).await?).ok_or_else(|| Error::integrity("the control file is not readable"))?;
+    if !is_replica && wal.lacks_checkpoint() {
+        return Ok(Stored { role, data: StoredData::Nothing });
+    }
     // `pg_waldump` would wait for a segment that is not there.
     let limit = wal.end_of_segments();
     let end = if limit > wal.start { readable(node, &wal.dir, wal.timeline, wal.start, limit).await? } else { wal.start };
@@ -51,6 +55,7 @@ impl Wal {
             segment_bytes: value("Bytes per WAL segment")?.parse().ok().filter(|bytes| *bytes >= PAGE)?,
             timeline: value("Latest checkpoint's TimeLineID")?.parse().ok()?,
             start: parse_lsn(value("Latest checkpoint's REDO location")?)?,
+            starts_at_checkpoint: true,
         };
         // The control file learns of a promotion only with the next checkpoint.
         let names = files::read_dir(&wal.dir).into_iter().flatten().flatten().filter_map(|entry| entry.file_name().into_string().ok());
@@ -59,6 +64,7 @@ impl Wal {
             let history = files::read_to_string(wal.dir.join(format!("{newest:08X}{HISTORY}"))).ok()?;
             wal.start = history.lines().rev().find_map(|line| parse_lsn(line.split('\t').nth(1)?))?;
             wal.timeline = newest;
+            wal.starts_at_checkpoint = false;
         }
         Some(wal)
     }
@@ -73,6 +79,11 @@ impl Wal {
     /// A segment that waits to be used again has pages of earlier places.
     fn is_written(&self, page: u64) -> bool {
         self.bytes(page + 8).map(u64::from_ne_bytes) == Some(page)
+    }
+
+    /// The server does not start without the first record after its last checkpoint began.
+    fn lacks_checkpoint(&self) -> bool {
+        self.starts_at_checkpoint && self.bytes(self.content_from(self.start)) == Some([0; 4])
     }
 
     fn end_of_segments(&self) -> u64 {

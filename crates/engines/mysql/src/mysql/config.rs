@@ -7,10 +7,10 @@ use super::{
 };
 use crate::{
     config::{administrator_file, certificate, main_file, slow_log, written},
-    disk_limits,
     names::socket,
     parameters::{Line, chosen},
     role::file as role_file,
+    start_limits,
     tools::{base_dir, environment},
 };
 use mainstay_drivers::{
@@ -123,7 +123,7 @@ fn served_lines(node: &Node) -> Vec<Line> {
         lines.extend([("innodb_buffer_pool_instances", "1".into()), ("innodb_buffer_pool_chunk_size", size.clone())]);
     }
     lines.extend(chosen.into_iter().filter_map(|line| crate::zone_setting::for_file(node, line)));
-    lines.extend(disk_limits::lines(node));
+    lines.extend(start_limits::lines(node));
     lines.extend(group_config::lines(node));
     lines
 }
