@@ -92,8 +92,10 @@ impl DiskLimits for Postgres {
 
 /// A slot beyond its limit can be saved until the next checkpoint.
 async fn refuse_to_lose_slots(session: &Session, node: &Node) -> Result<()> {
-    const UNRESERVED: &str = "SELECT slot_name::text FROM pg_replication_slots WHERE wal_status = 'unreserved' ORDER BY 1";
-    let rows = session.query(UNRESERVED, &[]).await.map_err(sql("reading the replication slots"))?;
+    // Version 17 can still call such a slot `reserved`.
+    const AT_RISK: &str =
+        "SELECT slot_name::text FROM pg_replication_slots WHERE wal_status = 'unreserved' OR safe_wal_size < 0 ORDER BY 1";
+    let rows = session.query(AT_RISK, &[]).await.map_err(sql("reading the replication slots"))?;
     let slots: Vec<String> = first_column(&rows)?;
     if slots.is_empty() {
         return Ok(());
