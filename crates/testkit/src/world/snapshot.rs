@@ -59,6 +59,8 @@ impl World {
     /// too: that it was tried stays known, and [`World::faults`] looks at them.
     pub async fn snapshot(&self, without: &BTreeSet<BackupId>) -> Result<String> {
         let rows = self.all_rows().await?;
+        // An operation that was undone may have archived more WAL. Only parts without a row are shown.
+        let without: &BTreeSet<BackupId> = &without.iter().chain(&rows.log_parts).cloned().collect();
         let mut text = String::new();
         // Writing to a string does not fail.
         let _ = write_rows(&mut text, &rows, without);
