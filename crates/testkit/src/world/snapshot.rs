@@ -81,7 +81,9 @@ impl World {
             writeln!(text, "database {path} {}", without_clients(says))?;
         }
         let sockets = outside.directories.iter().filter(|d| d.starts_with("s/")).count();
-        for path in outside.directories.iter().filter(|d| !d.starts_with("s/")) {
+        // A step that is repeated may fetch one more segment into a WAL buffer. The buffer's own directory is shown.
+        let is_segment = |path: &str| path.strip_prefix("data/logs/").is_some_and(|inside| inside.contains('/'));
+        for path in outside.directories.iter().filter(|d| !d.starts_with("s/") && !is_segment(d)) {
             writeln!(text, "path {path}")?;
         }
         writeln!(text, "{sockets} socket directories")?;
