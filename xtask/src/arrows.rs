@@ -16,6 +16,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("builds", &["drivers", "model"]),
         ("runtimes", &["drivers", "model"]),
         ("logins", &["model"]),
+        ("identity", &["model"]),
         ("storages", &["checksums", "drivers", "logins", "model"]),
         ("providers", &["drivers", "logins", "model"]),
         ("notifiers", &["drivers", "model"]),
@@ -26,10 +27,10 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("gateway", &["drivers", "model"]),
         ("coordination", &["model"]),
         ("agent", &["builds", "coordination", "drivers", "rpc", "gateway", "model"]),
-        ("control", &["store", "operations", "rpc", "drivers", "model"]),
+        ("control", &["identity", "store", "operations", "rpc", "drivers", "model"]),
         ("api-types", &["model"]),
         ("client", &["api-types", "model"]),
-        ("api", &["control", "api-types", "store", "operations", "rpc", "drivers", "model"]),
+        ("api", &["control", "identity", "api-types", "store", "operations", "rpc", "drivers", "model"]),
         (
             "mainstay",
             &[
@@ -40,6 +41,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
                 "runtimes",
                 "storages",
                 "notifiers",
+                "identity",
                 "providers",
                 "operations",
                 "store",

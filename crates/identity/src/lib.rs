@@ -1,0 +1,1 @@
+//! How people prove who they are, and how Mainstay proves its name to them.
