@@ -107,6 +107,7 @@ pub async fn free(app: &App, cluster: &Cluster, with_replaced_data: bool, confir
     }
     let freed = before.saturating_sub(total_bytes(app, &topology, &hosts).await?);
     match failures.into_iter().next() {
+        Some(e) if freed == 0 => Err(e),
         Some(e) => Err(e.context(format!("{} were freed, but a log stays", mainstay_model::amount::about(freed)))),
         None => Ok(freed),
     }
