@@ -33,7 +33,8 @@ pub async fn connect(
     let (mut kinds, mut others) = (Config::default().preferred.key.to_vec(), vec![]);
     kinds.sort_by_key(|kind| !first.as_ref().is_some_and(|first| is_kind(kind, first)));
     while !kinds.is_empty() && (wanted.is_some() || others.is_empty()) {
-        let mut config = Config { keepalive_interval, ..Config::default() };
+        let mut config = Config::default();
+        config.keepalive_interval = keepalive_interval;
         config.preferred.key = kinds.clone().into();
         let stream = TcpStream::connect(to).await.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
         let shown = Arc::new(Mutex::new(None));

@@ -62,7 +62,10 @@ impl Handler for Front {
 }
 
 async fn front(key: PrivateKey, asks: bool) -> u16 {
-    let config = Arc::new(Config { keys: vec![key], auth_rejection_time: Duration::from_millis(10), ..Config::default() });
+    let mut config = Config::default();
+    config.keys = vec![key];
+    config.auth_rejection_time = Duration::from_millis(10);
+    let config = Arc::new(config);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
