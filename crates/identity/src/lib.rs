@@ -1,1 +1,3 @@
 //! How people prove who they are, and how Mainstay proves its name to them.
+
+pub mod acme;
