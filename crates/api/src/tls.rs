@@ -16,6 +16,8 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 const HANDSHAKE: Duration = Duration::from_secs(10);
 const AT_ONCE: usize = 256;
+/// The ALPN protocol with which a CA checks the name. Such a connection ends with its handshake (RFC 8737).
+const ACME_CHALLENGE: &[u8] = b"acme-tls/1";
 
 pub struct Tls {
     incoming: mpsc::Receiver<(TlsStream<TcpStream>, SocketAddr)>,
@@ -47,6 +49,7 @@ async fn accept(mut listener: TcpListener, acceptor: TlsAcceptor, ready: mpsc::S
         let (acceptor, ready) = (acceptor.clone(), ready.clone());
         tokio::spawn(async move {
             match tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
+                Ok(Ok(stream)) if stream.get_ref().1.alpn_protocol() == Some(ACME_CHALLENGE) => {}
                 Ok(Ok(stream)) => drop(ready.send((stream, peer)).await),
                 Ok(Err(e)) => tracing::debug!("{peer} made no TLS connection: {e}"),
                 Err(_) => tracing::debug!("{peer} made no TLS connection in time"),

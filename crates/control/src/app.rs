@@ -16,7 +16,7 @@ pub mod task_results;
 pub mod terminals;
 pub mod write_queue;
 
-use crate::plan::monitoring::certificate;
+use crate::plan::monitoring::{certificate, public_certificate::PublicCertificate};
 use dry_run_guard::Guarded;
 use latest::Latest;
 use mainstay_drivers::{
@@ -192,6 +192,8 @@ pub struct App {
     pub slots: Latest<ClusterId, Vec<ReplicationSlot>>,
     /// When stuck operations were last continued without a user. Two tasks do that.
     pub(crate) resumed_at: Latest<OperationId, Time>,
+    /// Set only with `--acme`.
+    pub(crate) public_certificate: Mutex<Option<PublicCertificate>>,
     pub disks: disks::Disks,
     pub machines: machine::Machines,
     pub measures: measures::Measures,
@@ -285,6 +287,7 @@ impl App {
             limit_problems: Latest::new(),
             slots: Latest::new(),
             resumed_at: Latest::new(),
+            public_certificate: Default::default(),
             disks: Default::default(),
             machines: Default::default(),
             measures: Default::default(),

@@ -59,6 +59,8 @@ pub enum AlertKind {
     ReplicationLag,
     /// Mainstay's TLS certificate expires soon or has expired.
     CertificateExpiring,
+    /// The public certificate of `mainstay up --acme` could not be ordered or renewed.
+    CertificateOrderFailed,
     /// The latest backup is dated in the future, so that no new backup can be made.
     ClockBehind,
     /// The agent of a host does not answer.
@@ -136,6 +138,7 @@ impl AlertKind {
             AlertKind::MemoryHigh => "memory_high",
             AlertKind::ReplicationLag => "replication_lag",
             AlertKind::CertificateExpiring => "certificate_expiring",
+            AlertKind::CertificateOrderFailed => "certificate_order_failed",
             AlertKind::ClockBehind => "clock_behind",
             AlertKind::HostUnreachable => "host_unreachable",
             AlertKind::EtcdUnwell => "etcd_unwell",

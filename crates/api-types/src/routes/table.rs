@@ -377,6 +377,9 @@ macro_rules! with_routes { ($callback:ident) => { $callback! {
         recover_cluster() with Recover -> operation(RestoredToNew): Post "/recoveries",
             "Recover a cluster with a recovery key", OWNER dry => recover;
     }
+    "system" in acme {
+        show_acme() -> reply<Acme>: Get "/system/acme", "Show the state of the public certificate", VIEWER => show;
+    }
     "system" in recovery {
         list_control_plane_backups() -> reply<ControlPlaneBackups>: Get "/system/backups",
             "List backups of Mainstay's own data", ADMINISTRATOR => copies;

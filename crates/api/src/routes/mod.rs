@@ -1,5 +1,6 @@
 //! The handlers of the routes, with one file per object type. [`all`] binds them to the rows of the table in `api-types`.
 
+mod acme;
 pub mod alerts;
 pub mod answers;
 pub mod assertions;

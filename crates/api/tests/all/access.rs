@@ -139,6 +139,7 @@ fn the_table_says_what_was_agreed() {
         ),
         (Need::Open, "signIn lookAtLink acceptLink"),
         (Need::Administrator, "listUsers showUser patchUser deleteUser createPasswordLink createFirstLink createProject addMember"),
+        (Need::Role(Role::Viewer), "showAcme"),
         (Need::Administrator, "verifyAudit listControlPlaneBackups backUpControlPlane"),
     ];
     for (expected, ids) in agreed {

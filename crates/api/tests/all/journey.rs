@@ -62,6 +62,7 @@ async fn looks(s: &Served, cluster: &Value) {
     let login = s.get("/clusters/shop/credentials").await;
     let (secret, rest) = (login["password"].as_str().unwrap().to_string(), login["url"].as_str().unwrap().split_once("://").unwrap().1);
     assert_eq!(login["tls_url"], format!("tls://{rest}"));
+    assert_eq!(s.get("/system/acme").await, json!({ "certificate": null }));
     let ca = s.send("GET", "/ca-certificate", Some(&viewer), None, &[]).await;
     assert!(ca.headers()["content-disposition"].to_str().unwrap().contains("ca.pem") && ca.text().await.unwrap().starts_with("-----BEGIN"));
     for path in

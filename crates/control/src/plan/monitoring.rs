@@ -10,5 +10,6 @@ pub mod health;
 pub mod metrics;
 pub mod node_limits;
 pub mod notices;
+pub mod public_certificate;
 pub mod transactions;
 pub mod usage_alerts;

@@ -5,4 +5,5 @@ pub mod alerts;
 pub mod inspect;
 pub mod metrics;
 pub mod notifiers;
+pub mod public_certificate;
 pub mod thresholds;

@@ -79,6 +79,13 @@ export const coordinationQuery = (project: string) =>
     refetchInterval: 3000,
   });
 
+export const acmeQuery = (project: string) =>
+  queryOptions({
+    queryKey: keys.one(project, 'system', 'acme'),
+    queryFn: () => ask(api.GET('/api/v1/system/acme', { params: { query: { project } } })),
+    refetchInterval: 15_000,
+  });
+
 export function useRebuildCoordination(project: string) {
   const client = useQueryClient();
   return useMutation({

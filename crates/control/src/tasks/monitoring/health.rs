@@ -13,7 +13,7 @@ use crate::{
     },
     requests::{
         hosts::{coordination, disks},
-        monitoring::{activity, thresholds::AllThresholds},
+        monitoring::{activity, public_certificate, thresholds::AllThresholds},
     },
     state::{clusters::topology::census, hosts, monitoring::alerts, nodes::leaders, people::projects},
 };
@@ -66,7 +66,7 @@ async fn check(app: &App, memory: &mut Memory) -> Result<()> {
         &usage_alerts::KINDS,
         &node_limits::KINDS,
         &transactions::KINDS,
-        &[AlertKind::CertificateExpiring, AlertKind::EtcdUnwell, AlertKind::WritesBlocked],
+        &[AlertKind::CertificateExpiring, AlertKind::CertificateOrderFailed, AlertKind::EtcdUnwell, AlertKind::WritesBlocked],
         &[AlertKind::CollationChanged, AlertKind::SingleCopy],
     ]
     .concat();
@@ -134,6 +134,7 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert], 
     pending.forget(now);
     let days = thresholds.holding(&project, None).value(Threshold::CertificateDays);
     all.extend(app.options.certificate.as_ref().and_then(|c| certificate::expiring(c, &project, days, now)));
+    all.extend(public_certificate::show(app).and_then(|public| public.condition(&project, now)));
     Ok(all)
 }
 

@@ -15,6 +15,7 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { CardsSkeleton } from '~/shared/ui/Skeletons';
 import { hostsQuery } from '../queries';
 import { AddHostDialog } from './AddHostDialog';
+import { CertificateCard } from './CertificateCard';
 import { CoordinationCard } from './CoordinationCard';
 import { DrainHostDialog } from './DrainHostDialog';
 import { EditHostDialog } from './EditHostDialog';
@@ -59,6 +60,7 @@ export function HostsPage() {
               </Sentence>
             ) : null}
             {items.length > 1 ? <CoordinationCard project={project} /> : null}
+            <CertificateCard project={project} />
             <div className={classes.cards}>
               {items.map((host) => (
                 <HostCard key={host.id} project={project} host={host} hosts={items} onAsk={(what) => setAsked({ what, host })} />
