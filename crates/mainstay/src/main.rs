@@ -141,6 +141,7 @@ fn alone(common: &Common, command: &str) -> Outcome<()> {
 }
 
 fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Config, Error> {
+    let acme = process::acme::settings(&a)?;
     Ok(up::Config {
         data_dir: a.data_dir.or(data_dir).unwrap_or_else(data_dir::default_path),
         listen: a.listen,
@@ -157,6 +158,7 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Con
         catalogue: up::catalogue(&a.source)?,
         public_url: a.public_url,
         tls: a.tls_cert.zip(a.tls_key),
+        acme,
         copy_again_after: a.copy_again_after,
         storage_roots: named_dirs(&a.storage_roots),
         machine_timeout: a.testing.machine_timeout,

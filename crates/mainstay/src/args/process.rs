@@ -26,6 +26,27 @@ pub struct EtcdFlags {
 }
 
 #[derive(Debug, Args)]
+pub struct AcmeFlags {
+    /// Get a certificate for the name in --public-url from Let's Encrypt, and renew it; this accepts the CA's terms of service
+    ///
+    /// The CA must reach this machine under that name: on port 443 if --public-url has no other port, otherwise on port 80.
+    #[arg(long, conflicts_with_all = ["tls_cert", "tls_key"])]
+    pub acme: bool,
+    /// URL of the ACME directory of another CA
+    #[arg(long, value_name = "URL", requires = "acme")]
+    pub acme_directory: Option<String>,
+    /// PEM file with the CA certificates for verifying the HTTPS server of --acme-directory [default: those of the system]
+    #[arg(long, value_name = "FILE", requires = "acme_directory")]
+    pub acme_directory_ca: Option<PathBuf>,
+    /// E-mail address at which the CA can contact you
+    #[arg(long, value_name = "ADDRESS", requires = "acme")]
+    pub acme_email: Option<String>,
+    /// Answer the CA's challenge with HTTP on this port, to which port 80 is forwarded [default: 80, or none if --public-url has port 443]
+    #[arg(long, value_name = "PORT", requires = "acme", value_parser = clap::value_parser!(u16).range(1..))]
+    pub acme_http_port: Option<u16>,
+}
+
+#[derive(Debug, Args)]
 #[command(after_help = "\
 Databases and their endpoints keep running when Mainstay stops; `mainstay down --engines` stops them too.
 
@@ -35,7 +56,8 @@ Examples:
   mainstay up --endpoint-address 10.0.0.5       clients on other machines can connect to the clusters
   mainstay up --host-address 10.0.0.5           other machines can be added as hosts
   mainstay up --listen 10.0.0.5:8420            HTTPS, with a certificate from Mainstay's own CA
-  mainstay up --listen 10.0.0.5:8420 --tls-cert full.pem --tls-key key.pem")]
+  mainstay up --listen 10.0.0.5:8420 --tls-cert full.pem --tls-key key.pem
+  mainstay up --listen 0.0.0.0:443 --public-url https://db.example.com --acme")]
 pub struct Up {
     /// Data directory [default: $XDG_DATA_HOME/mainstay, or /var/lib/mainstay for root]
     #[arg(long, value_name = "DIR")]
@@ -95,6 +117,8 @@ pub struct Up {
     /// PEM file with the private key of the certificate
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
+    #[command(flatten)]
+    pub acme: AcmeFlags,
     /// Delay before retrying a failed backup copy, such as 10m; the delay is multiplied by 4 after each retry
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = delay)]
     pub copy_again_after: u32,

@@ -2,10 +2,11 @@
 
 use crate::{
     exit::{Exit, Outcome},
-    output::{Row, Show, grid},
+    output::{Row, Show, cell, grid},
     session::Session,
 };
-use mainstay_api_types::{Alert, Cluster, Operation, routes};
+use mainstay_api_types::{Alert, Cluster, Operation, PublicCertificate, routes};
+use mainstay_model::OptionalExtension;
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -14,6 +15,8 @@ struct Overview {
     alerts: Vec<Alert>,
     /// Those under way, and those that wait for a decision.
     operations: Vec<Operation>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    public_certificate: Option<PublicCertificate>,
 }
 
 pub async fn run(s: &Session) -> Outcome {
@@ -23,7 +26,10 @@ pub async fn run(s: &Session) -> Outcome {
     for status in ["stuck", "unwinding", "running", "queued"] {
         operations.extend(s.list(routes::list_operations().with_query(&[("status", status)])).await?);
     }
-    s.show(&Overview { clusters, alerts, operations })?;
+    // An older server does not have this route.
+    let acme = s.heard(s.client.send(&routes::show_acme()).await.optional())?;
+    let public_certificate = acme.and_then(|acme| acme.certificate);
+    s.show(&Overview { clusters, alerts, operations, public_certificate })?;
     Ok(Exit::Done)
 }
 
@@ -34,6 +40,8 @@ fn part<T: Row>(rows: &[T]) -> String {
 impl Show for Overview {
     fn people(&self) -> String {
         let operations = if self.operations.is_empty() { "no operations in progress".into() } else { part(&self.operations) };
-        [part(&self.clusters), part(&self.alerts), operations].join("\n\n")
+        let mut parts = vec![part(&self.clusters), part(&self.alerts), operations];
+        parts.extend(self.public_certificate.as_ref().map(|certificate| cell(&certificate.sentence)));
+        parts.join("\n\n")
     }
 }

@@ -1,5 +1,6 @@
 //! The processes: `up` (control plane and agent in one), `agent run` on other hosts, `gateway`, and `down`, which ends them.
 
+pub mod acme;
 pub mod data_dir;
 pub mod down;
 pub mod external_etcd;

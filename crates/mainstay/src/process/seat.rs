@@ -35,6 +35,9 @@ pub struct Shared {
     origin_dir: (PathBuf, String),
     listen: SocketAddr,
     public_url: Option<String>,
+    /// Each host that leads orders its own certificate.
+    #[serde(default)]
+    acme: Option<mainstay_identity::acme::Settings>,
     has_endpoint_address: bool,
     #[serde(default)]
     shared_address: mainstay_model::fleet::SharedAddress,
@@ -109,6 +112,7 @@ impl Seat {
             origin_dir,
             listen,
             public_url,
+            acme: config.acme.clone(),
             has_endpoint_address,
             shared_address: config.shared_address.clone(),
             log_spool_bytes,
@@ -149,6 +153,7 @@ impl Seat {
             endpoint_address: shared.has_endpoint_address.then_some(address),
             shared_address,
             public_url,
+            acme: shared.acme.filter(|_| own.tls.is_none()),
             log_spool_bytes,
             copy_again_after,
             storage_roots,

@@ -3,9 +3,11 @@
 //!
 //! The CA is made once and lies in the data directory; what it signs is made anew at each start, for
 //! the names the server has then. A browser has to be told once to trust the CA, by its fingerprint.
+//! With `--acme`, clients that ask for the public name get the public certificate instead.
 
 use super::up::{self, Config};
 use mainstay_gateway::{Authority, TlsNotes};
+use mainstay_identity::acme::{CHALLENGE_PROTOCOL, Certificates};
 use mainstay_model::{Error, Result, Time, route::ClientTls};
 use rustls::{
     ServerConfig,
@@ -28,22 +30,34 @@ pub struct Served {
     pub until: Time,
     /// The own CA, where it is one of those: its file and its fingerprint.
     pub own: Option<(PathBuf, String)>,
+    /// Takes the public certificate, with `--acme`.
+    pub acme: Option<Arc<Certificates>>,
 }
 
-/// `None` where plain HTTP is served: on loopback, and only where no certificate was given.
+/// `None` where plain HTTP is served: on loopback, and only where no certificate was given or is ordered.
 pub fn prepare(config: &Config, data_dir: &Path, host_name: &str) -> Result<Option<Served>> {
     if let Some((cert, key)) = &config.tls {
         let (chain, key) = mainstay_gateway::read_certificate(cert, key)?;
-        return Ok(Some(Served { until: first_end(&chain)?, config: server(chain, key)?, own: None }));
+        return Ok(Some(Served { until: first_end(&chain)?, config: Arc::new(server(chain, key)?), own: None, acme: None }));
     }
-    if config.listen.ip().is_loopback() {
+    if config.listen.ip().is_loopback() && config.acme.is_none() {
         return Ok(None);
     }
     let dir = authority_dir(data_dir);
     let ca = Authority::open(&dir, up::now())?;
     let signed = ca.sign(names(config, host_name), DAYS, up::now())?;
     let own = Some((Authority::certificate_file(&dir), fingerprint(ca.certificate())));
-    Ok(Some(Served { until: first_end(&signed.chain)?, config: server(signed.chain, signed.key)?, own }))
+    let until = first_end(&signed.chain)?;
+    let mut https = server(signed.chain, signed.key)?;
+    let acme = config.acme.as_ref().map(|settings| add_public_name(&mut https, &settings.name));
+    Ok(Some(Served { until, config: Arc::new(https), own, acme }))
+}
+
+fn add_public_name(https: &mut ServerConfig, name: &str) -> Arc<Certificates> {
+    let certificates = Arc::new(Certificates::new(name.into(), https.cert_resolver.clone(), up::now));
+    https.cert_resolver = certificates.clone();
+    https.alpn_protocols.push(CHALLENGE_PROTOCOL.to_vec());
+    certificates
 }
 
 /// Where the CA is.
@@ -84,10 +98,10 @@ fn first_end(chain: &[CertificateDer<'_>]) -> Result<Time> {
     ends.into_iter().min().ok_or_else(|| Error::invalid("tls_cert", "the file holds no certificate"))
 }
 
-fn server(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<Arc<ServerConfig>> {
+fn server(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<ServerConfig> {
     let mut config = mainstay_gateway::server_config(chain, key)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(Arc::new(config))
+    Ok(config)
 }
 
 /// Pairs of hexadecimal digits, as browsers show it.

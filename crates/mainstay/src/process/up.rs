@@ -2,7 +2,7 @@
 //! reached through it, as one on another host would be.
 
 use super::{
-    data_dir, finish, gateway, network, orphans,
+    acme, data_dir, finish, gateway, network, orphans,
     seat::{BothKeys, Seat},
     tls,
 };
@@ -58,6 +58,7 @@ pub struct Config {
     pub public_url: Option<String>,
     /// Certificate and key, where HTTPS is served with one's own.
     pub tls: Option<(PathBuf, PathBuf)>,
+    pub acme: Option<mainstay_identity::acme::Settings>,
     pub copy_again_after: u32,
     /// Below these a project's owner may add storages.
     pub storage_roots: Vec<PathBuf>,
@@ -85,6 +86,7 @@ impl Config {
             catalogue: catalogue(&Source::default()).unwrap_or_default(),
             public_url: None,
             tls: None,
+            acme: None,
             copy_again_after: 600,
             storage_roots: vec![],
             lease_ms: None,
@@ -126,6 +128,7 @@ pub struct Ready<'a> {
     pub data_dir: &'a Path,
     /// Of the CA that has signed its certificate, where that is its own.
     pub fingerprint: Option<&'a str>,
+    pub has_acme: bool,
     /// The link for the first administrator, if there is no user yet.
     pub first_link: Option<Secret>,
 }
@@ -178,6 +181,7 @@ async fn serve_as(
     network::open(app.clone(), agent.agent.clone(), data_dir.clone(), shutdown.clone()).await?;
     let runner = app.runner.start(shutdown.clone()).await;
     let fatal = stop_without_data(&app, lock.lost(&data_dir), &shutdown);
+    acme::start(&app, &config, tls.as_ref(), &data_dir, &shutdown);
     tasks::start(&app, config.tasks.clone(), &shutdown)?;
     write_token(&app, &data_dir).await?;
     let address = listener.local_addr()?;
@@ -186,7 +190,7 @@ async fn serve_as(
     record_address(&data_dir, &url, authority.map(PathBuf::as_path))?;
     let first_link = people::ensure_first_link(&app).await?;
     let base = config.public_url.clone().unwrap_or(url);
-    ready(Ready { address, url: base, data_dir: &data_dir, fingerprint, first_link });
+    ready(Ready { address, url: base, data_dir: &data_dir, fingerprint, has_acme: config.acme.is_some(), first_link });
     if config.endpoint_address.is_some() {
         for cluster in clusters::elsewhere(&app).await? {
             note(format!(
@@ -444,11 +448,13 @@ fn record_address(data_dir: &Path, url: &str, authority: Option<&Path>) -> Resul
 const RUNNING: &str = "Mainstay is running at";
 
 fn announce(ready: Ready<'_>) {
-    let Ready { url, data_dir, fingerprint, first_link, .. } = ready;
+    let Ready { url, data_dir, fingerprint, has_acme, first_link, .. } = ready;
     let mut lines = vec![format!("{RUNNING} {url} (data directory: {0}, administrator token: {0}/admin.token)", data_dir.display())];
+    let certificate =
+        if has_acme { "`mainstay status` shows the public certificate. Without it, the certificate" } else { "The certificate" };
     lines.extend(fingerprint.map(|print| {
         format!(
-            "The certificate is signed by Mainstay's own CA, {}/tls/ca.pem. Before you trust it, compare the SHA-256 fingerprint: {print}",
+            "{certificate} is signed by Mainstay's own CA, {}/tls/ca.pem. Before you trust it, compare the SHA-256 fingerprint: {print}",
             data_dir.display()
         )
     }));
