@@ -40,6 +40,9 @@ fn wrong_usage_is_2_and_says_so_on_standard_error() {
         "restore run bk --to a --new b",
         "token create abc --role king",
         "up --listen nonsense",
+        "up --acme-directory https://127.0.0.1:1/dir",
+        "up --acme --acme-directory https://127.0.0.1:1/dir",
+        "up --acme --acme-directory https://127.0.0.1:1/dir --public-url https://db.test --tls-cert a.pem --tls-key b.pem",
         "--server http://127.0.0.1:1 up",
         "server",
     ];

@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests play the part of a person at a terminal")]
 
 mod access;
+mod acme;
 mod archive_cost;
 mod attached;
 mod background;
@@ -42,6 +43,7 @@ mod notices;
 mod object_lock;
 mod one_address;
 mod orphans;
+mod pebble;
 mod pitr;
 mod places;
 mod plans;
