@@ -60,7 +60,7 @@ impl Outgoing {
         Ok(addresses)
     }
 
-    /// Refuses an address that nothing may be sent to.
+    /// Refuses an address that nothing may be sent to. It decides for storages, notification channels, migrations and providers alike.
     pub fn judge(&self, field: &str, address: SocketAddr) -> Result<()> {
         let ip = plain(address.ip());
         let why = if is_link_local(ip) || METADATA.contains(&ip) {
@@ -155,7 +155,9 @@ mod tests {
             "[::ffff:169.254.169.254]:80",
             "[64:ff9b::a9fe:a9fe]:80",
             "100.100.100.200:80",
+            "[64:ff9b::6464:64c8]:80",
             "192.0.0.192:80",
+            "[::ffff:192.0.0.192]:80",
             "0.0.0.0:25",
             "[::]:25",
             "[::ffff:0.0.0.0]:25",

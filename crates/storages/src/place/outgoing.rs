@@ -1,28 +1,17 @@
 //! Addresses that no storage may lie at: link-local ones, where clouds keep the credentials of the machine.
 //! Checked where the connection is made, so that a name cannot change its meaning in between.
 
+use mainstay_drivers::outgoing::Outgoing;
 use mainstay_model::{Error, ErrorCode, Result};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-
-/// Where clouds have their metadata in spite of it being no link.
-const METADATA: [IpAddr; 3] = [
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0x0ec2, 0, 0, 0, 0, 0, 0x0254)),
-    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
-    IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
-];
+use std::net::{IpAddr, SocketAddr};
 
 pub fn admit(address: IpAddr) -> Result<()> {
-    let address = address.to_canonical();
-    let odd = match address {
-        IpAddr::V4(v4) => v4.is_link_local() || v4.is_unspecified() || v4.is_broadcast() || v4.is_multicast(),
-        IpAddr::V6(v6) => v6.is_unicast_link_local() || v6.is_unspecified() || v6.is_multicast(),
-    };
-    match odd || METADATA.contains(&address) {
-        false => Ok(()),
-        true => Err(Error::forbidden(format!("{address} is not allowed as a storage address (link-local, metadata or invalid)"))
-            .with_code(ErrorCode::AddressRefused)),
-    }
+    // The port matters only for Mainstay's own addresses, which the control plane checks.
+    Outgoing::default().judge("host", SocketAddr::new(address, 0)).map_err(|_| {
+        Error::forbidden(format!("{address} is not allowed as a storage address (link-local, metadata or invalid)"))
+            .with_code(ErrorCode::AddressRefused)
+    })
 }
 
 /// The system's resolver, with the forbidden addresses left out.
@@ -57,16 +46,6 @@ fn admitted(host: &str, all: &[SocketAddr]) -> Result<Vec<SocketAddr>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn metadata_is_out_of_reach_and_private_networks_are_not() {
-        for bad in ["169.254.169.254", "fe80::1", "::ffff:169.254.169.254", "fd00:ec2::254", "0.0.0.0", "::"] {
-            assert!(admit(bad.parse().unwrap()).is_err(), "{bad}");
-        }
-        for good in ["127.0.0.1", "10.0.0.1", "192.168.1.1", "8.8.8.8", "::1", "fd12::1"] {
-            assert!(admit(good.parse().unwrap()).is_ok(), "{good}");
-        }
-    }
 
     #[test]
     fn only_the_good_addresses_of_a_host_are_left() {

@@ -1,12 +1,11 @@
 //! Validates the address and credentials of a storage. Errors name the field.
 
-use mainstay_drivers::storage::{BorgPlace, PASSWORD, Place, S3Place, SftpPlace};
-use mainstay_model::{Error, ErrorCode, Result, Secret, error::shown, host};
-use std::{
-    net::{IpAddr, SocketAddr},
-    path::Path,
-    time::Duration,
+use mainstay_drivers::{
+    outgoing::Outgoing,
+    storage::{BorgPlace, PASSWORD, Place, S3Place, SftpPlace},
 };
+use mainstay_model::{Error, Result, Secret, error::shown, host};
+use std::{net::SocketAddr, path::Path, time::Duration};
 
 const RESOLVE: Duration = Duration::from_secs(5);
 
@@ -222,29 +221,11 @@ pub async fn not_ourselves(place: &Place, own: &[SocketAddr]) -> Result<()> {
     let found = tokio::time::timeout(RESOLVE, tokio::net::lookup_host((host.as_str(), port))).await;
     // If a name has no address, the check of the storage gives a better error.
     let Ok(Ok(found)) = found else { return Ok(()) };
+    let outgoing = Outgoing::new(own.to_vec());
     for address in found {
-        refusal(address, own).map_err(|why| {
-            let message = format!("{} cannot be used as a storage address: {why}; choose another address", shown(&host));
-            Error::invalid(field(place), message).with_code(ErrorCode::AddressBlocked)
-        })?;
+        outgoing.judge(field(place), address).map_err(|e| e.context(format!("{} cannot be used as a storage address", shown(&host))))?;
     }
     Ok(())
-}
-
-/// Why a storage cannot be at this address.
-fn refusal(address: SocketAddr, own: &[SocketAddr]) -> std::result::Result<(), &'static str> {
-    let ip = address.ip().to_canonical();
-    if own.iter().any(|o| o.port() == address.port() && (o.ip() == ip || o.ip().is_unspecified())) {
-        return Err("Mainstay itself uses this address");
-    }
-    if is_link_local(ip) { Err("it is a link-local or metadata address") } else { Ok(()) }
-}
-
-fn is_link_local(ip: IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(v4) => v4.is_link_local(),
-        IpAddr::V6(v6) => v6.is_unicast_link_local(),
-    }
 }
 
 #[cfg(test)]
@@ -329,18 +310,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn our_own_ports_and_metadata_are_refused() {
+    async fn our_own_ports_are_refused() {
         let own = ["127.0.0.1:8420".parse().unwrap()];
-        for (endpoint, refused) in [
-            ("http://127.0.0.1:8420", true),
-            ("http://169.254.169.254", true),
-            ("http://[fe80::1]:9000", true),
-            ("http://127.0.0.1:9000", false),
-            ("http://10.1.2.3", false),
-        ] {
-            let (host, port) = address(&Place::S3(bucket(endpoint))).unwrap();
-            assert_eq!(refusal(SocketAddr::new(host.parse().unwrap(), port), &own).is_err(), refused, "{endpoint}");
-        }
+        assert_eq!(not_ourselves(&Place::S3(bucket("http://127.0.0.1:9000")), &own).await, Ok(()));
         let error = not_ourselves(&Place::S3(bucket("http://127.0.0.1:8420")), &own).await.unwrap_err();
         assert_eq!((error.code.as_str(), error.field.as_deref()), ("address_blocked", Some("endpoint")));
     }
