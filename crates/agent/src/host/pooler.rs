@@ -88,9 +88,14 @@ impl Agent {
     async fn pooler_user(&self, cluster: &ClusterId, shared: Option<String>, runs: bool) -> Result<Option<String>> {
         let dir = self.pooler_dir(cluster);
         let Some(shared) = self.replaceable(shared.as_deref()).filter(|shared| !(runs && shared.owns(&dir))) else { return Ok(shared) };
-        let created = self.create_user(cluster, Runs::Pooler).await;
-        let owner =
-            created.inspect_err(|e| tracing::warn!("the pooler of {cluster} runs as the user {}: {e}", shared.name())).unwrap_or(shared);
+        let owner = match self.create_user(cluster, Runs::Pooler).await {
+            // Clients depend on this pooler, and it has never had another user.
+            Err(e) if shared.owns(&dir) => {
+                tracing::warn!("the pooler of {cluster} keeps the user {}: {e}", shared.name());
+                shared
+            }
+            created => created?,
+        };
         self.allow_user(cluster, &owner).await;
         blocking(move || owner.take(&dir).map(|()| Some(owner.name().into()))).await
     }

@@ -80,15 +80,12 @@ impl Agent {
         Some(Sandbox { hidden, readable, writable: vec![] })
     }
 
-    /// Creates the users of a node that is to have its own. Call it before the node's directory is created.
+    /// Creates the users of a node that is to have its own, or fails. Call it before the node's directory is created.
     pub(crate) async fn ensure_users(&self, plan: &NodePlan) -> Result<()> {
         let installed = self.installed(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
         let Some(shared) = self.replaceable(installed.user.as_deref()) else { return Ok(()) };
-        if !self.stays_shared(plan, &shared)
-            && let Err(e) = self.create_users(plan).await
-        {
-            tracing::warn!("cluster {} runs as the user {}, which other clusters may have too: {e}", plan.cluster_name, shared.name());
-            self.allow_user(&plan.cluster, &shared).await;
+        if !self.stays_shared(plan, &shared) {
+            self.create_users(plan).await?;
         }
         Ok(())
     }
@@ -119,14 +116,19 @@ impl Agent {
             &comment,
             &name,
         ];
-        let mut out = self.parts.runtime.exec(user_tool("useradd", &args)).await?;
-        if out.status == NO_ID_LEFT {
-            out = self.parts.runtime.exec(user_tool("useradd", &[&MORE_IDS[..], &args].concat())).await?;
-        }
-        let owner = Owner::find(&name)
-            .ok_or_else(|| Error::failed(ErrorCode::NoSuchUser, format!("useradd {name} failed: {}", out.stderr.trim())))?;
+        let said = self.add_user(&args).await.unwrap_or_else(|e| e.message);
+        let owner = Owner::find(&name).ok_or_else(|| not_created(&name, &said))?;
         self.allow_user(cluster, &owner).await;
         Ok(owner)
+    }
+
+    /// Returns what `useradd` wrote about errors.
+    async fn add_user(&self, args: &[&str]) -> Result<String> {
+        let mut out = self.parts.runtime.exec(user_tool("useradd", args)).await?;
+        if out.status == NO_ID_LEFT {
+            out = self.parts.runtime.exec(user_tool("useradd", &[&MORE_IDS[..], args].concat())).await?;
+        }
+        Ok(out.stderr)
     }
 
     /// Call it when their files are gone. Those of nodes stay while the cluster has a node here.
@@ -141,6 +143,12 @@ impl Agent {
         }
         Ok(())
     }
+}
+
+fn not_created(name: &str, why: &str) -> Error {
+    let message = format!("the cluster needs a system user of its own, but `useradd {name}` failed: {}", why.trim());
+    Error::failed(ErrorCode::NoSuchUser, message)
+        .with_hint("repair that on the host, or start Mainstay there with --engine-user to let all clusters share one user")
 }
 
 /// They wait for a lock on the list of users.

@@ -171,14 +171,13 @@ impl Agent {
         let (plan, _held) = (&verb.plan, self.enter(&verb.plan, act, Entry::Known).await?);
         let installed = self.installed(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
         let Some(shared) = self.replaceable(installed.user.as_deref()) else { return Ok(Done {}) };
-        if self.stays_shared(plan, &shared) && !self.runs(&plan.id).await? {
-            match self.create_users(plan).await {
-                Ok(owner) => {
-                    let root = self.volumes.own_root(plan)?;
-                    files::blocking(move || root.give_to(&owner)).await?;
-                }
-                Err(e) => tracing::warn!("{} keeps the user {}: {e}", plan.name, shared.name()),
-            }
+        if !self.stays_shared(plan, &shared) {
+            return Ok(Done {});
+        }
+        let owner = self.create_users(plan).await?;
+        if !self.runs(&plan.id).await? {
+            let root = self.volumes.own_root(plan)?;
+            files::blocking(move || root.give_to(&owner)).await?;
         }
         Ok(Done {})
     }

@@ -135,6 +135,29 @@ fn a_cluster_of_the_shared_user_changes_over_when_it_is_restarted() {
 }
 
 #[test]
+fn no_cluster_gets_a_shared_user_because_useradd_fails() {
+    if !is_root() {
+        return;
+    }
+    let broken = r#"mount --bind /bin/false /usr/sbin/useradd && exec "$0" "$@""#;
+    let mut m = Mainstay::start_through(&["unshare", "--mount", "sh", "-c", broken], binary(), &[]);
+    let refused = m.say(&["cluster", "create", "shop", "--engine", "postgres"]);
+    assert!(refused.code != 0 && refused.err.contains("useradd") && refused.err.contains("--engine-user"), "{refused:?}");
+
+    m.kill();
+    m.flags.push("--engine-user=postgres".into());
+    m.up();
+    m.cli(&["cluster", "create", "blog", "--engine", "postgres"]);
+    m.kill();
+    m.flags.pop();
+    m.up();
+    let started = m.psql("blog", "select pg_postmaster_start_time()");
+    let refused = m.say(&["cluster", "restart", "blog", "--yes"]);
+    assert!(refused.code != 0 && refused.err.contains("useradd"), "{refused:?}");
+    assert_eq!(m.psql("blog", "select pg_postmaster_start_time()"), started, "the node was not stopped");
+}
+
+#[test]
 fn without_root_an_engine_reads_neither_keys_nor_other_nodes() {
     if !is_root() {
         return;

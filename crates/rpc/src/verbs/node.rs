@@ -39,7 +39,7 @@ verbs! {
     ResumeNode { node: NodeId } -> Done where on node;
     /// Does not run, and will not be started by anything but `StartNode`.
     StopNode { node: NodeId } -> Done where on node;
-    /// A stopped node that runs as the user of its package gets the user of its cluster.
+    /// A stopped node that runs as the user of its package gets the user of its cluster. For a running node, that user is only created.
     TakeOwnUser { plan: NodePlan } -> Done where on plan.id;
     /// Killed, not asked, and not started again by anything before its data was replaced: another node takes
     /// its role, and what it holds may be more than that one has.

@@ -48,6 +48,8 @@ impl Operation for RestartNode {
         match step {
             Effect::Drain => {
                 cold_start::may_stop(cx, &s.cluster, &s.node, StopFor::Restart).await?;
+                // If the user cannot be created, the restart ends before the node is stopped.
+                take_own_user(cx, s).await?;
                 node_steps::lead_past(cx, &s.cluster, &s.node).await
             }
             Effect::Stop => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
