@@ -7,6 +7,7 @@ mod dry_runs;
 mod events;
 mod isolation;
 mod journey;
+mod node_logs;
 mod notices;
 mod once;
 mod people;

@@ -125,6 +125,18 @@ pub async fn rows(app: &App, cluster: &Cluster, request: PageRequest) -> Result<
     app.agent.look(&BrowseRows { plan: primary(app, cluster).await?, request }).await
 }
 
+/// Queries and values can be hidden only in a log whose format Mainstay knows. It is decided here, as an older agent returns any other
+/// log unchanged.
+async fn refuse_unfiltered(app: &App, cluster: &Cluster, filter: &LogFilter) -> Result<()> {
+    if !filter.hides_queries || (!cluster.setup.attached && app.engine_can(&cluster.engine, "log_filters").await?) {
+        return Ok(());
+    }
+    let name = &cluster.name;
+    Err(Error::forbidden(format!(
+        "the logs of cluster {name} need the role operator, because Mainstay cannot hide queries and data in them"
+    )))
+}
+
 /// With the name of the node.
 pub async fn logs(
     app: &App,
@@ -137,6 +149,7 @@ pub async fn logs(
     if !(1..=MAX_LOG_ENTRIES).contains(&limit) {
         return Err(Error::invalid("lines", format!("must be 1 to {MAX_LOG_ENTRIES}")));
     }
+    refuse_unfiltered(app, cluster, &filter).await?;
     let topology = Topology::load(app, &cluster.id).await?;
     let node = nodes::find(&topology, node)?;
     let is_plain = cursor.is_none() && filter == LogFilter { hides_queries: filter.hides_queries, ..LogFilter::default() };
@@ -151,6 +164,7 @@ pub async fn logs(
 
 /// With the name of the node.
 pub async fn download_logs(app: &App, cluster: &Cluster, node: &str, filter: LogFilter) -> Result<(String, Chunks)> {
+    refuse_unfiltered(app, cluster, &filter).await?;
     let topology = Topology::load(app, &cluster.id).await?;
     let plan = topology.plan(nodes::find(&topology, node)?)?;
     Ok((plan.name.clone(), app.agent.chunks(&DownloadLogs { plan, filter }).await?))

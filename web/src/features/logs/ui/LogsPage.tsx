@@ -43,6 +43,7 @@ function Search({ project, cluster, has }: TabProps) {
   const period = useSettled(periodQuery(search)).settled;
   const node = cluster.nodes.find((n) => n.name === search.node) ?? receiver(cluster.nodes) ?? cluster.nodes[0];
   if (!node) return <EmptyState>{cluster.name} has no node yet.</EmptyState>;
+  if (!seesQueries && !has('log_filters')) return <EmptyState>These logs can contain secrets that Mainstay cannot hide, so they need the role operator.</EmptyState>;
   const source = { project, cluster: cluster.name, node: node.name };
   const filter: LogFilter = { grep: search.q, ...(has('log_filters') ? { ...period, severity: search.severity, slow: search.slow && 'true' } : {}) };
   const submit = (event: FormEvent) => {
@@ -74,7 +75,7 @@ function Search({ project, cluster, has }: TabProps) {
           Download
         </Button>
       </Group>
-      {seesQueries || !has('log_filters') ? null : <Text c="dimmed">Query texts can contain secrets, so they are hidden from viewers.</Text>}
+      {seesQueries ? null : <Text c="dimmed">Query texts can contain secrets, so they are hidden from viewers.</Text>}
       <Entries key={JSON.stringify([node.name, filter, round])} source={source} filter={filter} follow={follow} />
     </Stack>
   );
