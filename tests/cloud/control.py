@@ -31,7 +31,7 @@ class Control:
         name = request.path.removeprefix("/mock/")
         if (request.method, name) == ("GET", "state"):
             return json_reply(200, self.state())
-        if request.method == "POST" and name in ("faults", "unlabel", "plant", "host", "power"):
+        if request.method == "POST" and name in ("faults", "unlabel", "plant", "host", "authorized_keys", "power"):
             return json_reply(200, getattr(self, name)(**json.loads(request.body or "{}")) or {})
         return json_reply(404, {"error": "no such call"})
 
@@ -72,6 +72,10 @@ class Control:
         address = next(self.world.hosts.addresses)
         host = self.world.hosts.boot(f"host-{address.rpartition('.')[2]}", address, setup, Filter())
         return {"address": address, "fingerprint": host.fingerprint(), "pid": host.namespaces[0].pid}
+
+    def authorized_keys(self, address: str) -> Json:
+        homes = self.world.hosts.booted[address].root / "home"
+        return {"lines": [line for file in homes.glob("*/.ssh/authorized_keys") for line in file.read_text().splitlines()]}
 
     def power(self, address: str, on: bool) -> None:
         if on:

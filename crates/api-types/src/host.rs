@@ -183,6 +183,9 @@ pub struct HostReplacement {
     pub refused: Vec<String>,
     /// Whether the old host was removed. A host that answers is only drained; remove it when the operations have succeeded.
     pub removed: bool,
+    /// Why the machine may still accept Mainstay's SSH key, and how to remove the key by hand. Absent if there is nothing to do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ssh_key_left: Option<String>,
 }
 
 /// How to remove a host.
@@ -205,6 +208,9 @@ pub struct RemoveHost {
 pub struct HostRemoved {
     /// What to do about each node that was on the host, one sentence each.
     pub lost: Vec<String>,
+    /// Why the machine may still accept Mainstay's SSH key, and how to remove the key by hand. Absent if there is nothing to do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ssh_key_left: Option<String>,
     /// Operation that destroys the machine. `null` without `destroy`.
     #[serde(default)]
     pub operation: Option<Operation>,

@@ -61,7 +61,7 @@ pub trait Ssh: Send + Sync {
     async fn connect(&self, to: &SshLogin, with: &SignIn, own: Vec<SocketAddr>) -> Result<Box<dyn Remote>>;
 }
 
-/// A connection to a machine. All but `authorize` needs root there, or `sudo` without a password.
+/// A connection to a machine. All but `authorize` and `revoke` needs root there, or `sudo` without a password.
 #[async_trait]
 pub trait Remote: Send + Sync {
     /// Of this machine, and of the other one.
@@ -71,6 +71,9 @@ pub trait Remote: Send + Sync {
 
     /// Lets the key sign in as this user.
     async fn authorize(&self, key: &PublicKey) -> Result<()>;
+
+    /// Removes the lines with this key from the user's `authorized_keys`, and no other line.
+    async fn revoke(&self, key: &PublicKey) -> Result<()>;
 
     async fn replace_host_key(&self, private: &Secret) -> Result<()>;
 

@@ -148,7 +148,8 @@ pub async fn replace(
     let replaced = remove::replace(&s.app, &c.actor, (&old, &new), b.gone, b.confirm.as_deref()).await?;
     let dto::HostDrain { moves, refused } = moves(&s, replaced.begun).await?;
     let kept = providers::machine_of(&s.app, &old.id).await?.filter(|_| replaced.is_removed).as_ref().map(still_paid);
-    Ok(warned(Json(dto::HostReplacement { moves, refused, removed: replaced.is_removed }).into_response(), kept))
+    let replacement = dto::HostReplacement { moves, refused, removed: replaced.is_removed, ssh_key_left: replaced.ssh_key_left };
+    Ok(warned(Json(replacement).into_response(), kept))
 }
 
 async fn moves(s: &Shared, all: Vec<(Cluster, Result<OperationId>)>) -> Result<dto::HostDrain> {
@@ -185,13 +186,15 @@ pub async fn remove(
     let kept = machine.as_ref().filter(|_| !b.destroy).map(still_paid);
     if q.is_true("dry_run") {
         let mut summary = vec![format!("host {} is removed, and its certificate is no longer accepted", host.name)];
+        summary.extend(host.ssh.as_ref().map(|login| format!("Mainstay's SSH key is removed from the authorized_keys of {login}")));
         summary.extend(destroyed.map(|machine| format!("its machine and its disk are destroyed, which saves {}", machine.cost())));
         warnings.extend(remove::ends_failover(&s.app, &host).await?.into_iter().chain(kept));
         return Ok(
             Json(dto::Plan { kind: "immediate".into(), summary, steps: vec![], warnings, numbers: Default::default() }).into_response()
         );
     }
-    let mut removed = dto::HostRemoved { lost: remove::remove(&s.app, &host, b.gone, b.confirm.as_deref()).await?, operation: None };
+    let remove::Removal { lost, ssh_key_left } = remove::remove(&s.app, &host, b.gone, b.confirm.as_deref()).await?;
+    let mut removed = dto::HostRemoved { lost, ssh_key_left: ssh_key_left.filter(|_| !b.destroy), operation: None };
     if let Some(machine) = destroyed {
         let operation = machines::destroy(&s.app, &c.actor, &c.project.id, machine, Some(&machine.name)).await?;
         removed.operation = Some(views::operation(s.app.runner.get(&operation).await?));

@@ -89,6 +89,7 @@ forward! {
     }
     changes {
         fn authorize(key: &PublicKey) -> ();
+        fn revoke(key: &PublicKey) -> ();
         fn replace_host_key(private: &Secret) -> ();
         fn install(progress: &Progress) -> ();
         fn roll_back() -> ();

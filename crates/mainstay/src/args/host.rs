@@ -109,7 +109,8 @@ Example:
     },
     /// Remove a host; its certificate is no longer accepted
     #[command(after_help = "\
-Drain the host first. Afterwards, stop Mainstay on that machine, unless it is destroyed.
+Drain the host first. Afterwards, stop Mainstay on that machine, unless it is destroyed. Mainstay removes its SSH key
+from the machine; if it cannot, it says how to do that by hand.
 
 Examples:
   mainstay host remove db2

@@ -5,7 +5,7 @@ use crate::{
     args::host::Verb,
     exit::{Exit, Failure, Outcome},
     follow,
-    output::{Row, Show, bytes, card, local, note, or_dash, word},
+    output::{Row, Show, bytes, card, clean, local, note, or_dash, word},
     session::{self, Session},
 };
 use mainstay_api_types::{
@@ -108,13 +108,14 @@ async fn replace(s: &Session, old: &str, new: String, gone: bool) -> Outcome<()>
         return s.show(&s.plan(&ask).await?);
     }
     s.confirm(&ask, &name).await?;
-    let HostReplacement { moves, mut refused, mut removed } = s.send(&ask).await?;
+    let HostReplacement { moves, mut refused, mut removed, mut ssh_key_left } = s.send(&ask).await?;
     if s.common.no_wait {
         s.show(&HostDrain { moves, refused: refused.clone() })?;
     } else {
         refused.extend(failures(s, moves).await?);
         if !removed && refused.is_empty() {
-            s.send(&routes::remove_host(&id, &RemoveHost { confirm: Some(name.clone()), ..RemoveHost::default() })).await?;
+            let removal = routes::remove_host(&id, &RemoveHost { confirm: Some(name.clone()), ..RemoveHost::default() });
+            ssh_key_left = s.send(&removal).await?.ssh_key_left;
             removed = true;
         }
         s.show(&s.get(routes::show_host(&new)).await?)?;
@@ -123,6 +124,7 @@ async fn replace(s: &Session, old: &str, new: String, gone: bool) -> Outcome<()>
         true => format!("host {name} removed; if that machine still runs, stop Mainstay there with `mainstay down --engines`"),
         false => format!("host {name} is drained; when it has no nodes, run `mainstay host remove {name}`"),
     });
+    warn_of_key(ssh_key_left.as_deref());
     match refused.is_empty() {
         true => Ok(()),
         false => Err(Failure::new(Exit::Failed, format!("not all nodes run on host {new}: {}", refused.join(". ")))),
@@ -152,12 +154,19 @@ async fn remove(s: &Session, host: &Host, gone: bool, destroy: bool) -> Outcome<
 }
 
 pub(super) async fn finish_removal(s: &Session, host: &Host, removed: HostRemoved) -> Outcome<()> {
+    warn_of_key(removed.ssh_key_left.as_deref());
     match removed.operation {
         None => note(format!("host {} removed; if that machine still runs, stop Mainstay there with `mainstay down --engines`", host.name)),
         Some(operation) if s.common.no_wait => note(format!("to follow the machine's end: mainstay operation watch {}", operation.id)),
         Some(operation) => s.finish(operation).await.map(|_| note(format!("host {} removed, and its machine destroyed", host.name)))?,
     }
     Ok(())
+}
+
+fn warn_of_key(ssh_key_left: Option<&str>) {
+    if let Some(why) = ssh_key_left {
+        note(format!("warning: {}", clean(why)));
+    }
 }
 
 impl Show for HostToken {

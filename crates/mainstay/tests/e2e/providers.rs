@@ -53,7 +53,11 @@ fn a_host_comes_and_goes(kind: &'static str) {
     refused(c.say(&format!("provider set cloud {}", c.credentials("other_account_token"))), &["another account"]);
     refused(c.say("provider remove cloud --yes"), &["has 1 machine"]);
     refused(c.say("provider destroy-machine db2 --yes"), &["host remove db2 --destroy"]);
-    assert!(c.say("host remove db2 --yes").err.contains(&cost));
+    let key = c.cli("host ssh-key")["public_key"].clone();
+    let has_key = || c.control("authorized_keys", json!({ "address": host["address"] }))["lines"].as_array().unwrap().contains(&key);
+    assert!(has_key());
+    let removed = c.say("host remove db2 --yes");
+    assert!(removed.err.contains(&cost) && removed.json()["ssh_key_left"].is_null() && !has_key(), "{removed:?}");
     assert_eq!(c.cli("provider machines")[0]["status"], "no_host");
     c.cli("provider destroy-machine db2 --yes");
     c.has(0);

@@ -67,6 +67,33 @@ fn what_cannot_become_a_host_is_refused_and_stays_as_it_is() {
 }
 
 #[test]
+fn a_removed_host_refuses_the_key() {
+    let Some(c) = Cloud::start("hetzner", true, &["--host-address", FIRST]) else { return };
+    let key = usual_key(&c);
+    let own = c.cli("host ssh-key")["public_key"].as_str().unwrap().to_string();
+    let [b, d] = [(); 2].map(|()| c.control("host", json!({ "user": "ada", "sudo": true, "authorized_key": key })));
+    for (name, host) in [("b", &b), ("d", &d)] {
+        c.cli(&format!("host add {name} {} --no-etcd", login("ada", host)));
+    }
+    let file = "/home/ada/.ssh/authorized_keys";
+    run_on(&b, &format!("printf '%s\\n%s' '# {own}' '{key} mainstay' >>{file}"));
+    let shown = || run_on(&b, &format!("stat -c '%u %a' {file}; cat {file}"));
+    let before = shown();
+    c.cli("host remove b --dry-run");
+    assert_eq!(shown(), before);
+
+    assert!(c.cli("host remove b --yes")["ssh_key_left"].is_null());
+    assert!(shown() != before && shown() == before.replace(&format!("restrict {own}\n"), ""), "{}", shown());
+    fs::remove_file(c.m.dir.join(".ssh/id_ed25519")).unwrap();
+    refused(c.say(&format!("host add again {}", login("ada", &b))), &["does not accept Mainstay's key"]);
+
+    c.control("power", json!({ "address": d["address"], "on": false }));
+    let removed = c.say("host remove d --yes");
+    assert!(removed.code == 0 && removed.err.contains("may still accept") && removed.err.contains(&own), "{removed:?}");
+    assert_eq!(c.cli("host list").as_array().unwrap().len(), 1);
+}
+
+#[test]
 fn hosts_behind_nat_fail_over() {
     let Some(c) = Cloud::start("hetzner", true, &["--host-address", FIRST, "--endpoint-address", FIRST]) else { return };
     let password = c.m.dir.join("password");

@@ -32,6 +32,11 @@ authorize() {
     grep -qsF "$1" ~/.ssh/authorized_keys || printf '\nrestrict %s\n' "$1" >>~/.ssh/authorized_keys
 }
 
+# The value is the Base64 text of the key. Comments stay, and so do the file's owner and mode.
+revoke() {
+    [ ! -e ~/.ssh/authorized_keys ] || sed -i --follow-symlinks "/^[[:space:]]*#/b; \\,$1,d" ~/.ssh/authorized_keys
+}
+
 replace_host_key() {
     key=/etc/ssh/ssh_host_ed25519_key
     (umask 077 && printf '%s\n' "$1" >$key.new)

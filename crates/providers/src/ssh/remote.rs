@@ -159,6 +159,11 @@ impl Remote for Machine {
         self.run("sh -s", script("authorize", &[&key.line]).as_bytes(), &Progress::default()).await.map(drop)
     }
 
+    async fn revoke(&self, key: &PublicKey) -> Result<()> {
+        let text = key.line.split_whitespace().nth(1).ok_or_else(|| Error::internal("the public key has no Base64 text"))?;
+        self.run("sh -s", script("revoke", &[text]).as_bytes(), &Progress::default()).await.map(drop)
+    }
+
     async fn replace_host_key(&self, private: &Secret) -> Result<()> {
         self.call("replace_host_key", &[private.reveal().trim()]).await.map(drop)
     }

@@ -163,6 +163,10 @@ impl Remote for Connected {
         Ok(())
     }
 
+    async fn revoke(&self, _: &PublicKey) -> Result<()> {
+        Ok(())
+    }
+
     async fn replace_host_key(&self, private: &Secret) -> Result<()> {
         self.with(|machine| machine.host_key = private.reveal().into());
         Ok(())

@@ -5,7 +5,7 @@ use crate::{
     Actor, App, app,
     requests::nodes,
     state::{
-        hosts::{forget_host::forget, placement},
+        hosts::{forget_host::forget, placement, ssh},
         nodes::leaders,
     },
 };
@@ -50,11 +50,29 @@ fn what_is_lost((cluster, node): &(Cluster, Node)) -> String {
     }
 }
 
+/// What is left to do after a host was removed.
+pub struct Removal {
+    /// One sentence for each of its nodes.
+    pub lost: Vec<String>,
+    /// Why its machine may still accept Mainstay's SSH key.
+    pub ssh_key_left: Option<String>,
+}
+
 /// Its certificate is good for nothing from now on. Nodes of a host that is gone are placed anew when they get data again.
-pub async fn remove(app: &App, host: &Host, is_gone: bool, confirm: Option<&str>) -> Result<Vec<String>> {
+pub async fn remove(app: &App, host: &Host, is_gone: bool, confirm: Option<&str>) -> Result<Removal> {
     let lost = plan_remove(app, host, is_gone).await?;
     app::confirmed(confirm, &host.name)?;
-    forget(app, host, !lost.is_empty(), None).await.map(|()| lost)
+    let ssh_key_left = revoke_ssh_key(app, host).await?;
+    forget(app, host, !lost.is_empty(), None).await?;
+    Ok(Removal { lost, ssh_key_left })
+}
+
+/// Call it while the host has its row, so that an interrupted request can be repeated. A dry run does not wait for a lost machine.
+async fn revoke_ssh_key(app: &App, host: &Host) -> Result<Option<String>> {
+    match &host.ssh {
+        Some(login) if !mainstay_store::dry_run::is_active() => ssh::revoke(app, login).await,
+        _ => Ok(None),
+    }
 }
 
 /// What replacing a host has begun.
@@ -63,6 +81,8 @@ pub struct Replacement {
     pub begun: Vec<(Cluster, Result<OperationId>)>,
     /// A host that answers stays until its nodes have moved.
     pub is_removed: bool,
+    /// As in [`Removal`].
+    pub ssh_key_left: Option<String>,
 }
 
 /// The old host as it looks now. An error if it cannot be replaced by the new one.
@@ -91,8 +111,9 @@ pub async fn replace(app: &App, by: &Actor, (old, new): (&Host, &Host), is_gone:
     let HostView { nodes, seen, .. } = plan_replace(app, old, new, is_gone).await?;
     app::confirmed(confirm, &old.name)?;
     if seen.silent.is_none() {
-        return Ok(Replacement { begun: drain_to(app, by, old, Some(&new.name)).await?, is_removed: false });
+        return Ok(Replacement { begun: drain_to(app, by, old, Some(&new.name)).await?, is_removed: false, ssh_key_left: None });
     }
+    let ssh_key_left = revoke_ssh_key(app, old).await?;
     forget(app, old, true, Some(new)).await?;
     let mut begun = vec![];
     for there in nodes.chunk_by(|a, b| a.0.id == b.0.id).filter(|there| there[0].0.wanted != Wanted::Deleted) {
@@ -105,7 +126,7 @@ pub async fn replace(app: &App, by: &Actor, (old, new): (&Host, &Host), is_gone:
         };
         begun.push((cluster.clone(), rebuilt));
     }
-    Ok(Replacement { begun, is_removed: true })
+    Ok(Replacement { begun, is_removed: true, ssh_key_left })
 }
 
 /// A warning if failover between hosts would end without this host.

@@ -14,6 +14,8 @@ import { Waiting } from '~/shared/ui/Skeletons';
 import { mayBeGone } from '../model';
 import { removePlanQuery, useRemoveHost } from '../queries';
 
+const leftToDo = ({ lost, ssh_key_left: key }: HostRemoved): string[] => (key ? [...lost, key] : lost);
+
 export function RemoveHostDialog({ project, host: h, onClose }: { project: string; host: Host; onClose: () => void }) {
   const [checked, setChecked] = useState(false);
   const gone = checked && mayBeGone(h);
@@ -23,14 +25,14 @@ export function RemoveHostDialog({ project, host: h, onClose }: { project: strin
   const reload = useReloadProviders();
   const act = useRemoveHost(project, h);
   const { data, error } = useQuery({ ...removePlanQuery(project, h.id, how), enabled: !undecided && !act.isPending && !act.isSuccess });
-  const lost = act.data?.lost.map((line) => (
+  const lost = act.data && leftToDo(act.data).map((line) => (
     <Sentence key={line} tone="warn">
       <Message text={line} />
     </Sentence>
   ));
   const removed = (result: HostRemoved) => {
     if (h.machine) reload();
-    if (result.lost.length === 0 && !result.operation) onClose();
+    if (leftToDo(result).length === 0 && !result.operation) onClose();
   };
   if (act.data?.operation) {
     return (

@@ -20,12 +20,12 @@ export function ReplaceHostDialog({ project, host: h, onClose }: { project: stri
   const act = useReplaceHost(project, h);
   const { data, error } = useQuery({ ...replacePlanQuery(project, h.id, heir), enabled: heir !== '' && !act.isPending && !act.isSuccess });
   if (act.data) {
-    const { moves, refused, removed } = act.data;
+    const { moves, refused, removed, ssh_key_left: keyLeft } = act.data;
     return (
       <ConfirmDialog key="result" opened onClose={onClose} title={`Replace ${h.name}`} action="Done" onConfirm={onClose} result>
         <p style={{ margin: 0 }}>{removed ? `Host ${h.name} is removed.` : `Host ${h.name} gets no new nodes. Remove it when it has none left.`}</p>
         <Moves moves={moves} />
-        {refused.map((why) => (
+        {(keyLeft ? [...refused, keyLeft] : refused).map((why) => (
           <Sentence key={why} tone="warn" banner>
             <Message text={why} />
           </Sentence>
