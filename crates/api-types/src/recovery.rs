@@ -92,7 +92,7 @@ pub struct WhatIsThere {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Found {
     /// What the repository contains: `cluster`, `control_plane` (Mainstay's own data), or `nothing` if no backup can be
-    /// read.
+    /// read. Repositories for the control-plane key are `control_plane` even if the given key does not open them.
     pub holds: String,
     /// Name of the cluster. `null` if unknown.
     pub cluster: Option<String>,
@@ -170,6 +170,18 @@ pub struct ControlPlaneBackup {
 pub struct ControlPlaneBackups {
     /// One entry for each backup storage.
     pub items: Vec<ControlPlaneBackup>,
+    /// When an administrator saved the control-plane kit, whose key opens these backups. `null` if nobody has saved the current key.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub key_saved_at: Option<Time>,
+}
+
+/// Confirmation that the control-plane kit is saved.
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ConfirmControlPlaneKit {
+    /// The field `key` of the kit.
+    pub key: String,
 }
 
 /// An additional recovery key.
@@ -231,7 +243,8 @@ pub struct RecoveryCheck {
 pub const KIT_FORMAT: &str = "mainstay-recovery-kit/1";
 
 /// Everything that is needed to recover a project after losing Mainstay. It opens every backup of the project and
-/// contains the credentials of every backup storage: keep it secret.
+/// contains the credentials of every backup storage: keep it secret. The control-plane kit has the same form, and opens Mainstay's own
+/// backups instead.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct RecoveryKit {
     /// Format of the recovery kit: `mainstay-recovery-kit/1`.

@@ -19,12 +19,24 @@ pub fn of(project: &Project, kit: recovery_kit::Kit) -> dto::RecoveryKit {
     }
 }
 
+pub fn of_control_plane(project: &Project, kit: recovery_kit::Kit) -> dto::RecoveryKit {
+    let read_me = [
+        "Keep this file secret and away from the database hosts: it opens Mainstay's own backups, which hold the secrets of all projects.",
+        "List the backups:                   mainstay recover --key THIS-FILE",
+        "Restore Mainstay and its clusters:  mainstay recover --key THIS-FILE --control-plane --data-dir DIR, then mainstay up --data-dir DIR",
+        "Use only one of the storages:       add --from STORAGE",
+        "To restore one cluster alone, or without Mainstay, use the recovery kit of its project.",
+        "Created at \"made_at\": storages and keys that were added or changed later are not included.",
+    ];
+    dto::RecoveryKit { read_me: read_me.map(String::from).to_vec(), ..of(project, kit) }
+}
+
 fn read_me() -> Vec<String> {
     [
         "Keep this file secret and away from the database hosts: it opens every backup of the project and has the credentials of its storages.",
         "List the backups:                   mainstay recover --key THIS-FILE",
         "Restore a cluster on any machine:   mainstay recover --key THIS-FILE --cluster NAME --as NEW-NAME",
-        "Restore Mainstay and its clusters:  mainstay recover --key THIS-FILE --control-plane --data-dir DIR, then mainstay up --data-dir DIR",
+        "Mainstay itself is restored with another file: the control-plane kit, which administrators have.",
         "Use only one of the storages:       add --from STORAGE",
         "Without Mainstay: save the text of \"key\" to a file, and run the commands in \"by_hand\" with that file as RECOVERY-KEY-FILE.",
         "SSH_KEY_FILE is a file with the text of the storage's \"ssh_key\", including line breaks, that only you can read (chmod 600).",

@@ -35,6 +35,8 @@ pub enum AlertKind {
     NotifierUnwell,
     /// The backup of Mainstay's own data is overdue.
     ControlPlaneLate,
+    /// No administrator has saved the key that opens the backups of Mainstay's own data.
+    ControlPlaneKeyUnsaved,
     /// A cluster did not start with its new settings and runs with the previous ones.
     SettingsRefused,
     /// A primary crashed and did not restart: a replica took over, or a user must decide.
@@ -126,6 +128,7 @@ impl AlertKind {
             AlertKind::DataDamaged => "data_damaged",
             AlertKind::NotifierUnwell => "notifier_unwell",
             AlertKind::ControlPlaneLate => "control_plane_late",
+            AlertKind::ControlPlaneKeyUnsaved => "control_plane_key_unsaved",
             AlertKind::SettingsRefused => "settings_refused",
             AlertKind::PrimaryLost => "primary_lost",
             AlertKind::NodeDown => "node_down",
@@ -183,7 +186,7 @@ pub struct Condition {
     pub project: ProjectId,
     pub kind: AlertKind,
     /// `cluster`, `node`, `operation`, `disk`, `machine`, `host`, `certificate`, `storage`, `schedule`, `group`, `notifier`, `task`,
-    /// `provider`.
+    /// `provider`, `control_plane`.
     pub object_kind: String,
     pub object: String,
     pub object_name: String,

@@ -14,6 +14,7 @@ pub mod build;
 pub mod cluster;
 pub mod console;
 pub mod contents;
+pub mod control_plane_key;
 pub mod credentials;
 pub mod db_user;
 pub mod disk;

@@ -17,7 +17,9 @@ use mainstay_drivers::{
     tested::{self, TESTS, Tested},
     wal_archive,
 };
-use mainstay_model::{ClusterId, ClusterName, Error, ErrorCode, Kind, ProjectId, Result, Secret, Time, backup::BackupKind, build::is_id};
+use mainstay_model::{
+    ClusterId, ClusterName, Error, ErrorCode, Kind, ProjectId, Result, Secret, Time, backup::BackupKind, build::is_id, control_plane_key,
+};
 use mainstay_rpc::verbs::{AdoptRepository, CheckKey, DiscoverStorage, Done, ExportKey};
 
 /// Clocks may differ by this much. A later date is not believed.
@@ -54,7 +56,7 @@ async fn list_repository(storages: &dyn Storages, repository: &RepositoryRef, is
         edition: repository.storage.edition,
         opens: false,
         takes_keys: true,
-        holds: Holds::Nothing,
+        holds: if control_plane_key::is_repository(&repository.cluster) { Holds::ControlPlane } else { Holds::Nothing },
         name: String::new(),
         backups: vec![],
         log: vec![],

@@ -385,6 +385,12 @@ macro_rules! with_routes { ($callback:ident) => { $callback! {
             "List backups of Mainstay's own data", ADMINISTRATOR => copies;
         back_up_control_plane() -> reply<ControlPlaneBackups>: Post "/system/backups",
             "Back up Mainstay's own data", ADMINISTRATOR => copy_now;
+        export_control_plane_kit() -> reply<RecoveryKit>: Post "/system/recovery-kit",
+            "Export the control-plane kit", ADMINISTRATOR => export_kit;
+        confirm_control_plane_kit() with ConfirmControlPlaneKit -> reply<ControlPlaneBackups>: Post "/system/recovery-kit/confirm",
+            "Confirm that the control-plane kit is saved", ADMINISTRATOR discreet => confirm_kit;
+        rotate_control_plane_key() -> operation(RecoveryKeysSet): Post "/system/recovery-key/rotate",
+            "Replace the control-plane key", ADMINISTRATOR checked => rotate_key;
     }
     "schedules" in schedules {
         list_group_schedules(id) -> list<Schedule>: Get "/groups/{id}/schedules", "List schedules of a group", VIEWER => of_group;

@@ -154,7 +154,7 @@ const ROWS: &[(&str, &str)] = &[
     ("rotateRecoveryKey", "The new key is shown only once. The old key no longer opens the repositories."),
     (
         "exportRecoveryKit",
-        "Contains the recovery key and the credentials of all backup storages: everything that is needed to recover after losing Mainstay.",
+        "Contains the recovery key and the credentials of all backup storages: everything that is needed to recover the project's clusters.",
     ),
     ("recoverCluster", "Restores a backup from a storage to a new cluster and adds the other backups in its repository to the project."),
     ("listRestores", "Newest first."),
@@ -191,6 +191,9 @@ const ROWS: &[(&str, &str)] = &[
         "backUpControlPlane",
         "Starts a backup of Mainstay's own data (the control plane). `GET /system/backups` shows when the backup is finished.",
     ),
+    ("exportControlPlaneKit", "Contains the key of Mainstay's own backups, which hold the secrets of all projects, and their storages."),
+    ("confirmControlPlaneKit", "Ends the alert `control_plane_key_unsaved`. Send it after the exported kit is stored safely."),
+    ("rotateControlPlaneKey", "The old key no longer opens the backups: export the kit again. The operation is in the project `default`."),
     ("listTokens", "The token values are not shown."),
     ("createToken", "The token is shown only once."),
     (

@@ -3,6 +3,7 @@
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
+    kit,
     problem::Answer,
     routes::{
         answers::{Would, accepted},
@@ -16,7 +17,10 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     ops::restores::recover_cluster::RecoverCluster,
     requests::{
-        restores::recovery::{self, From, Request},
+        restores::{
+            control_plane_kit,
+            recovery::{self, From, Request},
+        },
         storages::deleted,
     },
     state,
@@ -86,12 +90,28 @@ pub async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q
 }
 
 pub async fn copies(State(s): State<Shared>) -> Answer {
-    Ok(Json(dto::ControlPlaneBackups { items: self_backup::list(&s.app).await?.into_iter().map(copy).collect() }).into_response())
+    let items = self_backup::list(&s.app).await?.into_iter().map(copy).collect();
+    let key_saved_at = state::backups::control_plane_key::saved_at(&s.app).await?;
+    Ok(Json(dto::ControlPlaneBackups { items, key_saved_at }).into_response())
 }
 
 pub async fn copy_now(State(s): State<Shared>) -> Answer {
     s.app.signals.control_plane_changed.notify_one();
     copies(State(s)).await
+}
+
+pub async fn export_kit(State(s): State<Shared>) -> Answer {
+    let (project, made) = control_plane_kit::make(&s.app).await?;
+    Ok(Json(kit::of_control_plane(&project, made)).into_response())
+}
+
+pub async fn confirm_kit(State(s): State<Shared>, Body(b): Body<dto::ConfirmControlPlaneKit>) -> Answer {
+    control_plane_kit::confirm_saved(&s.app, &recovery_key(&b.key)?).await?;
+    copies(State(s)).await
+}
+
+pub async fn rotate_key(State(s): State<Shared>, Extension(c): Extension<Caller>) -> Answer {
+    accepted(&s, &control_plane_kit::rotate_key(&s.app, &c.actor).await?, None).await
 }
 
 fn copy(c: self_backup::CopyView) -> dto::ControlPlaneBackup {

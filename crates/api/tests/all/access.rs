@@ -27,6 +27,7 @@ pub fn body(endpoint: &Endpoint) -> serde_json::Value {
         "createCluster" | "attachCluster" => json!({ "name": "x", "engine": "nothing" }),
         "planRestore" | "runRestore" => json!({ "backup": "nobody", "new": "abc" }),
         "addRecoveryKey" => json!({ "name": "laptop" }),
+        "confirmControlPlaneKit" => json!({ "key": "x" }),
         "lookForBackups" => json!({ "storage": "nobody", "key": "x" }),
         "lookForDeletions" => json!({ "storage": "nobody" }),
         "recoverCluster" => json!({ "storage": "nobody", "key": "x", "cluster": "abc" }),
@@ -141,6 +142,7 @@ fn the_table_says_what_was_agreed() {
         (Need::Administrator, "listUsers showUser patchUser deleteUser createPasswordLink createFirstLink createProject addMember"),
         (Need::Role(Role::Viewer), "showAcme"),
         (Need::Administrator, "verifyAudit listControlPlaneBackups backUpControlPlane"),
+        (Need::Administrator, "exportControlPlaneKit confirmControlPlaneKit rotateControlPlaneKey"),
     ];
     for (expected, ids) in agreed {
         for id in ids.split_whitespace() {
@@ -207,6 +209,23 @@ async fn a_kit_holds_what_logs_in_and_the_audit_does_not() {
     let everything = s.get("/audit").await.to_string();
     assert!(everything.contains("exportRecoveryKit") && !everything.contains(key.reveal()), "a secret in the audit");
     assert_eq!(s.get("/projects/default").await["recovery_key_exported"], true);
+}
+
+#[tokio::test]
+async fn the_control_plane_key_is_saved_only_when_that_is_confirmed() {
+    let s = serve().await;
+    let (status, kit) = s.admin("POST", "/system/recovery-kit", json!({})).await;
+    let key = kit["key"].as_str().unwrap();
+    assert!(status == 200 && kit["storages"][0]["name"] == "local", "{kit}");
+    assert!(!s.admin("POST", "/projects/default/recovery-kit", json!({})).await.1.to_string().contains(key));
+    assert!(s.get("/system/backups").await["key_saved_at"].is_null());
+    assert!(s.admin("POST", "/system/recovery-kit/confirm", json!({ "key": key })).await.1["key_saved_at"].is_string());
+
+    assert_eq!(s.admin("POST", "/system/recovery-key/rotate", json!({})).await.0, 202);
+    assert_eq!(s.problem("POST", "/system/recovery-kit/confirm", json!({ "key": key })).await.0, 422);
+    assert!(s.get("/system/backups").await["key_saved_at"].is_null());
+    let everything = s.get("/audit").await.to_string();
+    assert!(everything.contains("exportControlPlaneKit") && !everything.contains(key), "{everything}");
 }
 
 #[tokio::test]

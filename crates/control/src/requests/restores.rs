@@ -1,5 +1,6 @@
 //! Restores: first a plan, then exactly that plan.
 
+pub mod control_plane_kit;
 pub mod extract;
 pub mod open;
 pub mod planning;

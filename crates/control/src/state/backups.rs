@@ -1,6 +1,7 @@
 //! Rows of backups and their copies.
 
 pub mod archive_wal;
+pub mod control_plane_key;
 pub mod copies;
 pub mod damage;
 pub mod group_backups;

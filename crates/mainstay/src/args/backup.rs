@@ -60,19 +60,26 @@ Example:
     /// Unpin a backup, so that it can expire
     #[command(after_help = "Example:\n  mainstay backup unpin bk_…")]
     Unpin(One),
-    /// List the backups of Mainstay itself, or make one
+    /// List the backups of Mainstay itself, make one, or save their key
     #[command(after_help = "\
 Mainstay backs up its own data (clusters, schedules, users) after every change and once a day. To restore
-this data, use `mainstay recover --control-plane` with the recovery key of the project \"default\". Exits with 1 if
-the last backup to a storage failed.
+this data, use `mainstay recover --control-plane` with the control-plane kit, which only administrators can save.
+Recovery keys of projects do not open these backups. Exits with 1 if the last backup to a storage failed.
 
 Examples:
   mainstay backup control-plane
-  mainstay backup control-plane --now")]
+  mainstay backup control-plane --now
+  mainstay backup control-plane --save-kit control-plane.kit")]
     ControlPlane {
         /// Make a backup now and wait until it is finished
-        #[arg(long)]
+        #[arg(long, conflicts_with = "save_kit")]
         now: bool,
+        /// Write the control-plane kit to this new file: the key of these backups, and their storages with credentials
+        #[arg(long, value_name = "FILE")]
+        save_kit: Option<std::path::PathBuf>,
+        /// Replace the key first, so that older control-plane kits no longer open the backups
+        #[arg(long, requires = "save_kit")]
+        rotate_key: bool,
     },
 }
 

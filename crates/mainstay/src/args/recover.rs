@@ -9,6 +9,9 @@ use std::path::PathBuf;
 With only --from and --key, the backups in the storage are listed. If --key is a recovery kit, --from is optional
 and selects one of the storages in the kit.
 
+--cluster needs the recovery key or kit of the cluster's project. --control-plane needs the control-plane kit, written by
+`mainstay backup control-plane --save-kit`.
+
 With --server, or if a Mainstay server is running on --data-dir, that server does the recovery, and paths refer to
 the server's host. Otherwise the recovery runs on the machine where you run this command.
 
@@ -21,8 +24,8 @@ suggests a time for --as-of.
 Examples:
   mainstay recover --from /mnt/backups --key recovery.key
   mainstay recover --from /mnt/backups --key recovery.key --cluster shop --as shop-again
-  mainstay recover --from /mnt/backups --key recovery.key --control-plane --data-dir /srv/mainstay
-  mainstay recover --key recovery.kit --control-plane --data-dir /srv/mainstay
+  mainstay recover --from /mnt/backups --key control-plane.kit --control-plane --data-dir /srv/mainstay
+  mainstay recover --key control-plane.kit --control-plane --data-dir /srv/mainstay
   mainstay recover --key recovery.kit --from cloud --as-of \"yesterday 14:05\" --cluster shop
   mainstay recover --kind s3 --endpoint https://s3.example.com --bucket backups --access-key AKIAEXAMPLE \\
            --secret-key-file ./secret --key recovery.key")]
@@ -31,7 +34,7 @@ pub struct Recover {
     /// Location of the backups: a directory, or the name of a storage in the recovery kit or on the Mainstay server
     #[arg(long, value_name = "STORAGE", conflicts_with = "kind")]
     pub from: Option<String>,
-    /// File with the recovery key or recovery kit, written by `mainstay project recovery-key`
+    /// File with the recovery key or recovery kit, written by `mainstay project recovery-key`, or with the control-plane kit
     #[arg(long, value_name = "FILE")]
     pub key: PathBuf,
     /// Name or ID of the cluster to restore

@@ -28,7 +28,8 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Pin(a) => change(s, routes::pin_backup, &a.backup, "pin").await,
         Verb::Copy(a) => show_after(s, routes::copy_backup(&a.backup, &CopyBackup { storage: a.storage }), |done| done.backup).await,
         Verb::Unpin(a) => change(s, routes::unpin_backup, &a.backup, "unpin").await,
-        Verb::ControlPlane { now } => control_plane::run(s, now).await,
+        Verb::ControlPlane { save_kit: Some(file), rotate_key, .. } => control_plane::save_kit(s, file, rotate_key).await,
+        Verb::ControlPlane { now, .. } => control_plane::run(s, now).await,
     }
 }
 

@@ -1,20 +1,27 @@
 //! `mainstay backup control-plane`
 
+use super::recovery_key::{refuse_existing, write_key};
 use crate::{
     exit::{Exit, Failure, Outcome},
-    output::{Row, bytes, clean, local, or_dash, yes_no},
+    follow,
+    output::{Row, Show, bytes, card, clean, local, note, or_dash, yes_no},
     session::Session,
 };
-use mainstay_api_types::{ControlPlaneBackup, ControlPlaneBackups, routes};
-use std::time::Duration;
+use mainstay_api_types::{ConfirmControlPlaneKit, ControlPlaneBackup, ControlPlaneBackups, Operation, OperationStatus, routes};
+use mainstay_model::Error;
+use serde::Serialize;
+use std::{path::PathBuf, time::Duration};
 
 /// Between two looks whether it was made.
 const TICK: Duration = Duration::from_millis(300);
 
 pub async fn run(s: &Session, now: bool) -> Outcome {
     let found = if now { made(s).await? } else { Some(s.get(routes::list_control_plane_backups()).await?) };
-    let Some(ControlPlaneBackups { items }) = found else { return Ok(Exit::Done) };
+    let Some(ControlPlaneBackups { items, key_saved_at }) = found else { return Ok(Exit::Done) };
     s.show(&items)?;
+    if key_saved_at.is_none() {
+        note("warning: nobody has saved the key of these backups; to save it: mainstay backup control-plane --save-kit FILE");
+    }
     match items.iter().find_map(|b| Some((b, b.error.as_ref()?))) {
         None => Ok(Exit::Done),
         Some((bad, why)) => {
@@ -35,6 +42,54 @@ async fn made(s: &Session) -> Outcome<Option<ControlPlaneBackups>> {
             return Ok(Some(found));
         }
         tokio::time::sleep(TICK).await;
+    }
+}
+
+#[derive(Serialize)]
+struct KitWritten {
+    file: PathBuf,
+    storages: Vec<String>,
+}
+
+pub async fn save_kit(s: &Session, file: PathBuf, rotates_key: bool) -> Outcome {
+    refuse_existing(&file)?;
+    let would = format!("write the control-plane kit to {}", file.display());
+    let mut rotation = None;
+    if rotates_key {
+        rotation = s.at_once(routes::rotate_control_plane_key(), &format!("replace the control-plane key, and {would}")).await?;
+        if rotation.is_none() {
+            return Ok(Exit::Done);
+        }
+    }
+    let Some(kit) = s.unchecked(routes::export_control_plane_kit(), &would).await? else { return Ok(Exit::Done) };
+    write_key(&file, &serde_json::to_string_pretty(&kit).map_err(Error::internal)?).inspect_err(|_| {
+        if rotates_key {
+            note("warning: the key was replaced, but is not saved; repeat this command with another file and without --rotate-key");
+        }
+    })?;
+    s.send(&routes::confirm_control_plane_kit(&ConfirmControlPlaneKit { key: kit.key })).await?;
+    if let Some(operation) = rotation {
+        wait_for_rotation(s, kit.project, operation).await?;
+    }
+    s.show(&KitWritten { file, storages: kit.storages.into_iter().map(|storage| storage.name).collect() })?;
+    note("keep the file on another machine, and give it to administrators only: it opens the secrets of all projects");
+    Ok(Exit::Done)
+}
+
+/// The operation is in the project that has the storages, whichever project the command names.
+async fn wait_for_rotation(s: &Session, project: String, operation: Operation) -> Outcome<()> {
+    s.remember(&operation.id);
+    if s.common.no_wait {
+        note(format!("to follow the change of the key: mainstay operation watch {} --project {project}", operation.id));
+        return Ok(());
+    }
+    let ended = follow::to_the_end(&s.client.clone().in_project(Some(project)), operation).await?;
+    if ended.status == OperationStatus::Succeeded { Ok(()) } else { Err(Failure::of_operation(&ended)) }
+}
+
+impl Show for KitWritten {
+    fn people(&self) -> String {
+        card(&[("file", self.file.display().to_string()), ("storages", self.storages.join(", "))])
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{
     process::{
         data_dir,
         recover::{self, Rebuilt, Server},
-        up,
+        recover_advice, up,
     },
     session::{Begun, Session, choose},
 };
@@ -22,7 +22,7 @@ use mainstay_control::{
     requests::storages::{self, deleted},
 };
 use mainstay_drivers::storage::StorageSpec;
-use mainstay_model::{Error, ErrorCode, Secret, Time, amount::about};
+use mainstay_model::{Error, ErrorCode, Secret, Time, amount::about, control_plane_key};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 
@@ -31,6 +31,9 @@ const READ_ONLY: &str = "the storage is read-only and takes no backups; before i
 
 pub async fn run(common: Common, a: Recover) -> Outcome {
     let key = kit::read(&a.key)?;
+    if a.cluster.is_some() && control_plane_key::is_key(&key.key) {
+        return Err(Failure::usage(recover_advice::FOR_CLUSTERS));
+    }
     let server = if a.control_plane { None } else { asked(&common)? };
     let config = up::Config { catalogue: up::catalogue(&a.source)?, ..up::Config::local(data_dir_of(&common), named_dirs(&a.engine_dirs)) };
     let sources = sources(a.from.as_deref(), a.place, key.storages, server.is_some())?;
@@ -43,7 +46,7 @@ pub async fn run(common: Common, a: Recover) -> Outcome {
     let what = match &wanted.cluster {
         _ if a.control_plane => kit::Wanted::ControlPlane,
         Some(name) => kit::Wanted::Cluster(name),
-        None => return listed(&looking.all(&sources).await?, common.output.unwrap_or_default()),
+        None => return listed(&looking.all(&sources).await?, &key.key, common.output.unwrap_or_default()),
     };
     if server.is_none()
         && let kit::Wanted::Cluster(name) = &what
@@ -132,7 +135,12 @@ impl Looking<'_> {
     /// The one there is, else the one with the newest of what is wanted.
     async fn choose(&self, mut sources: Vec<Source>, what: &kit::Wanted<'_>, backup: Option<&str>) -> Outcome<Source> {
         if sources.len() > 1 {
-            let at = kit::newest(&self.each(&sources).await?, what, backup)?;
+            let at = kit::newest(&self.each(&sources).await?, what, backup).map_err(|none| match what {
+                kit::Wanted::ControlPlane => {
+                    Failure::new(none.exit, format!("{}; {}", none.message, recover_advice::for_control_plane(self.key)))
+                }
+                kit::Wanted::Cluster(_) => none,
+            })?;
             sources = vec![sources.swap_remove(at)];
             note(format!("restoring from storage {}", sources[0].name()));
         }
@@ -323,12 +331,16 @@ async fn control_plane(common: &Common, from: StorageSpec, backup: Option<&str>,
     }
     if common.dry_run {
         let dir = data_dir_of(common);
-        let found = recover::plan_rebuild(&from, key, backup, &dir).await?;
+        let (found, warning) = recover::plan_rebuild(&from, key, backup, &dir).await?;
         let summary = vec![format!("Mainstay's own backup {}, made {}, is restored to {}", found.backup, found.created_at, dir.display())];
-        let plan = Plan { kind: "immediate".into(), summary, steps: vec![], warnings: vec![], numbers: Default::default() };
+        let plan =
+            Plan { kind: "immediate".into(), summary, steps: vec![], warnings: Vec::from_iter(warning), numbers: Default::default() };
         return output::show(&plan, common.output.unwrap_or_default()).map(|()| Exit::Done);
     }
     let rebuilt = recover::rebuild(&from, key, backup, &data_dir_of(common)).await?;
+    if let Some(warning) = &rebuilt.warning {
+        note(format!("warning: {warning}"));
+    }
     let (hosts, has_ca) = (rebuilt.settled.hosts.join(", "), rebuilt.has_ca);
     let back = Back::from(rebuilt);
     output::show(&back, common.output.unwrap_or_default())?;
@@ -406,14 +418,21 @@ impl Show for Back {
     }
 }
 
-fn listed(found: &[Found], format: output::Format) -> Outcome {
+fn listed(found: &[Found], key: &Secret, format: output::Format) -> Outcome {
     output::show(&found.to_vec(), format)?;
     let closed = found.iter().filter(|f| !f.opens).count();
     if closed > 0 {
         note(format!("this key does not open {closed} of {} repositories", found.len()));
     }
+    let own = |opens: bool| found.iter().any(|f| f.holds == "control_plane" && f.opens == opens);
+    if control_plane_key::is_key(key) && own(true) {
+        note(recover_advice::FOR_CLUSTERS);
+    } else if own(false) {
+        note(recover_advice::for_control_plane(key));
+    }
     if let Some(name) = found.iter().find(|f| f.holds == "cluster").and_then(|f| f.cluster.as_ref()) {
-        note(format!("next: repeat this command with --cluster {name} or --control-plane"));
+        let or_all = if own(true) { " or --control-plane" } else { "" };
+        note(format!("next: repeat this command with --cluster {name}{or_all}"));
     }
     Ok(Exit::Done)
 }

@@ -52,7 +52,7 @@ pub async fn run(s: &Session, a: Wanted) -> Outcome {
 }
 
 /// The file is refused before the server is asked, so that no look at the key is recorded in vain.
-fn refuse_existing(file: &Path) -> Outcome<()> {
+pub(super) fn refuse_existing(file: &Path) -> Outcome<()> {
     if file.symlink_metadata().is_ok() {
         return Err(Failure::new(Exit::Conflict, format!("{} already exists and is not overwritten; use another --file", file.display())));
     }
@@ -105,7 +105,7 @@ fn written(s: &Session, key: KeyWritten) -> Outcome {
 }
 
 /// Mode 0600, whole or not at all, and never over another file.
-fn write_key(file: &Path, key: &str) -> Outcome<()> {
+pub(super) fn write_key(file: &Path, key: &str) -> Outcome<()> {
     let dir = file.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let written = tempfile::Builder::new().prefix(".mainstay-").tempfile_in(dir).and_then(|mut f| {
         writeln!(f, "{key}")?;

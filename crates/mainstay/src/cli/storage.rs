@@ -100,6 +100,11 @@ async fn set(s: &Session, a: SetStorage) -> Outcome<()> {
                  mainstay project recovery-key {project} --file recovery.kit --with-storages",
                 a.storage
             ));
+            if project == "default" {
+                note(
+                    "so does the control-plane kit; an administrator creates a new one with: mainstay backup control-plane --save-kit FILE",
+                );
+            }
         }
     }
     Ok(())

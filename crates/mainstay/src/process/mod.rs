@@ -10,6 +10,7 @@ pub mod member;
 pub mod network;
 pub mod orphans;
 pub mod recover;
+pub mod recover_advice;
 pub mod role;
 mod seat;
 pub mod tls;

@@ -4,17 +4,18 @@
 //! A copy is fetched into a directory beside, opened and put right there, and its database is moved in
 //! last: a data directory either has no control plane or a whole one, whenever this is interrupted.
 
-use super::{data_dir, orphans, up};
+use super::{data_dir, orphans, recover_advice, up};
 use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY, recovery};
 use mainstay_builds::{ARCH, Installs};
 use mainstay_control::{
     plan::storages::deletions::{self, Incident},
     requests::restores::reconcile::{self, Origin, found::Settled},
+    state::backups::control_plane_key,
 };
 use mainstay_drivers::{
     install::Distribution,
     progress::Progress,
-    storage::{FileSink, FoundBackup, FoundRepository, Holds, Sink, SnapshotEntry, StorageSpec, Storages, Versions},
+    storage::{FileSink, FoundBackup, FoundRepository, Holds, Place, Sink, SnapshotEntry, StorageSpec, Storages, Versions},
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret, StorageId, error::shown};
 use mainstay_storages::{Borg, OpenStorages};
@@ -62,20 +63,32 @@ pub struct Rebuilt {
     pub settled: Settled,
     /// Backups of earlier versions do not have it.
     pub has_ca: bool,
+    pub warning: Option<String>,
 }
 
-/// The backup that [`rebuild`] would use, or why it would refuse. Nothing is written.
-pub async fn plan_rebuild(spec: &StorageSpec, key: &Secret, backup: Option<&str>, dir: &Path) -> Result<FoundBackup> {
-    let chosen = choose(&look(spec, key).await?, backup)?.1.clone();
-    refuse_another(dir).map(|()| chosen)
+/// The backup that [`rebuild`] would use and its warning, or why it would refuse. Nothing is written.
+pub async fn plan_rebuild(spec: &StorageSpec, key: &Secret, backup: Option<&str>, dir: &Path) -> Result<(FoundBackup, Option<String>)> {
+    refuse_unencrypted(spec)?;
+    let found = look(spec, key).await?;
+    let chosen = choose(&found, key, backup)?.1.clone();
+    refuse_another(dir).map(|()| (chosen, recover_advice::warning(&found, key)))
+}
+
+/// Every key opens such a storage, so nothing proves who wrote what is there.
+fn refuse_unencrypted(spec: &StorageSpec) -> Result<()> {
+    match spec.place {
+        Place::Snapshot { .. } => Err(Error::invalid("from", "Mainstay never backs itself up to a reflink storage; use another storage")),
+        _ => Ok(()),
+    }
 }
 
 /// Brings the control plane back into a data directory that has none.
 pub async fn rebuild(spec: &StorageSpec, key: &Secret, backup: Option<&str>, dir: &Path) -> Result<Rebuilt> {
+    refuse_unencrypted(spec)?;
     let opened = open_storages()?;
     let storages = &opened.storages;
     let found = recovery::survey(storages, spec, key, up::now()).await?;
-    let (repository, backup) = choose(&found, backup)?;
+    let (repository, backup) = choose(&found, key, backup)?;
     let dir = data_dir::prepare(dir)?;
     orphans::refuse(&dir).await?;
     let _lock = data_dir::Lock::take(&dir)?;
@@ -84,17 +97,17 @@ pub async fn rebuild(spec: &StorageSpec, key: &Secret, backup: Option<&str>, dir
     let there = StorageSpec { edition: repository.edition, ..spec.clone() };
     let open = storages.open(&recovery::reference(&there, &repository.project, &repository.cluster, key), false).await?;
     open.get(&backup.snapshot, Arc::new(Files { dir: staging.clone() }), &Progress::default()).await?;
-    let settled = settle(storages, spec, backup, &staging, &dir).await?;
+    let settled = settle(storages, spec, key, backup, &staging, &dir).await?;
     let has_ca = publish_ca(&staging, &super::tls::authority_dir(&dir))?;
     publish(&staging, &dir)?;
-    Ok(Rebuilt { data_dir: dir, backup: backup.clone(), settled, has_ca })
+    Ok(Rebuilt { data_dir: dir, backup: backup.clone(), settled, has_ca, warning: recover_advice::warning(&found, key) })
 }
 
 /// The newest copy of the one control plane there is; with several in the place one has to be named.
-fn choose<'a>(found: &'a [FoundRepository], backup: Option<&str>) -> Result<(&'a FoundRepository, &'a FoundBackup)> {
+fn choose<'a>(found: &'a [FoundRepository], key: &Secret, backup: Option<&str>) -> Result<(&'a FoundRepository, &'a FoundBackup)> {
     let good = found.iter().filter(|r| r.holds == Holds::ControlPlane).flat_map(|r| r.backups.iter().map(move |b| (r, b)));
     let good: Vec<_> = good.filter(|(_, b)| b.error.is_none()).collect();
-    if let Some(id) = backup {
+    if let Some(id) = backup.filter(|_| !good.is_empty()) {
         return good.into_iter().find(|(_, b)| b.backup.as_str() == id).ok_or_else(|| Error::not_found("backup", id));
     }
     let mut newest: Vec<(&FoundRepository, &FoundBackup)> = Vec::new();
@@ -109,7 +122,7 @@ fn choose<'a>(found: &'a [FoundRepository], backup: Option<&str>) -> Result<(&'a
             let also = if locked > 0 { format!("; this key does not open {locked} of its repositories") } else { String::new() };
             let mut e = Error::not_found("control plane", "any");
             e.message = format!("the storage has no backup of Mainstay itself that this key opens{also}");
-            Err(e)
+            Err(e.with_hint(recover_advice::for_control_plane(key)))
         }
         several => {
             let named: Vec<String> = several.iter().map(|(_, b)| format!("{} (of {})", b.backup, b.created_at)).collect();
@@ -154,7 +167,14 @@ fn empty(staging: &Path) -> Result<PathBuf> {
 
 /// Opens the copy where it lies, which checks that its key is its own, and ends what it believes to be
 /// under way.
-async fn settle(storages: &dyn Storages, spec: &StorageSpec, backup: &FoundBackup, staging: &Path, dir: &Path) -> Result<Settled> {
+async fn settle(
+    storages: &dyn Storages,
+    spec: &StorageSpec,
+    opened_by: &Secret,
+    backup: &FoundBackup,
+    staging: &Path,
+    dir: &Path,
+) -> Result<Settled> {
     let key: [u8; 32] = std::fs::read(staging.join(KEY))?.try_into().map_err(|_| Error::integrity("the key in the backup is damaged"))?;
     let store = Store::open(&mainstay_store::sqlite_url(&staging.join(DATABASE))?, Sealer::from_key(key)).await?;
     let origin = Origin {
@@ -163,9 +183,10 @@ async fn settle(storages: &dyn Storages, spec: &StorageSpec, backup: &FoundBacku
         secret: spec.secret.as_ref(),
         local: &up::local_storage(dir),
     };
+    let kept = control_plane_key::keep_after_recovery(&store, opened_by, up::now()).await;
     let settled = reconcile::settle(&store, storages, &origin, recovery::backup, up::now()).await;
     store.close().await;
-    settled
+    kept.and(settled)
 }
 
 /// Other hosts and clients trust only this CA. One that an empty installation has made here is kept beside it. Returns whether there

@@ -97,6 +97,7 @@ const VERBS: &[&str] = &[
     "backup pin bk",
     "backup copy bk --storage abc",
     "backup control-plane",
+    "backup control-plane --save-kit /tmp/mainstay-cli-nowhere/x",
     "backup unpin bk",
     "restore plan bk --new abc",
     "restore run bk --to abc --yes",

@@ -32,8 +32,9 @@ fn shop(flags: &[String]) -> (Mainstay, String) {
 
 /// On a machine without Mainstay.
 fn recover(m: &Mainstay, args: &str) -> Said {
+    let kit = if args.contains("--control-plane") { "control-plane.kit" } else { "kit" };
     let mut command = Command::new(binary());
-    command.args(["recover", "--output", "json", "--from", "vault", "--data-dir"]).arg(m.data()).arg("--key").arg(m.dir.join("kit"));
+    command.args(["recover", "--output", "json", "--from", "vault", "--data-dir"]).arg(m.data()).arg("--key").arg(m.dir.join(kit));
     command.args(args.split_whitespace()).env_remove("MAINSTAY_SERVER").env_remove("MAINSTAY_TOKEN").stdin(Stdio::null());
     said(command.output().unwrap())
 }
@@ -65,6 +66,7 @@ fn the_rows_come_back_on_an_empty_machine() {
     let base = m.cli(&words("backup create shop --storage vault"))["id"].as_str().unwrap().to_owned();
     let backed_up = m.psql("shop", ROWS);
     archived_moment(&m);
+    m.cli(&["backup", "control-plane", "--save-kit", m.dir.join("control-plane.kit").to_str().unwrap()]);
     m.cli(&words("backup control-plane --now"));
     let (moment, latest) = (archived_moment(&m), m.psql("shop", ROWS));
     assert!(is_calm(&m) && bucket.versions().len() > bucket.keys().len(), "Mainstay's own deletions raise no alarm");

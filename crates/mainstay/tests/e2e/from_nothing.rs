@@ -47,18 +47,20 @@ struct Day {
     far: Vec<Far>,
     key: PathBuf,
     kit: PathBuf,
+    control_plane_kit: PathBuf,
     token: String,
 }
 
 impl Day {
     /// `recover`, where no server is known and nothing else is: the address typed, and the key.
     fn recover(&self, from: &Far, args: &[&str]) -> Said {
-        self.asked(from.flags.iter().map(String::as_str).chain(["--key", self.key.to_str().unwrap()]).chain(args.iter().copied()).collect())
+        let key = if args.contains(&"--control-plane") { &self.control_plane_kit } else { &self.key };
+        self.asked(from.flags.iter().map(String::as_str).chain(["--key", key.to_str().unwrap()]).chain(args.iter().copied()).collect())
     }
 
     /// With the kit, which knows all of that.
     fn recover_by_kit(&self, args: &[&str]) -> Said {
-        self.asked(["--key", self.kit.to_str().unwrap()].into_iter().chain(args.iter().copied()).collect())
+        self.asked(["--key", self.control_plane_kit.to_str().unwrap()].into_iter().chain(args.iter().copied()).collect())
     }
 
     fn asked(&self, args: Vec<&str>) -> Said {
@@ -89,12 +91,14 @@ impl Day {
         m.cli(&["cluster", "pitr", "on", "pg-one", "--keep-days", "3"].into_iter().chain(storages.iter().copied()).collect::<Vec<_>>());
         m.cli(&["backup", "create", "kv-one", "--description", "before it all went"].into_iter().chain(storages).collect::<Vec<_>>());
         let (key, kit) = (m.dir.join("recovery.key"), m.dir.join("recovery.kit"));
-        Day { m, far, key, kit, token }
+        let control_plane_kit = m.dir.join("control-plane.kit");
+        Day { m, far, key, kit, control_plane_kit, token }
     }
 
     fn exports_its_keys(&self) {
         self.m.cli(&["project", "recovery-key", "default", "--file", self.key.to_str().unwrap()]);
         self.m.cli(&["project", "recovery-key", "default", "--file", self.kit.to_str().unwrap(), "--with-storages"]);
+        self.m.cli(&["backup", "control-plane", "--save-kit", self.control_plane_kit.to_str().unwrap()]);
     }
 
     /// What `backup control-plane --now` left in the far storages.
@@ -162,7 +166,7 @@ fn back_from(day: &mut Day, at: usize, before: &BTreeMap<&'static str, Vec<Value
     assert_eq!(found.code, 0, "{}", found.err);
     let found = found.json();
     let opens = |name: &str| found.as_array().unwrap().iter().any(|f| f["cluster"].as_str().unwrap_or("-") == name && f["opens"] == true);
-    assert!(["control-plane", "kv-one", "pg-one"].into_iter().all(opens), "{found}");
+    assert!(["kv-one", "pg-one"].into_iter().all(opens) && !opens("control-plane"), "{found}");
     // The last one by the kit, which knows them all.
     let is_last = at + 1 == day.far.len();
     let back = if is_last { day.recover_by_kit(&["--control-plane"]) } else { day.recover(place, &["--control-plane"]) };

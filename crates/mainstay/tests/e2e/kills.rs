@@ -104,7 +104,8 @@ fn key(m: &Mainstay) -> PathBuf {
 /// What `restic` finds in the storage `local`, every repository checked, Mainstay's own left out.
 fn published(m: &Mainstay) -> BTreeSet<String> {
     let (mut all, key) = (BTreeSet::new(), key(m));
-    for config in files(&m.data().join("storages/local")).into_iter().filter(|f| f.ends_with("config")) {
+    let is_own = |config: &PathBuf| config.to_string_lossy().contains("/cl_00ma1nstay");
+    for config in files(&m.data().join("storages/local")).into_iter().filter(|f| f.ends_with("config") && !is_own(f)) {
         let restic = |args: &[&str]| {
             let mut c = Command::new("restic");
             said(c.arg("-r").arg(config.parent().unwrap()).args(["--no-cache", "--password-file"]).arg(&key).args(args).output().unwrap())
@@ -114,9 +115,7 @@ fn published(m: &Mainstay) -> BTreeSet<String> {
         let snapshots = restic(&["snapshots", "--json"]).json();
         for snapshot in snapshots.as_array().unwrap() {
             let tag = |name: &str| snapshot["tags"].as_array().unwrap().iter().find_map(|t| t.as_str()?.strip_prefix(name));
-            if tag("kind=") != Some("control_plane") {
-                all.insert(tag("backup=").unwrap().to_string());
-            }
+            all.insert(tag("backup=").unwrap().to_string());
         }
     }
     all

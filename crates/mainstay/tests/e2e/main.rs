@@ -15,6 +15,7 @@ mod candidates;
 mod checked;
 mod clients;
 mod cloud;
+mod control_plane_kit;
 mod copies;
 mod daily;
 mod damage;

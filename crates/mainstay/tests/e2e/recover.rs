@@ -20,13 +20,23 @@ impl Kept {
         let kept = Kept { storage: m.dir.join("elsewhere"), key: m.dir.join("recovery.key") };
         m.cli(&["storage", "add", "second", "--kind", "local", "--path", kept.storage.to_str().unwrap()]);
         m.cli(&["project", "recovery-key", "default", "--file", kept.key.to_str().unwrap()]);
+        m.cli(&["backup", "control-plane", "--save-kit", kept.control_plane_kit().to_str().unwrap()]);
         kept
+    }
+
+    fn control_plane_kit(&self) -> PathBuf {
+        self.key.with_file_name("control-plane.kit")
     }
 
     /// `recover`, where no server is known.
     pub fn recover(&self, data: &Path, args: &[&str]) -> Command {
+        let key = if args.contains(&"--control-plane") { self.control_plane_kit() } else { self.key.clone() };
+        self.recover_with(&key, data, args)
+    }
+
+    pub fn recover_with(&self, key: &Path, data: &Path, args: &[&str]) -> Command {
         let mut c = Command::new(binary());
-        c.arg("recover").arg("--from").arg(&self.storage).arg("--key").arg(&self.key).arg("--data-dir").arg(data).args(args);
+        c.arg("recover").arg("--from").arg(&self.storage).arg("--key").arg(key).arg("--data-dir").arg(data).args(args);
         c.args(["--output", "json"]).env_remove("MAINSTAY_SERVER").env_remove("MAINSTAY_TOKEN").stdin(Stdio::null());
         c
     }
@@ -162,7 +172,8 @@ fn keys_come_and_go() {
     let (safe, first) = (m.dir.join("safe.key"), m.dir.join("first.key"));
     let opens = |key: &Path| {
         let found = m.cli(&["recover", "--from", kept.storage.to_str().unwrap(), "--key", key.to_str().unwrap()]);
-        let clusters: Vec<bool> = found.as_array().unwrap().iter().map(|f| f["opens"] == true).collect();
+        let clusters: Vec<bool> =
+            found.as_array().unwrap().iter().filter(|f| f["holds"] != "control_plane").map(|f| f["opens"] == true).collect();
         clusters.iter().all(|o| *o)
     };
     m.cli(&["project", "recovery-key", "default", "--add", "safe", "--file", safe.to_str().unwrap()]);

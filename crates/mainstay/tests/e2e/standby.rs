@@ -77,8 +77,8 @@ fn a_standby_takes_over_with_backups_and_operations() {
 
 fn is_recovered_from_its_own_backup(m: &Mainstay, vault: &std::path::Path) {
     m.cli(&["backup", "control-plane", "--now"]);
-    let (key, dir) = (m.dir.join("recovery.key"), m.dir.join("recovered"));
-    m.cli(&["project", "recovery-key", "default", "--file", key.to_str().unwrap()]);
+    let (key, dir) = (m.dir.join("control-plane.kit"), m.dir.join("recovered"));
+    m.cli(&["backup", "control-plane", "--save-kit", key.to_str().unwrap()]);
     let mut recover = std::process::Command::new(crate::support::binary());
     recover.args(["recover", "--control-plane", "--yes", "--from"]).arg(vault).arg("--key").arg(&key).arg("--data-dir").arg(&dir);
     let said = said(recover.output().unwrap());

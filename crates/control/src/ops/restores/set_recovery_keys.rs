@@ -55,9 +55,16 @@ async fn bring(cx: &Cx<App>, s: &mut State) -> Result<()> {
     s.repositories = 0;
     let wanted = recovery_keys::recovery_keys(&cx.world, &s.project).await?;
     let mut failed: Vec<(String, Error)> = Vec::new();
+    let mut all = Vec::new();
     for repository in repositories(&cx.world, &s.project).await? {
-        let (storage, own) = (repository.storage.name.clone(), repository.keys.own.clone());
-        let keys = RepositoryKeys { own, recovery: wanted.clone() };
+        all.push((RepositoryKeys { own: repository.keys.own.clone(), recovery: wanted.clone() }, repository));
+    }
+    // Mainstay's own backups are in the project's storages, but do not get its keys.
+    for repository in self_backup::repositories(&cx.world, &s.project).await? {
+        all.push((repository.keys.clone(), repository));
+    }
+    for (keys, repository) in all {
+        let storage = repository.storage.name.clone();
         match act(cx, EnsureKeys { repository, keys }).await {
             Ok(_) => s.repositories += 1,
             // The repository was deleted with its backups.
@@ -70,7 +77,7 @@ async fn bring(cx: &Cx<App>, s: &mut State) -> Result<()> {
     Err(first.clone().context(format!("storage {storage} does not have the new recovery keys yet; Mainstay will retry{others}")))
 }
 
-/// All repositories of the project, including that of the control plane's own backups.
+/// The repositories of the project's clusters.
 pub(crate) async fn repositories(app: &App, project: &ProjectId) -> Result<Vec<RepositoryRef>> {
     let mut of: BTreeMap<(String, String), (Backup, mainstay_model::StorageId)> = BTreeMap::new();
     let mut paging = Paging::default();
@@ -90,6 +97,5 @@ pub(crate) async fn repositories(app: &App, project: &ProjectId) -> Result<Vec<R
     for (backup, storage) in of.into_values() {
         all.push(repositories::repository_of(app, &backup, &storage).await?);
     }
-    all.extend(self_backup::repositories(app, project).await?);
     Ok(all)
 }

@@ -20,7 +20,7 @@ use mainstay_model::{
 use std::collections::{BTreeMap, HashMap};
 
 /// The alerts that [`conditions`] decides about.
-pub const KINDS: [AlertKind; 11] = [
+pub const KINDS: [AlertKind; 12] = [
     AlertKind::BackupOverdue,
     AlertKind::BackupFailed,
     AlertKind::BackupPartial,
@@ -29,6 +29,7 @@ pub const KINDS: [AlertKind; 11] = [
     AlertKind::RunMissed,
     AlertKind::StorageUnwell,
     AlertKind::ControlPlaneLate,
+    AlertKind::ControlPlaneKeyUnsaved,
     AlertKind::LogBehind,
     AlertKind::DataDamaged,
     AlertKind::ClockBehind,

@@ -26,6 +26,7 @@ use mainstay_drivers::storage::{FoundRepository, Holds, Place, StorageSpec};
 use mainstay_model::{
     BackupId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result, Secret, StorageId, Time,
     cluster::{Cluster, Mode},
+    control_plane_key,
     error::shown,
     restore::Restore,
 };
@@ -199,7 +200,8 @@ pub fn choose<'a>(
     backup: Option<&str>,
 ) -> Result<(&'a FoundRepository, &'a mainstay_drivers::storage::FoundBackup)> {
     let named = |r: &&FoundRepository| r.holds == Holds::Cluster && (r.name == cluster || r.cluster.as_str() == cluster);
-    let all: Vec<&FoundRepository> = found.iter().filter(named).collect();
+    // A cluster with such an ID would share its place in every storage with Mainstay's own backups.
+    let all: Vec<&FoundRepository> = found.iter().filter(named).filter(|r| !control_plane_key::is_repository(&r.cluster)).collect();
     // After a change of the encryption key, a cluster has several repositories: the latest one counts.
     let holds = |r: &&&FoundRepository| backup.is_none_or(|id| r.backups.iter().any(|b| b.backup.as_str() == id));
     let newest = |r: &FoundRepository| r.backups.iter().rev().find(|b| b.error.is_none()).map(|b| b.created_at);

@@ -137,7 +137,7 @@ pub(crate) fn new_key() -> Secret {
     Secret::generate(48, rand::random::<u8>)
 }
 
-async fn submit(app: &App, by: &Actor, project: &Project, mut tx: sqlx::Transaction<'static, sqlx::Any>) -> Result<OperationId> {
+pub(super) async fn submit(app: &App, by: &Actor, project: &Project, mut tx: sqlx::Transaction<'static, sqlx::Any>) -> Result<OperationId> {
     changed(&mut tx, &project.id).await?;
     let operation = app.runner.submit_in(&mut tx, submission(project, &by.name)?).await?;
     store::commit(tx).await?;

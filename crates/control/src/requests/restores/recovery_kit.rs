@@ -47,20 +47,25 @@ pub struct ByHand {
 /// Includes storages that do not respond, as their address and credentials are known.
 pub async fn make(app: &App, project: &Project) -> Result<Kit> {
     let key = projects::recovery_key(app, &project.id).await?;
-    let mut places = Vec::new();
-    let rows = storages::list(app, &project.id).await?;
-    // After a change of the encryption key, only the latest of the storages in one place is listed: its entry leads to
-    // the others too.
-    let is_followed = |row: &StorageRow| row.followed_by.as_ref().is_some_and(|next| rows.iter().any(|r| &r.id == next));
-    for row in rows.iter().filter(|row| !is_followed(row)).cloned() {
-        let spec = storages::spec(&app.store, &row).await?;
-        places.push((row, spec));
-    }
+    let places = places(app, &storages::list(app, &project.id).await?).await?;
     let mut borg = Vec::new();
     for repository in set_recovery_keys::repositories(app, &project.id).await? {
         borg.extend(borg_keys(app, repository).await);
     }
     Ok(Kit { made_at: app.now(), key, storages: places, borg, by_hand: by_hand(app, project).await? })
+}
+
+pub(super) async fn places(app: &App, rows: &[StorageRow]) -> Result<Vec<(StorageRow, StorageSpec)>> {
+    let mut places = Vec::new();
+    // After a change of the encryption key, only the latest of the storages in one place is listed: its entry leads to
+    // the others too.
+    let is_followed = |row: &StorageRow| row.followed_by.as_ref().is_some_and(|next| rows.iter().any(|r| &r.id == next));
+    for row in rows {
+        if !is_followed(row) {
+            places.push((row.clone(), storages::spec(&app.store, row).await?));
+        }
+    }
+    Ok(places)
 }
 
 /// The keys of the repository with the backups, and of the one with the WAL archive if there is one.

@@ -73,8 +73,8 @@ async fn expected(app: &App, row: &StorageRow) -> Result<Vec<Expected>> {
         let Some(next) = page.next else { break };
         paging.cursor = Some(next);
     }
-    if let Some(last) = self_backup::standing(app, row).await?.last {
-        copies.insert(self_backup::repository(app, row).await?.cluster, (vec![last.snapshot], vec![]));
+    if let Some(self_backup::Last { repository: Some(repository), snapshot, .. }) = self_backup::standing(app, row).await?.last {
+        copies.insert(repository, (vec![snapshot], vec![]));
     }
     let mut all = Vec::new();
     for (cluster, (snapshots, damaged)) in copies {

@@ -3,6 +3,7 @@
 use crate::{
     App,
     state::{
+        backups::control_plane_key,
         people::projects,
         restores::recovery_keys,
         storages::{self, repositories},
@@ -37,6 +38,9 @@ pub struct Last {
     pub data_bytes: u64,
     /// Identifies the state that the copy contains.
     pub(crate) covers: String,
+    /// `None` if an earlier version made the copy, for the recovery keys of the project `default`.
+    #[serde(default)]
+    pub(crate) repository: Option<ClusterId>,
 }
 
 pub(crate) async fn all_storages(app: &App) -> Result<Vec<StorageRow>> {
@@ -61,37 +65,36 @@ pub(crate) async fn stays(app: &App, row: &StorageRow) -> Result<Option<String>>
     Ok(standing(app, row).await?.stays)
 }
 
+/// Where new copies go. No key of a project opens it.
 pub(crate) async fn repository(app: &App, row: &StorageRow) -> Result<RepositoryRef> {
-    let cluster = repository_id(app).await?;
+    let keys = control_plane_key::keys(app).await?;
+    reference(app, row, keys.repository.clone(), keys.of_repository()).await
+}
+
+/// Where earlier versions stored their copies. Nothing is written there, because owners of the project may know its master key.
+async fn earlier_repository(app: &App, row: &StorageRow) -> Result<Option<RepositoryRef>> {
+    let kept = store::kv::get(&mut *app.store.read().await?, "control_plane_repository").await?;
+    let Some(cluster) = kept.as_deref().and_then(ClusterId::parse) else { return Ok(None) };
     let keys = RepositoryKeys {
         own: repositories::own_key(app, &cluster).await?,
         recovery: recovery_keys::recovery_keys(app, &row.project).await?,
     };
+    reference(app, row, cluster, keys).await.map(Some)
+}
+
+async fn reference(app: &App, row: &StorageRow, cluster: ClusterId, keys: RepositoryKeys) -> Result<RepositoryRef> {
     let storage = storages::spec(&app.store, row).await?;
     Ok(RepositoryRef { storage, project: row.project.clone(), cluster, chunking: Chunking::Fixed(65_536), keys })
 }
 
-/// The repositories with copies, in the storages of this project.
+/// The repositories that may have copies in the storages of this project, each with exactly the keys that are to open it.
 pub(crate) async fn repositories(app: &App, project: &ProjectId) -> Result<Vec<RepositoryRef>> {
     let mut all = Vec::new();
     for row in all_storages(app).await?.iter().filter(|row| &row.project == project) {
         if standing(app, row).await?.last.is_some() {
             all.push(repository(app, row).await?);
+            all.extend(earlier_repository(app, row).await?);
         }
     }
     Ok(all)
-}
-
-/// The copies are in repositories like those of clusters, under an ID that is generated once.
-async fn repository_id(app: &App) -> Result<ClusterId> {
-    const NAME: &str = "control_plane_repository";
-    let kept = store::kv::get(&mut *app.store.read().await?, NAME).await?;
-    if let Some(id) = kept.as_deref().and_then(ClusterId::parse) {
-        return Ok(id);
-    }
-    let id = ClusterId::new();
-    let mut tx = app.store.begin_write().await?;
-    store::kv::put(&mut tx, NAME, id.as_str()).await?;
-    store::commit(tx).await?;
-    Ok(id)
 }

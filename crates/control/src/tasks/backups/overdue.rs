@@ -44,6 +44,7 @@ pub async fn all(app: &App) -> Result<()> {
     holding.extend(overdue::of_groups(&watched_groups(&mut *app.store.read().await?).await?, app.now()));
     holding.extend(undecided(app, &watched).await?);
     holding.extend(self_backup::late(app).await?);
+    holding.extend(self_backup::unsaved_key(app).await?);
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let is_open = |c: &Condition| open.iter().any(|a| c.is(a.condition.kind, &a.condition.object));
     let is_decided = |c: &Condition| overdue::KINDS.contains(&c.kind) && !damaged_nodes::decides(c);

@@ -1,5 +1,5 @@
 //! Backs up Mainstay's own database: a consistent copy of it, and the key for its secrets, into every encrypted storage
-//! of the default project.
+//! of the default project. Only the control-plane key opens it there.
 //!
 //! It runs soon after a change, when there was a short pause, and at least once a day. The administrator's token is not
 //! included; a recovered Mainstay creates a new one.
@@ -8,7 +8,10 @@
 
 use crate::{
     App,
-    state::backups::self_backup::{self, KEEP, Last, Standing},
+    state::backups::{
+        control_plane_key,
+        self_backup::{self, KEEP, Last, Standing},
+    },
     tasks::supervisor::activate,
 };
 use mainstay_drivers::storage::{CONTROL_PLANE, SnapshotLabel};
@@ -109,7 +112,8 @@ pub async fn check(app: &App, dir: &Path, seen: &mut Option<Seen>, asked: bool) 
 fn is_due(standing: &Standing, mark: &str, now: Time) -> bool {
     let waits = standing.error.is_some() && standing.tried_at.is_some_and(|t| now.seconds_since(t) < AGAIN_SECONDS);
     let covered = standing.last.as_ref().is_some_and(|l| l.covers == mark && now.seconds_since(l.at) < DAY_SECONDS);
-    !waits && !covered
+    let has_own_key = standing.last.as_ref().is_some_and(|l| l.repository.is_some());
+    !(waits || (covered && has_own_key))
 }
 
 /// Identifies the current state. Reads and the copies themselves do not change it.
@@ -132,6 +136,8 @@ async fn taking(app: &App) -> Result<Vec<StorageRow>> {
 async fn copy(app: &App, dir: &Path, mark: &str, due: Vec<(StorageRow, Standing)>) -> Result<()> {
     let id = BackupId::new();
     let made_at = app.now();
+    // The keys must exist before the database is copied, so that a recovered Mainstay has them.
+    let repository = control_plane_key::keys(app).await?.repository;
     let laid = lay(app, dir, &id).await;
     for (row, mut standing) in due {
         let stored = match &laid {
@@ -143,7 +149,8 @@ async fn copy(app: &App, dir: &Path, mark: &str, due: Vec<(StorageRow, Standing)
             Ok(StoredCopy { stored, stays }) => {
                 standing.stays = stays;
                 let covers = mark.to_string();
-                standing.last = Some(Last { at: made_at, snapshot: stored.snapshot, data_bytes: stored.data_bytes, covers });
+                let repository = Some(repository.clone());
+                standing.last = Some(Last { at: made_at, snapshot: stored.snapshot, data_bytes: stored.data_bytes, covers, repository });
                 standing.error = None;
             }
             Err(e) => {
@@ -152,6 +159,10 @@ async fn copy(app: &App, dir: &Path, mark: &str, due: Vec<(StorageRow, Standing)
             }
         }
         keep(app, &row, &standing).await?;
+    }
+    if control_plane_key::saved_at(app).await?.is_none() {
+        // Raises the alert now.
+        app.signals.something_ended.notify_one();
     }
     // Deletes the local copy, as it contains the key.
     clear(dir).await
@@ -243,6 +254,23 @@ pub(crate) async fn late(app: &App) -> Result<Vec<Condition>> {
     Ok(all)
 }
 
+/// A condition while there are copies, and no administrator has saved their key.
+pub(crate) async fn unsaved_key(app: &App) -> Result<Option<Condition>> {
+    if app.options.control_plane_copies.is_none() || control_plane_key::saved_at(app).await?.is_some() {
+        return Ok(None);
+    }
+    let sentence = "no administrator has saved the key of Mainstay's own backups, and recovery keys and kits of projects do not open new \
+                    ones. If this machine is lost, Mainstay cannot be recovered from them. Run `mainstay backup control-plane --save-kit \
+                    FILE`, and keep the file on another machine";
+    for row in self_backup::all_storages(app).await? {
+        if self_backup::standing(app, &row).await?.last.is_some() {
+            let object = ("control_plane", control_plane_key::ALERT_OBJECT, "Mainstay");
+            return Ok(Some(Condition::of_object(&row.project, AlertKind::ControlPlaneKeyUnsaved, object, sentence.into())));
+        }
+    }
+    Ok(None)
+}
+
 fn condition(row: &StorageRow, standing: &Standing) -> Condition {
     let last = standing.last.as_ref().map_or("there is none".into(), |l| format!("the last one is from {}", l.at));
     let why = standing.error.as_ref().map(|e| format!(": {e}")).unwrap_or_default();
@@ -263,7 +291,8 @@ mod tests {
     use super::*;
 
     fn standing(at: i64, covers: &str) -> Standing {
-        let last = Last { at: Time(0).plus_seconds(at), snapshot: "s".into(), data_bytes: 1, covers: covers.into() };
+        let repository = Some(mainstay_model::ClusterId::new());
+        let last = Last { at: Time(0).plus_seconds(at), snapshot: "s".into(), data_bytes: 1, covers: covers.into(), repository };
         Standing { last: Some(last), ..Standing::default() }
     }
 
@@ -276,6 +305,14 @@ mod tests {
         assert!(is_due(&standing(1, "a"), "a", now));
         let failed = |at| Standing { error: Some("full".into()), tried_at: Some(Time(0).plus_seconds(at)), ..Standing::default() };
         assert!(!is_due(&failed(99_900), "a", now) && is_due(&failed(99_000), "a", now));
+    }
+
+    #[test]
+    fn a_copy_of_an_earlier_version_is_replaced_without_a_change() {
+        let now = Time(0).plus_seconds(100_000);
+        let mut stored = serde_json::to_value(standing(99_000, "a")).unwrap();
+        stored["last"].as_object_mut().unwrap().remove("repository");
+        assert!(is_due(&serde_json::from_value(stored).unwrap(), "a", now));
     }
 
     #[test]

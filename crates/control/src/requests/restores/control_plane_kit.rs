@@ -1,0 +1,47 @@
+//! The control-plane kit: the key of Mainstay's own backups, and the storages that have them. It is for administrators only.
+
+use crate::{
+    Actor, App,
+    requests::restores::{
+        recovery_keys,
+        recovery_kit::{self, Kit},
+    },
+    state::{
+        backups::{control_plane_key, self_backup},
+        monitoring::alerts,
+        people::projects,
+    },
+};
+use mainstay_model::{Error, OperationId, Result, Secret, alert::AlertKind, project::Project};
+use mainstay_store as store;
+
+/// With the project whose storages have the backups.
+pub async fn make(app: &App) -> Result<(Project, Kit)> {
+    let project = projects::resolve(app, projects::DEFAULT).await?;
+    let key = control_plane_key::keys(app).await?.key;
+    let rows = self_backup::all_storages(app).await?;
+    let storages = recovery_kit::places(app, &rows).await?;
+    Ok((project, Kit { made_at: app.now(), key, storages, borg: vec![], by_hand: vec![] }))
+}
+
+/// An export alone does not count, because the file may never have been written.
+pub async fn confirm_saved(app: &App, key: &Secret) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    if control_plane_key::keys_in(app, &mut tx).await?.key != *key {
+        return Err(Error::invalid("key", "this is not the current control-plane key; export the kit again"));
+    }
+    control_plane_key::note_saved(&mut tx, app.now()).await?;
+    alerts::over(&mut tx, app.now(), AlertKind::ControlPlaneKeyUnsaved, control_plane_key::ALERT_OBJECT).await?;
+    store::commit(tx).await?;
+    // A check that is under way may raise the alert again.
+    app.signals.something_ended.notify_one();
+    Ok(())
+}
+
+/// The operation that applies the recovery keys of the project `default` also gives the repositories this key.
+pub async fn rotate_key(app: &App, by: &Actor) -> Result<OperationId> {
+    let project = projects::resolve(app, projects::DEFAULT).await?;
+    let mut tx = app.store.begin_write().await?;
+    control_plane_key::replace(app, &mut tx).await?;
+    recovery_keys::submit(app, by, &project, tx).await
+}

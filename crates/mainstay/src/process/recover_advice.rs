@@ -1,0 +1,36 @@
+//! Tells the user of `recover` what a key opens, and which other key is needed.
+
+use mainstay_drivers::storage::FoundRepository;
+use mainstay_model::{Secret, control_plane_key};
+
+const KIT: &str = "the control-plane kit, which an administrator has saved with `mainstay backup control-plane --save-kit`";
+
+/// What to do if the key does not open Mainstay's own backups.
+pub fn for_control_plane(key: &Secret) -> String {
+    if control_plane_key::is_key(key) {
+        return "the control-plane key may have been replaced since, or belong to another installation: use the newest kit. Backups of \
+                earlier versions of Mainstay need the recovery key of the project default"
+            .into();
+    }
+    format!(
+        "Mainstay's own backups need {KIT}. This is the key of a project: it recovers that project's clusters, one at a time, with \
+         --cluster NAME"
+    )
+}
+
+/// What to do if somebody wants a cluster with the control-plane key.
+pub const FOR_CLUSTERS: &str = "the control-plane kit opens no backups of clusters: use --control-plane, which brings back the keys of \
+                                all of them, or use the recovery key of a cluster's project";
+
+/// The warning for a backup of Mainstay itself that this key has opened. It depends on the key, as anything in the storage may be forged.
+pub fn warning(found: &[FoundRepository], key: &Secret) -> Option<String> {
+    if control_plane_key::is_key(key) {
+        return None;
+    }
+    let has_newer = found.iter().any(|repository| !repository.opens && control_plane_key::is_repository(&repository.cluster));
+    let newer = if has_newer { "The storage also has backups of a newer version. They need" } else { "Backups of newer versions need" };
+    Some(format!(
+        "a project's key opens only backups that an earlier version of Mainstay made of itself, and everybody who has that key could have \
+         forged them. {newer} {KIT}; use that kit if you have it"
+    ))
+}
