@@ -26,6 +26,20 @@ it('generates the secret of a webhook that is given none, and shows it once', as
   expect(await shown.dialog.innerHTML()).toContain(sent.secret);
 });
 
+it('asks for the control-plane kit until it is downloaded', async () => {
+  const page = await world.newPage();
+  await page.goto('/p/default/recovery');
+  const card = page.getByRole('region', { name: 'Mainstay’s own backups' });
+  await card.getByText(/^The control-plane kit is not saved/).waitFor();
+  await card.getByRole('button', { name: 'Save control-plane kit…' }).click();
+  await new Asking(page, 'Export the control-plane kit').button('Export').click();
+  const [download] = await Promise.all([page.waitForEvent('download'), page.getByRole('button', { name: 'Download control-plane kit' }).click()]);
+  expect(download.suggestedFilename()).toBe('control-plane.kit');
+  await page.getByRole('button', { name: 'I have saved it' }).click();
+  await card.getByText(/^Control-plane kit saved/).waitFor();
+  await world.close(page);
+});
+
 it('leads to what is left to set up, and is gone when that is done', async () => {
   const page = await world.newPage();
   const clusters = new Clusters(page);

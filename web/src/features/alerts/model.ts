@@ -46,6 +46,7 @@ const kinds: Record<string, string> = {
   firewall_outdated: 'Provider firewall outdated',
   notifier_unwell: 'Notification channel unhealthy',
   control_plane_late: 'Mainstay’s own backup overdue',
+  control_plane_key_unsaved: 'Control-plane kit not saved',
 };
 
 export function alertKind(kind: string): string {

@@ -10,6 +10,13 @@ it('calls a key good only when it opens all there is', () => {
   expect(keySays(found(), 'far').tone).toBe('unknown');
 });
 
+it('tells the key of a project from the control-plane key', () => {
+  const opening = (cluster: boolean, own: boolean) => ({ items: [{ holds: 'cluster', opens: cluster, backups: [] }, { holds: 'control_plane', opens: own, backups: [] }] }) as never;
+  expect(keySays(opening(true, false), 'far')).toEqual({ tone: 'good', text: 'The key opens everything in far except Mainstay’s own backups: 0 backups in 1 repository.' });
+  expect(keySays(opening(false, true), 'far').text).toContain('no backups of clusters');
+  expect(keySays(opening(false, false), 'far').tone).toBe('bad');
+});
+
 it('writes the command for an empty machine', () => {
   expect(recoverCommand({ kind: 'local', location: '/mnt/my disk', name: 'nas' } as never)).toBe("mainstay recover --key FILE --from '/mnt/my disk'");
   expect(recoverCommand({ kind: 'borg', location: 'ssh://borg@host/./x', name: 'b' } as never)).toContain('--repository ssh://borg@host/./x');

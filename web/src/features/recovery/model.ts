@@ -18,15 +18,18 @@ function quoted(text: string): string {
 /** Whether the backups in it are there when the machine is not. */
 export const offMachine = (s: Storage): boolean => !isHere(s);
 
-/** What a key opened; good only when it opened all there is. */
+/** What a key opened; good only when it opened all that it is for. Mainstay's own backups have a key that opens nothing else. */
 export function keySays(found: WhatIsThere, storage: string): { tone: Tone; text: string } {
-  const all = found.items.length;
   const opened = found.items.filter((f) => f.opens);
+  if (opened.length > 0 && opened.every((f) => f.holds === 'control_plane')) return { tone: 'good', text: `The key opens Mainstay’s own backups in ${storage}, and no backups of clusters.` };
+  const all = found.items.filter((f) => f.opens || f.holds !== 'control_plane').length;
+  if (all === 0 && found.items.length > 0) return { tone: 'unknown', text: `${storage} has only Mainstay’s own backups, and this is not their key.` };
+  const except = all < found.items.length ? ' except Mainstay’s own backups' : '';
   const backups = opened.reduce((sum, f) => sum + f.backups.length, 0);
   if (all === 0) return { tone: 'unknown', text: `${storage} has no backups yet, so the key cannot be tested.` };
   if (opened.length === 0) return { tone: 'bad', text: `The key does not open any repository in ${storage}.` };
   if (opened.length < all) return { tone: 'warn', text: `The key opens ${opened.length} of ${count(all, 'repository', 'repositories')} in ${storage}.` };
-  return { tone: 'good', text: `The key opens everything in ${storage}: ${count(backups, 'backup')} in ${count(all, 'repository', 'repositories')}.` };
+  return { tone: 'good', text: `The key opens everything in ${storage}${except}: ${count(backups, 'backup')} in ${count(all, 'repository', 'repositories')}.` };
 }
 
 export function keyFile(project: string, name: string): string {

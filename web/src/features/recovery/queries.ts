@@ -92,3 +92,28 @@ export function useBackUpOwn() {
     onSuccess: (now) => client.setQueryData(ownBackupsQuery.queryKey, now),
   });
 }
+
+/** With `rotate`, the key is replaced first. The kit lives only where it is shown. */
+export function useExportControlPlaneKit() {
+  const client = useQueryClient();
+  return useMutation({
+    gcTime: 0,
+    mutationFn: async ({ rotate, key }: { rotate: boolean; key: string }) => {
+      if (rotate) {
+        const operation = await ask(api.POST('/api/v1/system/recovery-key/rotate', { params: { query: {}, header: { 'Idempotency-Key': key } } }));
+        began(client, 'default', operation as Operation);
+      }
+      return ask(api.POST('/api/v1/system/recovery-kit', { params: { query: {} } }));
+    },
+    onSettled: () => client.invalidateQueries({ queryKey: ownBackupsQuery.queryKey }),
+  });
+}
+
+export function useConfirmControlPlaneKit() {
+  const client = useQueryClient();
+  return useMutation({
+    gcTime: 0,
+    mutationFn: (key: string) => ask(api.POST('/api/v1/system/recovery-kit/confirm', { params: { query: {} }, body: { key } })),
+    onSuccess: (now) => client.setQueryData(ownBackupsQuery.queryKey, now),
+  });
+}

@@ -91,6 +91,13 @@ function About({ project, alert: a }: { project: string; alert: Alert }) {
       </Link>
     );
   }
+  if (a.object_kind === 'control_plane') {
+    return (
+      <Link to="/p/$project/recovery" params={{ project }}>
+        {a.object_name}
+      </Link>
+    );
+  }
   if (['storage', 'host', 'coordination', 'provider'].includes(a.object_kind)) {
     return (
       <Link to={a.object_kind === 'storage' ? '/p/$project/storages' : '/p/$project/hosts'} params={{ project }}>

@@ -1,0 +1,53 @@
+import { useState } from 'react';
+import { Button, Checkbox, Group } from '@mantine/core';
+import { IconDownload } from '@tabler/icons-react';
+import { newKey } from '~/api/client';
+import type { RecoveryKit } from '~/api/schema';
+import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { Sentence } from '~/shared/ui/Sentence';
+import { useConfirmControlPlaneKit, useExportControlPlaneKit } from '../queries';
+import { save } from './KeyShown';
+
+/** The key of Mainstay's own backups, with all that reaches their storages. */
+export function ControlPlaneKitDialog({ onClose }: { onClose: () => void }) {
+  const [key] = useState(newKey);
+  const [rotate, setRotate] = useState(false);
+  const act = useExportControlPlaneKit();
+  if (act.data) return <KitShown kit={act.data} onClose={onClose} />;
+  return (
+    <ConfirmDialog opened onClose={onClose} title="Export the control-plane kit" action="Export" busy={act.isPending} error={act.error} onConfirm={() => act.mutate({ rotate, key })}>
+      <p style={{ margin: 0 }}>The kit recovers Mainstay on an empty machine, with all projects. The export is recorded in the audit log.</p>
+      <Checkbox label="Replace the key first" description="Older control-plane kits no longer open the backups" checked={rotate} onChange={(e) => setRotate(e.currentTarget.checked)} />
+    </ConfirmDialog>
+  );
+}
+
+function KitShown({ kit, onClose }: { kit: RecoveryKit; onClose: () => void }) {
+  const [downloaded, setDownloaded] = useState(false);
+  const confirm = useConfirmControlPlaneKit();
+  const download = () => {
+    save(JSON.stringify(kit, null, 2), 'control-plane.kit');
+    setDownloaded(true);
+  };
+  return (
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Control-plane kit"
+      action="I have saved it"
+      busy={confirm.isPending}
+      error={confirm.error}
+      blocked={downloaded ? undefined : 'Download the kit first.'}
+      onConfirm={() => confirm.mutate(kit.key, { onSuccess: onClose })}
+    >
+      <Sentence tone="warn" banner>
+        Anyone with this file can read the secrets and backups of all projects. Keep it on another machine, and give it to administrators only.
+      </Sentence>
+      <Group>
+        <Button variant="default" leftSection={<IconDownload size={16} stroke={1.75} />} onClick={download}>
+          Download control-plane kit
+        </Button>
+      </Group>
+    </ConfirmDialog>
+  );
+}
