@@ -13,6 +13,9 @@ pub struct SignIn {
     pub user: String,
     /// Password of the user.
     pub password: String,
+    /// Code of the authenticator app, or a recovery code. Required if the user has a second factor.
+    #[serde(default)]
+    pub code: Option<String>,
 }
 
 /// The user or API token that sent the request.
@@ -32,7 +35,7 @@ pub struct Me {
     pub roles: Vec<ProjectRole>,
     /// Preferences that the dashboard stores for the user. Empty for a token.
     pub preferences: Map<String, Value>,
-    /// Current session. `null` for a token.
+    /// Current session. `null` for a token, and after a link whose user must still sign in with a second factor.
     pub session: Option<Session>,
     /// IP address that the request came from.
     pub address: String,
@@ -103,7 +106,7 @@ pub struct PatchMe {
 pub struct ChangePassword {
     /// Current password.
     pub current: String,
-    /// New password, 12 to 1024 characters.
+    /// New password, 12 to 1024 characters. Common passwords are refused.
     pub new: String,
 }
 
@@ -166,6 +169,9 @@ pub struct User {
     pub email: String,
     /// Whether the user is an administrator of the whole installation.
     pub administrator: bool,
+    /// Whether the user has a second factor.
+    #[serde(default)]
+    pub second_factor: bool,
     /// When the user was created.
     #[schema(value_type = String, format = DateTime)]
     pub created_at: Time,

@@ -4,7 +4,7 @@ use crate::{Endpoint, problem, shared};
 use axum::{extract::Request, response::Response};
 use mainstay_control::{
     Actor, App,
-    requests::{clusters, hosts::disks},
+    requests::{clusters, hosts::disks, people::second_factors::Proof},
 };
 use mainstay_model::{AuditEntry, AuditId, AuditResult, Error, Kind, Result, error::shown, project::Project};
 use serde_json::{Value, json};
@@ -157,6 +157,14 @@ fn detail(act: &Act<'_>, response: &Response) -> Value {
     placeholders.zip(&act.named).skip(1).for_each(|(placeholder, name)| put(placeholder, json!(name)));
     put("cluster", json!(act.object.get().and_then(|o| o.cluster.as_deref())));
     put("asked", act.asked.clone());
+    if let Some(proof) = response.extensions().get::<Proof>() {
+        let used = match proof {
+            Proof::Code => "code",
+            Proof::RecoveryCode => "recovery code",
+            Proof::FirstCode => "enabled",
+        };
+        put("second_factor", json!(used));
+    }
     if let Some(begun) = response.extensions().get::<Begun>() {
         put("operation", json!(begun.operation));
         put("made", begun.made.as_ref().map_or(Value::Null, |(kind, id)| json!({ *kind: id })));
@@ -203,7 +211,7 @@ fn decoded(segment: &str) -> String {
 
 /// Hides tokens that were sent in place of an ID.
 fn without_token(text: &str) -> String {
-    if ["mst_", "mss_", "msl_"].iter().any(|prefix| text.contains(prefix)) { "(a token)".into() } else { text.into() }
+    if ["mst_", "mss_", "msl_", "msc_", "msd_"].iter().any(|prefix| text.contains(prefix)) { "(a token)".into() } else { text.into() }
 }
 
 #[cfg(test)]

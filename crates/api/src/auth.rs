@@ -4,7 +4,7 @@ use crate::{Need, audit::Object, cookies, hosts::is_handshake, problem::Answer, 
 use axum::http::{HeaderMap, Method, header};
 use mainstay_control::{
     Actor, App, app,
-    requests::people::{self, tokens},
+    requests::people::{self, cli_logins, tokens},
     state::people::projects,
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, Kind, Result, project::Project, role::Role};
@@ -126,6 +126,9 @@ async fn actor(shared: &Shared, method: &Method, headers: &HeaderMap, peer: IpAd
     let (scheme, token) = sent.to_str().ok().and_then(|text| text.split_once(' ')).ok_or_else(unknown)?;
     if !scheme.eq_ignore_ascii_case("bearer") || token.is_empty() || token.len() > 256 {
         return Err(unknown());
+    }
+    if token.starts_with(cli_logins::SESSION_PREFIX) {
+        return people::authenticate(&shared.app, token, Some(peer)).await;
     }
     tokens::authenticate(&shared.app, token, Some(peer)).await
 }

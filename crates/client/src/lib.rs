@@ -82,6 +82,11 @@ impl Client {
         Client { project, ..self }
     }
 
+    /// The same server with another token, or with none.
+    pub fn with_token(&self, token: Option<&str>) -> Self {
+        Client { token: token.map(Into::into), ..self.clone() }
+    }
+
     /// What answers warned of since the last call.
     pub fn take_warnings(&self) -> Vec<String> {
         std::mem::take(&mut *self.warnings.lock())
@@ -178,6 +183,9 @@ impl Client {
         }
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
+        } else {
+            // Routes without authentication need it as proof that no page of another site sends the request.
+            request = request.header("X-Mainstay-CSRF", "1");
         }
         if let Some(hash) = &raw.if_match {
             request = request.header("If-Match", format!("\"{hash}\""));

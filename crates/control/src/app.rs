@@ -3,6 +3,7 @@
 pub mod agents;
 pub mod busy;
 pub mod census;
+pub mod cli_logins;
 mod cluster_locks;
 pub mod dirty;
 pub mod disks;
@@ -199,6 +200,7 @@ pub struct App {
     pub measures: measures::Measures,
     pub write_queue: write_queue::WriteQueue,
     pub terminals: terminals::Terminals,
+    pub cli_logins: cli_logins::CliLogins,
     pub tasks: task_results::TaskResults,
     pub probes: probes::Probes,
     description: Mutex<Option<Description>>,
@@ -293,6 +295,7 @@ impl App {
             measures: Default::default(),
             write_queue: Default::default(),
             terminals: Default::default(),
+            cli_logins: Default::default(),
             tasks: Default::default(),
             probes: Default::default(),
             description: Default::default(),

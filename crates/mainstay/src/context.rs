@@ -1,10 +1,10 @@
 //! Which server a command talks to, and as whom.
 //!
 //! Flags come first, then `MAINSTAY_SERVER` and `MAINSTAY_TOKEN`, then the Mainstay of this machine
-//! as its data directory tells, then the saved context. A token that was found in a file is sent to
-//! the server of that file and to no other.
+//! as its data directory tells, then the saved context, then the last `mainstay login`. A token that was found
+//! in a file is sent to the server of that file and to no other; a login comes before the saved context's token.
 
-use crate::{args::Common, process::data_dir};
+use crate::{args::Common, logins, process::data_dir};
 use mainstay_model::{Error, ErrorCode, Result, Secret, text};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
@@ -52,6 +52,10 @@ impl Environment {
             context_file: config.map(|c| c.join("mainstay/context.json")),
         }
     }
+
+    pub fn logins_file(&self) -> Option<PathBuf> {
+        self.context_file.as_ref().map(|file| file.with_file_name("logins.json"))
+    }
 }
 
 pub fn resolve(common: &Common, environment: &Environment) -> Result<Target> {
@@ -62,15 +66,25 @@ pub fn resolve(common: &Common, environment: &Environment) -> Result<Target> {
     };
     // A data directory that was named is a flag like any other.
     let named = here.as_ref().filter(|_| common.data_dir.is_some()).map(|k| k.server.clone());
-    let files: Vec<&Known> = here.iter().chain(saved.iter()).collect();
-    let first = || files.first().map(|k| k.server.clone());
+    let logins = of_logins(environment)?;
+    let files: Vec<&Known> = here.iter().chain(&logins).chain(&saved).collect();
+    let first = || here.as_ref().or(saved.as_ref()).or(logins.first()).map(|k| k.server.clone());
     let server = common.server.clone().or(named).or_else(|| environment.server.clone()).or_else(first).ok_or_else(unknown)?;
     let fits = |k: &&&Known| plain(&k.server) == plain(&server);
-    let filed = || files.iter().find(&fits).and_then(|k| k.token.clone());
+    let filed = || files.iter().filter(&fits).find_map(|k| k.token.clone());
     let token = common.token.clone().or_else(|| environment.token.clone()).or_else(filed);
-    let ca =
-        common.server_ca.clone().or_else(|| environment.server_ca.clone()).or_else(|| files.iter().find(&fits).and_then(|k| k.ca.clone()));
+    let ca = common
+        .server_ca
+        .clone()
+        .or_else(|| environment.server_ca.clone())
+        .or_else(|| files.iter().filter(&fits).find_map(|k| k.ca.clone()));
     Ok(Target { server, token: token.map(Secret::new), server_ca: ca })
+}
+
+fn of_logins(environment: &Environment) -> Result<Vec<Known>> {
+    let Some(file) = environment.logins_file() else { return Ok(vec![]) };
+    let known = |login: logins::Login| Known { server: login.server, token: Some(login.token.reveal().into()), ca: login.ca, _pid: None };
+    Ok(logins::read(&file)?.into_iter().map(known).collect())
 }
 
 fn plain(server: &str) -> &str {
@@ -184,6 +198,19 @@ mod tests {
         assert_eq!(w.resolved(), pair("http://elsewhere", None));
         w.common.server = Some("http://here/".into());
         assert_eq!(w.resolved(), pair("http://here/", Some("t-here")));
+    }
+
+    #[test]
+    fn a_login_is_for_its_server_and_comes_after_the_administrators_token() {
+        let mut w = World::new().saved(r#"{"server": "http://saved", "token": "t-saved"}"#).data("http://here", "t-here");
+        for server in ["http://here", "http://saved", "http://other"] {
+            let login = logins::Login { server: server.into(), token: Secret::new(format!("of {server}")), ca: None };
+            logins::replace(&w.environment.logins_file().unwrap(), server, Some(login)).unwrap();
+        }
+        for (server, token) in [("http://here", Some("t-here")), ("http://saved/", Some("of http://saved")), ("https://other", None)] {
+            w.common.server = Some(server.into());
+            assert_eq!(w.resolved(), pair(server, token));
+        }
     }
 
     #[test]

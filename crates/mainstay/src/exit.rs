@@ -101,7 +101,9 @@ impl From<Error> for Failure {
         if let Some(operation) = &e.operation {
             message = format!("{message}; to follow the running operation: mainstay operation watch {}", shown(operation));
         }
-        if e.kind == Kind::Unauthenticated {
+        if e.code == ErrorCode::SessionEnded {
+            message = format!("{message} with `mainstay login`");
+        } else if e.kind == Kind::Unauthenticated {
             message = format!("{message}; set a valid token with --token or MAINSTAY_TOKEN");
         }
         Failure { exit: Exit::of(&e), message }

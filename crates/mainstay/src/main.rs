@@ -8,6 +8,7 @@ mod demo;
 mod exit;
 mod follow;
 mod input;
+mod logins;
 mod output;
 mod process;
 mod progress;

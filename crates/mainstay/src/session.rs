@@ -199,7 +199,7 @@ impl Session {
         }
         answer.map_err(|e| match e.kind {
             Kind::Unauthenticated if !self.has_token => {
-                Failure::usage(format!("no token for {}: use --token or MAINSTAY_TOKEN", self.client.server()))
+                Failure::usage(format!("no token for {}: run `mainstay login`, or use --token or MAINSTAY_TOKEN", self.client.server()))
             }
             _ => e.into(),
         })

@@ -63,6 +63,8 @@ pub enum ErrorCode {
     UntilBeforeWindow, UntilInFuture, UntilInGap, UpgradeFailed, UploadLeft, Upstream, UserInUse, UserTaken, UsersExist,
     VersionMismatch, VersionTooOld, WebhookFailed, WebhookRefused, WebhookUnreachable, WindowTooShort, WritersBusy, WrongDirectory,
     WrongEngine, WrongHost, WrongKey, WrongPassword, WrongToken, WrongVersion,
+    CodeNeeded, CodeUsed, CommonPassword, LoginDenied, LoginExpired, SecondFactorRequired, SetupExpired, TooManyCodes, TooManyLogins,
+    WrongCode,
     KeysInDoubt, NotShardable, ShardDown, Sharded, SlotsMoving, SlotsOutdated,
     HostKeyUnknown, MachineInUse, MachineLimit, MachineNotOurs, MachineSilent, MachineUnfit, PriceChanged, ProviderCredentials,
     ProviderInUse, ProviderProtocol, ProviderQuota, ProviderRateLimit, ProviderRefused, ProviderUnreachable, SoldOut, SshFailed, SshRefused,

@@ -2,6 +2,7 @@
 //! `mainstay_drivers::runtime`; the list below is all the rest of the product knows of them, and
 //! what the conformance tests walk.
 
+pub mod browser;
 pub mod layers;
 pub mod process;
 

@@ -31,6 +31,30 @@ macro_rules! with_routes { ($callback:ident) => { $callback! {
             "End all other sessions of the current user", KNOWN => end_others;
         end_session(id) -> no_content: Delete "/me/sessions/{id}", "End a session of the current user", KNOWN => end;
     }
+    "second-factor" in second_factor {
+        show_second_factor() -> reply<SecondFactor>: Get "/me/second-factor", "Show the current user's second factor", KNOWN => show;
+        set_up_second_factor() with ChangeSecondFactor -> created<SecondFactorSetup>: Post "/me/second-factor",
+            "Set up or replace the current user's second factor", KNOWN discreet => set_up;
+        confirm_second_factor() with ConfirmSecondFactor -> reply<SessionsEnded>: Post "/me/second-factor/confirm",
+            "Confirm a new second factor, and end the other sessions", KNOWN discreet => confirm;
+        disable_second_factor() with ChangeSecondFactor -> no_content: Delete "/me/second-factor",
+            "Disable the current user's second factor", KNOWN discreet => disable;
+        set_up_required_second_factor() with SetUpAtSignIn -> created<SecondFactorSetup>: Post "/session/second-factor",
+            "Set up a required second factor before signing in", OPEN discreet => set_up_at_sign_in;
+        reset_second_factor(id) -> reply<SessionsEnded>: Delete "/users/{id}/second-factor",
+            "Remove a user's second factor, and end the user's sessions", ADMINISTRATOR checked => reset;
+        show_second_factor_policy() -> reply<SecondFactorPolicy>: Get "/second-factor-policy",
+            "Show whether a second factor is required", ADMINISTRATOR => policy;
+        set_second_factor_policy() with SetSecondFactorPolicy -> reply<SecondFactorPolicy>: Put "/second-factor-policy",
+            "Require a second factor, or make it optional", ADMINISTRATOR checked => set_policy;
+    }
+    "cli-logins" in cli_logins {
+        start_cli_login() with StartCliLogin -> created<CliLoginStarted>: Post "/cli-logins", "Start a login", OPEN discreet => start;
+        poll_cli_login() with PollCliLogin -> reply<CliLoginState>: Post "/cli-logins/poll", "Poll a login", OPEN discreet silent => poll;
+        show_cli_login() with CliLoginCode -> reply<CliLogin>: Post "/cli-logins/look", "Show a login", KNOWN discreet silent => look;
+        approve_cli_login() with CliLoginCode -> no_content: Post "/cli-logins/approve", "Approve a login", KNOWN discreet => approve;
+        deny_cli_login() with CliLoginCode -> no_content: Post "/cli-logins/deny", "Deny a login", KNOWN discreet => deny;
+    }
     "projects" in projects {
         list_projects() -> list<Project>: Get "/projects", "List projects", KNOWN => list;
         create_project() with CreateProject -> created<Project>: Post "/projects", "Create a project", ADMINISTRATOR checked => create;

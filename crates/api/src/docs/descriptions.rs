@@ -174,7 +174,6 @@ const ROWS: &[(&str, &str)] = &[
     ("listSchedules", "Oldest first."),
     ("removeSchedule", "Backups made by the schedule are kept."),
     ("resumeSchedule", "Runs that were missed during the pause are not run later."),
-    ("signIn", "Sets the session cookie."),
     ("addStorage", "The storage is tested before it is added."),
     ("removeStorage", "Only possible if the storage holds no backups. Files in the storage are not deleted."),
     ("setStorage", "Changes limits, credentials or the region label."),
@@ -204,7 +203,21 @@ const ROWS: &[(&str, &str)] = &[
     ("showUser", "`id` can also be a user name or an e-mail address."),
     ("deleteUser", "Also deletes the user's sessions, memberships and API tokens."),
     ("createPasswordLink", "The link is shown only once."),
-    ("acceptLink", "Creates the first administrator, accepts an invitation or sets a new password, depending on the link."),
+    (
+        "acceptLink",
+        "Creates the first administrator, accepts an invitation or sets a new password, depending on the link. A user who has or needs \
+         a second factor is not signed in by it: `session` is then `null`.",
+    ),
+    (
+        "signIn",
+        "Sets the session cookie. With the right password, the error `code_needed` asks for `code`, and `second_factor_required` \
+         for `POST /session/second-factor` first.",
+    ),
+    ("setUpRequiredSecondFactor", "The next sign-in with a code of the app confirms the second factor."),
+    ("setSecondFactorPolicy", "When the requirement begins, users with a password and no second factor are signed out."),
+    ("startCliLogin", "For `mainstay login`. A signed-in user enters the code in the dashboard within 10 minutes."),
+    ("pollCliLogin", "Returns the session of a command line once a user has approved its login."),
+    ("approveCliLogin", "The command line gets a session of the current user, which expires when the current session does."),
     ("lookAtLink", "For links of the form `/welcome#token=…`."),
 ];
 

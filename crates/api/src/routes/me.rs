@@ -20,7 +20,10 @@ use mainstay_control::{
     app::Person,
     requests::people::{self, IDLE_SECONDS, Profile, projects},
 };
-use mainstay_model::{Error, ErrorCode, Kind, Result, SessionId, user::Session};
+use mainstay_model::{
+    Error, ErrorCode, Kind, Result, SessionId,
+    user::{Session, User},
+};
 use std::net::IpAddr;
 
 pub async fn view(s: &Shared, actor: &Actor, peer: IpAddr) -> Result<dto::Me> {
@@ -47,6 +50,23 @@ pub async fn view(s: &Shared, actor: &Actor, peer: IpAddr) -> Result<dto::Me> {
     })
 }
 
+/// A user who has accepted a link, and has no rights before signing in with a second factor.
+pub(super) fn without_session(s: &Shared, user: User, peer: IpAddr) -> dto::Me {
+    dto::Me {
+        kind: "user".into(),
+        id: user.id.to_string(),
+        name: user.name,
+        email: Some(user.email),
+        administrator: false,
+        roles: vec![],
+        preferences: Default::default(),
+        session: None,
+        address: peer.to_string(),
+        server_time: s.app.now(),
+        version: env!("CARGO_PKG_VERSION").into(),
+    }
+}
+
 fn session(of: &Session, person: &Person) -> dto::Session {
     dto::Session {
         id: of.id.to_string(),
@@ -64,12 +84,12 @@ pub async fn show(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> 
     Ok(Json(view(&s, v.known()?, v.peer).await?).into_response())
 }
 
-fn on(v: &Visitor, person: &Person) {
+pub(super) fn on(v: &Visitor, person: &Person) {
     v.on("user", person.user_id().as_str(), &person.user.name);
 }
 
 /// Password attempts are limited as for signing in.
-async fn counting<T>(s: &Shared, v: &Visitor, work: impl Future<Output = Result<T>>) -> Answer<T> {
+pub(super) async fn counting<T>(s: &Shared, v: &Visitor, work: impl Future<Output = Result<T>>) -> Answer<T> {
     let address = counted(v.peer);
     if let Some(wait) = s.tries.note(address) {
         return Err(auth::too_many(wait).into());
@@ -78,8 +98,12 @@ async fn counting<T>(s: &Shared, v: &Visitor, work: impl Future<Output = Result<
     if !done.as_ref().is_err_and(|e| e.kind == Kind::Unauthenticated) {
         s.tries.forgive(&address);
     }
-    // The user is signed in, so a wrong password is not a 401, which would end the session.
-    Ok(done.map_err(|e| if e.code == ErrorCode::WrongPassword { Error::invalid("password", "wrong password") } else { e })?)
+    // The user is signed in, so a wrong password or code is not a 401, which would end the session.
+    Ok(done.map_err(|e| match e.code {
+        ErrorCode::WrongPassword => Error::invalid("password", "wrong password"),
+        ErrorCode::WrongCode | ErrorCode::CodeUsed => Error::invalid("code", e.message).with_code(e.code),
+        _ => e,
+    })?)
 }
 
 pub async fn patch(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::PatchMe>) -> Answer {

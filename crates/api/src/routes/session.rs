@@ -24,7 +24,7 @@ use mainstay_model::{
 use std::net::IpAddr;
 
 /// Counted before the password is checked, so that concurrent attempts are limited like sequential ones.
-async fn counting<T>(s: &Shared, v: &Visitor, name: &str, work: impl Future<Output = Result<T>>) -> Answer<T> {
+pub(super) async fn counting<T>(s: &Shared, v: &Visitor, name: &str, work: impl Future<Output = Result<T>>) -> Answer<T> {
     let (address, name) = (counted(v.peer), key(name));
     let known = people::known_addresses(&s.app, &name).await?;
     if let Some(wait) = wait(&s.tries, &s.tries_for, address, &name, &known) {
@@ -53,9 +53,13 @@ pub async fn sign_in(State(s): State<Shared>, Extension(v): Extension<Visitor>, 
     if let Ok(user) = people::find(&s.app, &b.user).await {
         v.on("user", user.id.as_str(), &user.name);
     }
-    let begun = people::sign_in(&s.app, &b.user, &b.password, v.peer, agent(&headers));
-    let begun = counting(&s, &v, &b.user, begun).await?;
-    entered(&s, &v, StatusCode::OK, begun).await
+    let begun = people::sign_in(&s.app, &b.user, &b.password, b.code.as_deref(), v.peer, agent(&headers));
+    let (begun, proof) = counting(&s, &v, &b.user, begun).await?;
+    let mut response = entered(&s, &v, StatusCode::OK, begun).await?;
+    if let Some(proof) = proof {
+        response.extensions_mut().insert(proof);
+    }
+    Ok(response)
 }
 
 async fn entered(s: &Shared, v: &Visitor, status: StatusCode, (user, session, secret): (User, Session, Secret)) -> Answer {
@@ -88,8 +92,13 @@ pub async fn accept(
     Body(b): Body<dto::AcceptLink>,
 ) -> Answer {
     let answer = Accept { name: b.name.as_deref(), email: b.email.as_deref(), password: &b.password, from: v.peer, agent: agent(&headers) };
-    let begun = counting(&s, &v, &v.peer.to_string(), people::accept(&s.app, &b.token, answer)).await?;
-    entered(&s, &v, StatusCode::CREATED, begun).await
+    let (user, begun) = counting(&s, &v, &v.peer.to_string(), people::accept(&s.app, &b.token, answer)).await?;
+    let Some((session, secret)) = begun else {
+        let _ = v.became.set(format!("user:{}", user.name));
+        v.on("user", user.id.as_str(), &user.name);
+        return Ok((StatusCode::CREATED, Json(me::without_session(&s, user, v.peer))).into_response());
+    };
+    entered(&s, &v, StatusCode::CREATED, (user, session, secret)).await
 }
 
 #[cfg(test)]

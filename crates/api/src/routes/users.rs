@@ -14,11 +14,12 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::people::{self, Change};
+use mainstay_control::requests::people::{self, Change, second_factors};
 use mainstay_model::{Error, ErrorCode, Result, Secret, Time, user::User};
 
 async fn view(s: &Shared, user: User) -> Result<dto::User> {
     let roles = people::roles(&s.app, &user.id).await?;
+    let second_factor = second_factors::status(&s.app, &user.id).await?.enabled;
     let role = |(project, role): (mainstay_model::Project, _)| dto::ProjectRole {
         project_id: project.id.to_string(),
         project: project.name.to_string(),
@@ -29,6 +30,7 @@ async fn view(s: &Shared, user: User) -> Result<dto::User> {
         name: user.name,
         email: user.email,
         administrator: user.administrator,
+        second_factor,
         created_at: user.created_at,
         disabled_at: user.disabled_at,
         last_seen_at: user.last_seen_at,
@@ -44,7 +46,7 @@ pub async fn list(State(s): State<Shared>, q: Query) -> Answer {
     Ok(part(&q, items, |u: &dto::User| &u.id)?.into_response())
 }
 
-async fn found(s: &Shared, c: &Caller, id: &str) -> Result<User> {
+pub(super) async fn found(s: &Shared, c: &Caller, id: &str) -> Result<User> {
     let user = people::find(&s.app, id).await?;
     c.on("user", user.id.as_str(), &user.name);
     Ok(user)

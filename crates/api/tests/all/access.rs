@@ -139,6 +139,12 @@ fn the_table_says_what_was_agreed() {
              deleteSlot freeDiskSpace browseData browseRows resizeCluster setShards",
         ),
         (Need::Open, "signIn lookAtLink acceptLink"),
+        (Need::Open, "setUpRequiredSecondFactor startCliLogin pollCliLogin"),
+        (
+            Need::Known,
+            "showSecondFactor setUpSecondFactor confirmSecondFactor disableSecondFactor showCliLogin approveCliLogin denyCliLogin",
+        ),
+        (Need::Administrator, "resetSecondFactor showSecondFactorPolicy setSecondFactorPolicy"),
         (Need::Administrator, "listUsers showUser patchUser deleteUser createPasswordLink createFirstLink createProject addMember"),
         (Need::Role(Role::Viewer), "showAcme"),
         (Need::Administrator, "verifyAudit listControlPlaneBackups backUpControlPlane"),

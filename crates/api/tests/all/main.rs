@@ -2,6 +2,7 @@
 //! comes before it, with the real one in a fake world where things are to happen.
 
 mod access;
+mod cli_logins;
 mod documents;
 mod dry_runs;
 mod events;
@@ -15,6 +16,7 @@ mod plans;
 mod requests;
 mod retention;
 mod schedules;
+mod second_factor;
 mod settings;
 mod storages;
 mod streams;

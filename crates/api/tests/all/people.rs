@@ -6,7 +6,7 @@ use mainstay_model::role::Role;
 use reqwest::{Response, StatusCode};
 use serde_json::{Value, json};
 
-const PASSWORD: &str = "correct horse battery";
+pub const PASSWORD: &str = "correct horse battery";
 const CSRF: (&str, &str) = ("x-mainstay-csrf", "1");
 
 /// A browser: a cookie, and the header that pages of ours send.
@@ -30,11 +30,11 @@ impl Browser<'_> {
     }
 }
 
-async fn open(s: &Served, path: &str, body: Value) -> Response {
+pub async fn open(s: &Served, path: &str, body: Value) -> Response {
     s.send("POST", path, None, Some(body), &[CSRF]).await
 }
 
-fn browser<'a>(s: &'a Served, answer: &Response) -> Browser<'a> {
+pub fn browser<'a>(s: &'a Served, answer: &Response) -> Browser<'a> {
     let set = answer.headers()["set-cookie"].to_str().unwrap();
     assert!(set.starts_with("mainstay_session=mss_") && set.contains("HttpOnly; SameSite=Strict") && !set.contains("Secure"), "{set}");
     Browser { s, cookie: set.split(';').next().unwrap().to_string() }
@@ -64,7 +64,7 @@ pub async fn member<'a>(by: &Browser<'a>, project: &str, name: &str, role: &str)
     browser(by.s, &answer)
 }
 
-async fn code(answer: Response) -> (u16, String) {
+pub async fn code(answer: Response) -> (u16, String) {
     let status = answer.status().as_u16();
     (status, answer.json::<Value>().await.unwrap_or_default()["code"].as_str().unwrap_or_default().into())
 }

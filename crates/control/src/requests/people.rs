@@ -4,10 +4,12 @@
 //! random texts. Roles are read for each request and never stored in a session, so that a removed role takes effect at
 //! once.
 
+pub mod cli_logins;
 pub mod links;
 pub mod members;
 pub mod passwords;
 pub mod projects;
+pub mod second_factors;
 pub mod sessions;
 pub mod tokens;
 pub mod users;

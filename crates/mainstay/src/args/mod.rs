@@ -26,6 +26,7 @@ pub mod resize;
 pub mod restore;
 pub mod schedule;
 pub mod shards;
+pub mod sign_in;
 pub mod testing;
 pub mod upgrade;
 
@@ -62,7 +63,7 @@ First steps:
   mainstay status                               show clusters, alerts and operations
 
 The server is chosen in this order: --server and --token; MAINSTAY_SERVER and MAINSTAY_TOKEN; the Mainstay server on
-the local machine; ~/.config/mainstay/context.json with {\"server\": \"…\", \"token\": \"…\"}.
+the local machine; ~/.config/mainstay/context.json with {\"server\": \"…\", \"token\": \"…\"}; the last `mainstay login`.
 
 Exit codes: 0 success, 1 failed, 2 wrong usage, 3 not found, 4 conflict or busy, 5 not allowed,
 6 timed out (the operation continues), 7 server unreachable, 8 integrity check failed, 130 interrupted."
@@ -135,6 +136,19 @@ pub enum Command {
     Member(people::Member),
     /// Manage the people who sign in to Mainstay
     User(people::User),
+    /// Sign this command line in through a browser
+    #[command(after_help = "\
+Prints an address and a code, which you enter in a browser on any machine. Commands then act as you, with your roles.
+The session is stored in ~/.config/mainstay/logins.json, for this server only.
+
+Example:
+  mainstay login --server https://db.example.com:8420")]
+    Login(sign_in::Login),
+    /// End the session of `mainstay login`
+    #[command(after_help = "Example:\n  mainstay logout")]
+    Logout,
+    /// Set up, require or reset the second factor for passwords
+    SecondFactor(sign_in::SecondFactor),
     /// Manage API tokens
     Token(nouns::Token),
     /// Show, export or check the audit log
@@ -232,7 +246,7 @@ impl OfCluster {
 }
 
 /// The nouns whose verbs talk to a server.
-const NOUNS: [&str; 26] = [
+const NOUNS: [&str; 29] = [
     "status",
     "engine",
     "plan",
@@ -252,6 +266,9 @@ const NOUNS: [&str; 26] = [
     "project",
     "member",
     "user",
+    "login",
+    "logout",
+    "second-factor",
     "token",
     "audit",
     "recover",

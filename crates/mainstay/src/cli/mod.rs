@@ -30,6 +30,7 @@ mod host;
 mod host_setup;
 mod kit;
 mod log;
+mod login;
 pub mod man;
 mod member;
 mod metrics;
@@ -48,6 +49,7 @@ mod recovery_key;
 mod resize;
 mod restore;
 mod schedule;
+mod second_factor;
 mod settings;
 mod shards;
 mod staging;
@@ -86,6 +88,9 @@ pub async fn run(s: &Session, command: Command) -> Outcome {
         Command::Project(a) => project::run(s, a.verb).await,
         Command::Member(a) => member::run(s, a.verb).await,
         Command::User(a) => user::run(s, a.verb).await,
+        Command::Login(a) => login::login(s, a).await,
+        Command::Logout => login::logout(s).await,
+        Command::SecondFactor(a) => second_factor::run(s, a.verb).await,
         Command::Token(a) => token::run(s, a.verb).await,
         Command::Audit(a) => audit::run(s, a.verb).await,
         Command::Up(_)

@@ -74,7 +74,7 @@ fn roles(all: &[ProjectRole]) -> String {
 
 impl Row for User {
     const NONE: &'static str = "no users; `mainstay user first-link` creates a link for the first administrator";
-    const HEADER: &'static [&'static str] = &["name", "e-mail", "administrator", "roles", "last seen", "disabled", "id"];
+    const HEADER: &'static [&'static str] = &["name", "e-mail", "administrator", "roles", "last seen", "disabled", "second factor", "id"];
     fn cells(&self) -> Vec<String> {
         vec![
             self.name.clone(),
@@ -83,6 +83,7 @@ impl Row for User {
             roles(&self.roles),
             or_dash(self.last_seen_at, local),
             or_dash(self.disabled_at, local),
+            yes_no(self.second_factor),
             self.id.clone(),
         ]
     }
@@ -95,6 +96,7 @@ impl Show for User {
             ("e-mail", self.email.clone()),
             ("administrator", yes_no(self.administrator)),
             ("roles", roles(&self.roles)),
+            ("second factor", yes_no(self.second_factor)),
             ("created", local(self.created_at)),
             ("last seen", or_dash(self.last_seen_at, local)),
             ("disabled", or_dash(self.disabled_at, local)),

@@ -2,7 +2,7 @@
 
 use crate::{
     Actor, App,
-    requests::people::{passwords, sessions, tokens, wrong},
+    requests::people::{passwords, second_factors, sessions, tokens, wrong},
     state::people::projects,
 };
 use mainstay_model::{
@@ -147,8 +147,8 @@ pub async fn link_info(app: &App, token: &str) -> Result<LinkInfo> {
     Ok(LinkInfo { kind: link.kind, project, role: link.role, email: link.email, known })
 }
 
-/// Does what the link is for, and signs the user in.
-pub async fn accept(app: &App, token: &str, answer: Accept<'_>) -> Result<(User, Session, Secret)> {
+/// Does what the link is for, and signs the user in unless that needs a second factor.
+pub async fn accept(app: &App, token: &str, answer: Accept<'_>) -> Result<(User, Option<(Session, Secret)>)> {
     let link = store::links::by_hash(&mut *app.store.read().await?, &tokens::hash(token), app.now()).await?.ok_or_else(used)?;
     let known = match (&link.kind, &link.email) {
         (LinkKind::Invitation, Some(email)) => store::users::named(&mut *app.store.read().await?, email).await?,
@@ -159,7 +159,7 @@ pub async fn accept(app: &App, token: &str, answer: Accept<'_>) -> Result<(User,
             return Err(wrong());
         }
     } else {
-        user::password(answer.password)?;
+        check_new_password(app, &link, &answer).await?;
     }
     let hash = if known.is_some() { String::new() } else { passwords::hash(answer.password).await? };
     let mut tx = app.store.begin_write().await?;
@@ -173,9 +173,21 @@ pub async fn accept(app: &App, token: &str, answer: Accept<'_>) -> Result<(User,
         _ => newcomer(app, &mut tx, &link, &answer, &hash).await?,
     };
     join(app, &mut tx, &link, &user).await?;
-    let (session, secret) = sessions::begin(app, &mut tx, &user.id, answer.from, answer.agent).await?;
+    let session = match second_factors::is_needed(app, &mut tx, &user.id).await? {
+        true => None,
+        false => Some(sessions::begin(app, &mut tx, &user.id, answer.from, answer.agent).await?),
+    };
     store::commit(tx).await?;
-    Ok((user, session, secret))
+    Ok((user, session))
+}
+
+async fn check_new_password(app: &App, link: &Link, answer: &Accept<'_>) -> Result<()> {
+    let Some(id) = &link.user else {
+        let email = link.email.as_deref().or(answer.email);
+        return passwords::check_new(answer.password, answer.name.unwrap_or_default(), email.unwrap_or_default()).await;
+    };
+    let user = store::users::get(&mut *app.store.read().await?, id).await?;
+    passwords::check_new(answer.password, &user.name, &user.email).await
 }
 
 async fn newcomer(app: &App, tx: &mut Tx, link: &Link, answer: &Accept<'_>, hash: &str) -> Result<User> {

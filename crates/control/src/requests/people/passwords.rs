@@ -5,7 +5,11 @@ use argon2::{
     Argon2,
     password_hash::{PasswordHasher, PasswordVerifier, phc::PasswordHash},
 };
-use mainstay_model::{Error, ErrorCode, Result, user::PASSWORD_MAX};
+use mainstay_identity::passwords::refuse_common;
+use mainstay_model::{
+    Error, ErrorCode, Result,
+    user::{self, PASSWORD_MAX},
+};
 use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore};
 
@@ -13,6 +17,20 @@ static TURNS: Semaphore = Semaphore::const_new(2);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// A hash to check against if the user does not exist, so that it takes as long.
 static NO_USER: OnceCell<String> = OnceCell::const_new();
+
+/// Fails unless a user with this name and e-mail address may choose the password.
+pub async fn check_new(password: &str, name: &str, email: &str) -> Result<()> {
+    user::password(password)?;
+    let password = password.to_string();
+    // These are not validated yet when a user is created.
+    let about_user = [name, email].map(|text| text.chars().take(256).collect::<String>());
+    in_turn(move || refuse_common(&password, &about_user)).await?
+}
+
+/// Whether what the store holds for a user is the hash of a password. A user may have none.
+pub fn is_set(hash: &str) -> bool {
+    hash.starts_with('$')
+}
 
 pub async fn hash(password: &str) -> Result<String> {
     let password = password.to_string();
@@ -24,6 +42,7 @@ pub async fn verify(password: &str, hash: Option<&str>) -> Result<bool> {
     if password.chars().nth(PASSWORD_MAX).is_some() {
         return Err(Error::invalid("password", format!("a password can have at most {PASSWORD_MAX} characters")));
     }
+    let hash = hash.filter(|hash| is_set(hash));
     let known = hash.is_some();
     let hash = match hash {
         Some(hash) => hash.to_string(),

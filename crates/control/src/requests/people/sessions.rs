@@ -3,7 +3,11 @@
 use crate::{
     Actor, App,
     app::Person,
-    requests::people::{passwords, tokens, wrong},
+    requests::people::{
+        passwords,
+        second_factors::{self, Proof},
+        tokens, wrong,
+    },
 };
 use mainstay_model::{
     Error, ErrorCode, Kind, Result, Role, Secret, SessionId, Time, UserId,
@@ -20,15 +24,26 @@ const DAYS: i64 = 7;
 /// How much of the browser's name is stored.
 const AGENT_MAX: usize = 200;
 
-/// Returns the session and its secret, which is not stored.
-pub async fn sign_in(app: &App, name: &str, password: &str, from: IpAddr, agent: &str) -> Result<(User, Session, Secret)> {
+/// Returns the session and its secret, which is not stored, and the second factor if one was needed.
+pub async fn sign_in(
+    app: &App,
+    name: &str,
+    password: &str,
+    code: Option<&str>,
+    from: IpAddr,
+    agent: &str,
+) -> Result<((User, Session, Secret), Option<Proof>)> {
     let found = store::users::named(&mut *app.store.read().await?, name).await?;
     let right = passwords::verify(password, found.as_ref().map(|(_, hash)| hash.as_str())).await?;
     let (user, _) = found.filter(|(user, _)| right && user.disabled_at.is_none()).ok_or_else(wrong)?;
     let mut tx = app.store.begin_write().await?;
+    let proof = match second_factors::admit(app, &mut tx, &user.id, code).await? {
+        Ok(proof) => proof,
+        Err(refusal) => return store::commit(tx).await.and(Err(refusal)),
+    };
     let (session, secret) = begin(app, &mut tx, &user.id, from, agent).await?;
     store::commit(tx).await?;
-    Ok((user, session, secret))
+    Ok(((user, session, secret), proof))
 }
 
 /// Starts a session in the caller's transaction.
@@ -57,7 +72,7 @@ pub(crate) async fn begin(
     Ok((session, secret))
 }
 
-fn is_good(session: &Session, now: Time) -> bool {
+pub(super) fn is_good(session: &Session, now: Time) -> bool {
     now < session.expires_at && now < session.last_seen_at.plus_seconds(IDLE_SECONDS)
 }
 

@@ -79,6 +79,7 @@ pub async fn delete(app: &App, id: &UserId) -> Result<()> {
     keep_an_administrator(&mut tx, &user).await?;
     members::may_leave(&mut tx, id).await?;
     store::tokens::revoke_made_by(&mut tx, id, app.now()).await?;
+    store::secrets::delete_owner(&mut tx, id.as_str()).await?;
     store::users::delete(&mut tx, id).await?;
     store::commit(tx).await
 }
@@ -103,7 +104,7 @@ pub async fn set_profile(app: &App, id: &UserId, new: Profile) -> Result<User> {
     Ok(after)
 }
 
-async fn prove(app: &App, id: &UserId, password: &str) -> Result<()> {
+pub(super) async fn prove(app: &App, id: &UserId, password: &str) -> Result<()> {
     let hash = store::users::password(&mut *app.store.read().await?, id).await?;
     if passwords::verify(password, Some(&hash)).await? { Ok(()) } else { Err(wrong()) }
 }
@@ -111,7 +112,8 @@ async fn prove(app: &App, id: &UserId, password: &str) -> Result<()> {
 /// Ends all other sessions, as someone with the old password may be using one. Returns how many were ended.
 pub async fn set_password(app: &App, id: &UserId, session: &SessionId, current: &str, new: &str) -> Result<u64> {
     prove(app, id, current).await?;
-    user::password(new).map_err(|e| e.with_field("new"))?;
+    let user = store::users::get(&mut *app.store.read().await?, id).await?;
+    passwords::check_new(new, &user.name, &user.email).await.map_err(|e| if e.field.is_some() { e.with_field("new") } else { e })?;
     let hash = passwords::hash(new).await?;
     let mut tx = app.store.begin_write().await?;
     store::users::set_password(&mut tx, id, &hash).await?;

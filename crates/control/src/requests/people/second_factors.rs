@@ -1,0 +1,221 @@
+//! The second factor of a password. It is asked for where a password starts a session, so a session needs no further checks.
+//!
+//! A user's state is one encrypted secret. It is read and written in one write transaction, and writers take turns: of two
+//! requests with the same code, only one succeeds.
+
+use crate::{
+    App,
+    app::Person,
+    requests::people::{passwords, users, wrong},
+};
+use mainstay_identity::{
+    second_factor::{SecondFactor, Setup},
+    totp,
+};
+use mainstay_model::{Error, ErrorCode, Result, Secret, UserId, user::User};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+
+pub use mainstay_identity::second_factor::Proof;
+
+const SECRET_KIND: &str = "second_factor";
+/// The key exists while every password needs a second factor.
+const REQUIRED: &str = "second_factor_required";
+
+#[derive(Debug, Clone)]
+pub struct Status {
+    pub enabled: bool,
+    pub required: bool,
+    pub has_password: bool,
+    pub recovery_codes_left: usize,
+}
+
+#[derive(Debug, Clone)]
+pub struct Policy {
+    pub required: bool,
+    /// The users who have a password and no second factor.
+    pub without: Vec<User>,
+}
+
+/// What an authenticator app needs.
+#[derive(Debug, Clone)]
+pub struct Enrolment {
+    pub setup: Setup,
+    pub uri: Secret,
+    pub qr_svg: Secret,
+}
+
+pub async fn status(app: &App, user: &UserId) -> Result<Status> {
+    let mut conn = app.store.read().await?;
+    let factor = load(app, &mut conn, user).await?;
+    let required = is_required(&mut conn).await?;
+    let has_password = passwords::is_set(&store::users::password(&mut conn, user).await?);
+    Ok(Status { enabled: factor.is_enabled(), required, has_password, recovery_codes_left: factor.recovery_codes_left() })
+}
+
+/// Whether the user's password is not enough to start a session.
+pub(super) async fn is_needed(app: &App, tx: &mut Tx, user: &UserId) -> Result<bool> {
+    Ok(is_required(tx).await? || load(app, tx, user).await?.is_enabled())
+}
+
+/// The second step of a sign-in with the right password. The inner error is the refusal: commit before you return it, or
+/// wrong codes are not counted.
+pub(super) async fn admit(app: &App, tx: &mut Tx, user: &UserId, code: Option<&str>) -> Result<Result<Option<Proof>>> {
+    let mut factor = load(app, tx, user).await?;
+    let required = is_required(tx).await?;
+    let verdict = match (factor.is_enabled(), required, given(code)) {
+        (false, false, _) => return Ok(Ok(None)),
+        (false, true, None) => return Ok(Err(setup_needed())),
+        (true, _, None) => return Ok(Err(code_needed())),
+        (false, true, Some(code)) => factor.confirm(code, app.now()),
+        (true, _, Some(code)) => factor.check(code, app.now()),
+    };
+    save(app, tx, user, &factor).await?;
+    Ok(verdict.map(Some))
+}
+
+/// For a user who gets no session without a second factor. The next sign-in with a code confirms it.
+pub async fn set_up_at_sign_in(app: &App, name: &str, password: &str) -> Result<Enrolment> {
+    let found = store::users::named(&mut *app.store.read().await?, name).await?;
+    let right = passwords::verify(password, found.as_ref().map(|(_, hash)| hash.as_str())).await?;
+    let (user, _) = found.filter(|(user, _)| right && user.disabled_at.is_none()).ok_or_else(wrong)?;
+    let mut tx = app.store.begin_write().await?;
+    let mut factor = load(app, &mut tx, &user.id).await?;
+    if factor.is_enabled() || !is_required(&mut tx).await? {
+        return Err(Error::conflict(ErrorCode::NotAllowed, "no second factor needs to be set up now; sign in again"));
+    }
+    let setup = factor.set_up(app.now());
+    save(app, &mut tx, &user.id, &factor).await?;
+    store::commit(tx).await?;
+    enrolment(app, &user, setup).await
+}
+
+/// Replacing a second factor needs one of its codes. It stays in force until [`confirm`].
+pub async fn set_up(app: &App, user: &User, password: &str, code: Option<&str>) -> Result<Enrolment> {
+    users::prove(app, &user.id, password).await?;
+    let mut tx = app.store.begin_write().await?;
+    let mut factor = load(app, &mut tx, &user.id).await?;
+    let setup = check_if_enabled(app, &mut factor, code).map(|()| factor.set_up(app.now()));
+    save(app, &mut tx, &user.id, &factor).await?;
+    store::commit(tx).await?;
+    enrolment(app, user, setup?).await
+}
+
+/// Ends the user's other sessions, which began without this second factor. Returns how many there were.
+pub async fn confirm(app: &App, person: &Person, code: &str) -> Result<u64> {
+    let user = person.user_id();
+    let mut tx = app.store.begin_write().await?;
+    let mut factor = load(app, &mut tx, user).await?;
+    let verdict = factor.confirm(code, app.now());
+    save(app, &mut tx, user, &factor).await?;
+    let ended = if verdict.is_ok() { store::sessions::end_of_user(&mut tx, user, Some(person.session_id())).await? } else { 0 };
+    store::commit(tx).await?;
+    verdict.map(|_| ended)
+}
+
+pub async fn disable(app: &App, user: &UserId, password: &str, code: Option<&str>) -> Result<()> {
+    users::prove(app, user, password).await?;
+    let mut tx = app.store.begin_write().await?;
+    if is_required(&mut tx).await? {
+        let why = "an administrator requires a second factor; you can replace yours, but not disable it";
+        return Err(Error::conflict(ErrorCode::SecondFactorRequired, why));
+    }
+    let mut factor = load(app, &mut tx, user).await?;
+    let verdict = check_if_enabled(app, &mut factor, code);
+    match verdict {
+        Ok(()) => store::secrets::delete(&mut tx, user.as_str(), SECRET_KIND).await?,
+        Err(_) => save(app, &mut tx, user, &factor).await?,
+    }
+    store::commit(tx).await?;
+    verdict
+}
+
+/// For a user who has lost the device and the recovery codes. The sessions end too, as one may be on that device.
+pub async fn reset(app: &App, user: &UserId) -> Result<u64> {
+    let mut tx = app.store.begin_write().await?;
+    store::secrets::delete(&mut tx, user.as_str(), SECRET_KIND).await?;
+    let ended = store::sessions::end_of_user(&mut tx, user, None).await?;
+    store::commit(tx).await?;
+    Ok(ended)
+}
+
+pub async fn policy(app: &App) -> Result<Policy> {
+    let mut conn = app.store.read().await?;
+    let required = is_required(&mut conn).await?;
+    let without = users_without(app, &mut conn).await?;
+    Ok(Policy { required, without })
+}
+
+/// When the requirement begins, all who could have signed in with a password alone are signed out.
+pub async fn require(app: &App, required: bool) -> Result<Policy> {
+    let mut tx = app.store.begin_write().await?;
+    let without = users_without(app, &mut tx).await?;
+    if !required {
+        store::kv::delete(&mut tx, REQUIRED).await?;
+    } else if !is_required(&mut tx).await? {
+        store::kv::put(&mut tx, REQUIRED, "true").await?;
+        for user in &without {
+            store::sessions::end_of_user(&mut tx, &user.id, None).await?;
+        }
+    }
+    store::commit(tx).await?;
+    Ok(Policy { required, without })
+}
+
+async fn users_without(app: &App, conn: &mut Tx) -> Result<Vec<User>> {
+    let mut without = Vec::new();
+    for user in store::users::list(conn).await? {
+        let has_password = passwords::is_set(&store::users::password(conn, &user.id).await?);
+        if has_password && !load(app, conn, &user.id).await?.is_enabled() {
+            without.push(user);
+        }
+    }
+    Ok(without)
+}
+
+fn check_if_enabled(app: &App, factor: &mut SecondFactor, code: Option<&str>) -> Result<()> {
+    if !factor.is_enabled() {
+        return Ok(());
+    }
+    let code = given(code).ok_or_else(|| Error::invalid("code", ENTER_CODE))?;
+    factor.check(code, app.now()).map(drop)
+}
+
+async fn enrolment(app: &App, user: &User, setup: Setup) -> Result<Enrolment> {
+    let host = app.description().await.map(|first| first.host_name).unwrap_or_default();
+    let uri = totp::uri(&setup.secret, &host, &user.email)?;
+    let qr_svg = totp::qr_svg(&uri)?;
+    Ok(Enrolment { setup, uri, qr_svg })
+}
+
+async fn is_required(conn: &mut Tx) -> Result<bool> {
+    Ok(store::kv::get(conn, REQUIRED).await?.is_some())
+}
+
+async fn load(app: &App, conn: &mut Tx, user: &UserId) -> Result<SecondFactor> {
+    let Some(stored) = store::secrets::get(conn, app.store.sealer(), user.as_str(), SECRET_KIND).await? else {
+        return Ok(SecondFactor::default());
+    };
+    // The parser's message could quote the secret.
+    let unreadable = |_| Error::integrity(format!("the second factor of user {user} is not readable; an administrator can reset it"));
+    serde_json::from_str(stored.reveal()).map_err(unreadable)
+}
+
+async fn save(app: &App, tx: &mut Tx, user: &UserId, factor: &SecondFactor) -> Result<()> {
+    let stored = Secret::new(serde_json::to_string(factor).map_err(Error::internal)?);
+    store::secrets::put(tx, app.store.sealer(), user.as_str(), SECRET_KIND, &stored).await
+}
+
+fn given(code: Option<&str>) -> Option<&str> {
+    code.filter(|code| !code.trim().is_empty())
+}
+
+const ENTER_CODE: &str = "enter the code of your authenticator app, or a recovery code";
+
+fn code_needed() -> Error {
+    Error::forbidden(ENTER_CODE).with_code(ErrorCode::CodeNeeded)
+}
+
+fn setup_needed() -> Error {
+    Error::forbidden("an administrator requires a second factor; set one up to sign in").with_code(ErrorCode::SecondFactorRequired)
+}
