@@ -192,6 +192,10 @@ const members = createRoute({ getParentRoute: () => projectRoute, path: '/member
 
 const profile = createRoute({ getParentRoute: () => shell, path: '/me', component: lazyRouteComponent(() => import('./routes/Profile'), 'Profile') });
 
+const people = createRoute({ getParentRoute: () => shell, path: '/users', component: lazyRouteComponent(() => import('./routes/People'), 'People') });
+
+const cliLogin = createRoute({ getParentRoute: () => shell, path: '/cli-login', component: lazyRouteComponent(() => import('./routes/CliLogin'), 'CliLogin') });
+
 /** Tabs of a cluster, and nouns of a project beside its clusters. */
 const tabs = [overview, nodes, backups, restores, metrics, activity, logs, data, terminal, users, access, settings, clusterAudit] as const;
 const pages = [projectBackups, storages, hosts, operations, alerts, bin, audit, groups, recovery, tokens, members] as const;
@@ -199,7 +203,7 @@ const pages = [projectBackups, storages, hosts, operations, alerts, bin, audit, 
 const tree = root.addChildren([
   signIn,
   welcome,
-  shell.addChildren([home, profile, projectRoute.addChildren([projectHome, clusters, create, clusterRoute.addChildren(tabs), ...pages])]),
+  shell.addChildren([home, profile, people, cliLogin, projectRoute.addChildren([projectHome, clusters, create, clusterRoute.addChildren(tabs), ...pages])]),
 ]);
 
 export const router = createRouter({

@@ -54,6 +54,8 @@ export const PAGES: Shown[] = [
   ['tokens', '/p/default/tokens'],
   ['recovery', '/p/default/recovery'],
   ['profile', '/me'],
+  ['people', '/users'],
+  ['cli-login', '/cli-login'],
   ['delete', '/p/default/clusters/kept', (page) => page.getByRole('button', { name: /Delete cluster…/ }).click()],
   ['palette', '/p/default/clusters', (page) => page.keyboard.press('Control+k')],
   ['pitr', '/p/default/clusters/kept/backups', (page) => page.getByRole('button', { name: /PITR…$/ }).click()],

@@ -11,10 +11,16 @@ interface Crumb {
   to: string;
 }
 
+const outsideProjects = new Map([
+  ['me', 'Profile'],
+  ['users', 'Users'],
+  ['cli-login', 'Command line'],
+]);
+
 /** project / noun / object / tab, from the address. */
 function crumbs(pathname: string, project: string): Crumb[] {
   const [first, , noun, object, tab] = pathname.split('/').filter(Boolean).map(decodeURIComponent);
-  if (first !== 'p') return first ? [{ text: first === 'me' ? 'Profile' : first, to: pathname }] : [];
+  if (first !== 'p') return first ? [{ text: outsideProjects.get(first) ?? first, to: pathname }] : [];
   const base = `/p/${encodeURIComponent(project)}`;
   const out: Crumb[] = [{ text: project, to: `${base}/clusters` }];
   if (!noun) return out;

@@ -1,5 +1,5 @@
 import { ActionIcon, Menu, Text, useMantineColorScheme } from '@mantine/core';
-import { IconKeyboard, IconLayoutRows, IconLogout, IconUser, IconUserCircle } from '@tabler/icons-react';
+import { IconKeyboard, IconLayoutRows, IconLogout, IconUser, IconUserCircle, IconUsers } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { meQuery, useSignOut } from '~/features/auth';
@@ -32,6 +32,11 @@ export function UserMenu({ onKeys }: { onKeys: () => void }) {
         <Menu.Item leftSection={<IconUser {...icon} />} onClick={() => void navigate({ to: '/me' })}>
           Profile
         </Menu.Item>
+        {me?.administrator ? (
+          <Menu.Item leftSection={<IconUsers {...icon} />} onClick={() => void navigate({ to: '/users' })}>
+            Users
+          </Menu.Item>
+        ) : null}
         <Menu.Divider />
         <Menu.Label>Theme</Menu.Label>
         <Menu.RadioGroup value={colorScheme} onChange={(value) => setColorScheme(value as typeof colorScheme)}>

@@ -77,11 +77,19 @@ function Accept({ token, link }: { token: string; link: LinkShown }) {
     accept.mutate(
       { token, password: v.password, ...(named ? { name: v.name.trim() } : {}), ...(first ? { email: v.email.trim() } : {}) },
       {
-        onSuccess: () => void navigate({ to: '/' }),
+        onSuccess: (me) => me.session && void navigate({ to: '/' }),
         onError: (e) => isProblem(e, 422) && e.field && e.field in v && form.setFieldError(e.field, e.detail),
       },
     );
   });
+  if (accept.data && !accept.data.session) {
+    return (
+      <Stack gap="md">
+        <Sentence tone="good">{link.kind === 'password' ? 'Your password is set.' : 'Your account is ready.'} Signing in also needs a second factor.</Sentence>
+        <Anchor renderRoot={(props) => <Link to="/sign-in" {...props} />}>Sign in</Anchor>
+      </Stack>
+    );
+  }
   const button = first ? 'Create administrator' : link.kind === 'invitation' ? 'Join' : 'Set password';
   const shown = isProblem(accept.error, 429) ? new Error(`Too many attempts. Try again in ${wait} s.`) : isProblem(accept.error, 422) && accept.error.field ? undefined : accept.error;
   return (

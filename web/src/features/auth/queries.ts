@@ -21,13 +21,18 @@ export const meQuery = queryOptions({
 export function useSignIn() {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (body: { user: string; password: string }) => ask(api.POST('/api/v1/session', { body })),
+    mutationFn: (body: { user: string; password: string; code?: string }) => ask(api.POST('/api/v1/session', { body })),
     onSuccess: (me) => {
       setConnection({ signedOut: false });
       client.setQueryData(meQuery.queryKey, me);
       tellSession('in');
     },
   });
+}
+
+/** The answer holds the secret: it is not kept when the form closes. */
+export function useSetUpAtSignIn() {
+  return useMutation({ gcTime: 0, mutationFn: (body: { user: string; password: string }) => ask(api.POST('/api/v1/session/second-factor', { body })) });
 }
 
 export function useSignOut() {
@@ -53,6 +58,8 @@ export function useAcceptLink() {
   return useMutation({
     mutationFn: (body: { token: string; name?: string; email?: string; password: string }) => ask(api.POST('/api/v1/welcome', { body })),
     onSuccess: (me) => {
+      // A link does not sign in a user who needs a second factor.
+      if (!me.session) return;
       client.setQueryData(meQuery.queryKey, me);
       tellSession('in');
     },

@@ -2,7 +2,7 @@ import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query
 import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
-import type { Invite, Role } from '~/api/schema';
+import type { Invite, Role, User } from '~/api/schema';
 
 const NOUN = 'members';
 
@@ -69,4 +69,43 @@ export function usePasswordLink() {
     gcTime: 0,
     mutationFn: ({ key, user }: { key: string; user: string }) => askResult(api.POST('/api/v1/users/{id}/password-link', { params: { path: { id: user }, query: {}, header: { 'Idempotency-Key': key } } })),
   });
+}
+
+/** The users of the installation. Their key begins with something that no project can be named. */
+export const peopleQuery = queryOptions({
+  queryKey: ['/users', 'all'],
+  queryFn: async () => {
+    const users: User[] = [];
+    let cursor: string | undefined;
+    do {
+      const page: { items: User[]; next: string | null } = await ask(api.GET('/api/v1/users', { params: { query: { limit: '500', cursor } } }));
+      users.push(...page.items);
+      cursor = page.next ?? undefined;
+    } while (cursor);
+    return users;
+  },
+  refetchInterval: pace(15_000),
+  retry: false,
+});
+
+export const secondFactorPolicyQuery = queryOptions({
+  queryKey: ['/users', 'second-factor-policy'],
+  queryFn: () => ask(api.GET('/api/v1/second-factor-policy', { params: { query: {} } })),
+  refetchInterval: pace(15_000),
+  retry: false,
+});
+
+function usePeopleChanged() {
+  const client = useQueryClient();
+  return () => client.invalidateQueries({ queryKey: ['/users'] });
+}
+
+export function useRequireSecondFactor() {
+  const onSuccess = usePeopleChanged();
+  return useMutation({ mutationFn: (required: boolean) => ask(api.PUT('/api/v1/second-factor-policy', { params: { query: {} }, body: { required } })), onSuccess });
+}
+
+export function useResetSecondFactor() {
+  const onSuccess = usePeopleChanged();
+  return useMutation({ mutationFn: (id: string) => ask(api.DELETE('/api/v1/users/{id}/second-factor', { params: { path: { id }, query: {} } })), onSuccess });
 }

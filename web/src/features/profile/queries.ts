@@ -1,7 +1,7 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, ask } from '~/api/client';
 import { pace } from '~/api/pace';
-import type { PatchMe } from '~/api/schema';
+import type { ChangeSecondFactor, PatchMe } from '~/api/schema';
 import { meQuery } from '~/features/auth';
 
 export const sessionsQuery = queryOptions({
@@ -42,5 +42,43 @@ export function useEndOthers() {
   return useMutation({
     mutationFn: () => ask(api.DELETE('/api/v1/me/sessions', { params: { query: {} } })),
     onSuccess: () => client.invalidateQueries({ queryKey: sessionsQuery.queryKey }),
+  });
+}
+
+export const secondFactorQuery = queryOptions({
+  queryKey: ['me', 'second-factor'],
+  queryFn: () => ask(api.GET('/api/v1/me/second-factor', { params: { query: {} } })),
+  retry: false,
+});
+
+function useSecondFactorChanged() {
+  const client = useQueryClient();
+  return () => client.invalidateQueries({ queryKey: meQuery.queryKey });
+}
+
+/** The answer holds the secret: it is not kept when the dialog closes. */
+export function useSetUpSecondFactor() {
+  const onSuccess = useSecondFactorChanged();
+  return useMutation({ gcTime: 0, mutationFn: (body: ChangeSecondFactor) => ask(api.POST('/api/v1/me/second-factor', { params: { query: {} }, body })), onSuccess });
+}
+
+export function useConfirmSecondFactor() {
+  const onSuccess = useSecondFactorChanged();
+  return useMutation({ mutationFn: (code: string) => ask(api.POST('/api/v1/me/second-factor/confirm', { params: { query: {} }, body: { code } })), onSuccess });
+}
+
+export function useDisableSecondFactor() {
+  const onSuccess = useSecondFactorChanged();
+  return useMutation({ gcTime: 0, mutationFn: (body: ChangeSecondFactor) => ask(api.DELETE('/api/v1/me/second-factor', { params: { query: {} }, body })), onSuccess });
+}
+
+export function useFindCliLogin() {
+  return useMutation({ mutationFn: (code: string) => ask(api.POST('/api/v1/cli-logins/look', { params: { query: {} }, body: { code } })) });
+}
+
+export function useDecideCliLogin(code: string) {
+  const request = { params: { query: {} }, body: { code } };
+  return useMutation({
+    mutationFn: (decision: 'approve' | 'deny') => (decision === 'approve' ? ask(api.POST('/api/v1/cli-logins/approve', request)) : ask(api.POST('/api/v1/cli-logins/deny', request))),
   });
 }

@@ -3,7 +3,9 @@ import { Button, PasswordInput, Stack, TextInput } from '@mantine/core';
 import { isProblem } from '~/api/problem';
 import { useNow } from '~/shared/lib/now';
 import { ActError } from '~/shared/ui/ErrorCard';
-import { useSignIn } from '../queries';
+import { Sentence } from '~/shared/ui/Sentence';
+import { useSetUpAtSignIn, useSignIn } from '../queries';
+import { CodeInput, SetupDetails } from './SecondFactorFields';
 
 /** Which of both was wrong is never said. */
 export function words(error: unknown, wait: number): unknown {
@@ -20,34 +22,84 @@ export function useWait(error: unknown): number {
   return waits ? Math.max(0, Math.ceil((error.at + (error.retryAfter ?? 60) * 1000 - now) / 1000)) : 0;
 }
 
+/** Refusals that are about the second factor, and leave the password as it is. */
+const ABOUT_THE_CODE = new Set(['wrong_code', 'code_used', 'too_many_codes']);
+
 export function SignInForm({ onDone }: { onDone: () => void }) {
   const [user, setUser] = useState('');
   const [password, setPassword] = useState('');
+  const [code, setCode] = useState('');
+  const [asksCode, setAsksCode] = useState(false);
   const signIn = useSignIn();
-  const wait = useWait(signIn.error);
+  const setUp = useSetUpAtSignIn();
+  const error = signIn.error ?? setUp.error;
+  const aboutTheCode = isProblem(error) && ABOUT_THE_CODE.has(error.code);
+  // A recovery code works while other codes have to wait.
+  const wait = useWait(aboutTheCode ? undefined : error);
+  const busy = signIn.isPending || setUp.isPending;
+  const second = asksCode || setUp.data !== undefined;
+  const startAgain = () => {
+    setPassword('');
+    setAsksCode(false);
+    setUp.reset();
+  };
+  const refused = (refusal: unknown) => {
+    const why = isProblem(refusal) ? refusal.code : '';
+    setCode('');
+    if (why === 'code_needed') {
+      signIn.reset();
+      setAsksCode(true);
+    } else if (why === 'second_factor_required') {
+      signIn.reset();
+      setUp.mutate({ user, password });
+    } else if (!second || why === 'wrong_password' || why === 'setup_expired') {
+      startAgain();
+    }
+  };
+  const back = () => {
+    signIn.reset();
+    startAgain();
+  };
   return (
     <form
       onSubmit={(event) => {
         event.preventDefault();
-        if (!signIn.isPending && wait === 0) signIn.mutate({ user, password }, { onSuccess: onDone, onError: () => setPassword('') });
+        if (!busy && wait === 0) signIn.mutate({ user, password, ...(second ? { code } : {}) }, { onSuccess: onDone, onError: refused });
       }}
     >
       <Stack gap="md">
-        <TextInput label="E-mail or user name" name="username" autoComplete="username" value={user} onChange={(e) => setUser(e.currentTarget.value)} required withAsterisk={false} autoFocus />
-        <PasswordInput
-          label="Password"
-          name="password"
-          autoComplete="current-password"
-          value={password}
-          onChange={(e) => setPassword(e.currentTarget.value)}
-          required
-          withAsterisk={false}
-          visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }}
-        />
-        <ActError error={words(signIn.error, wait)} />
-        <Button type="submit" loading={signIn.isPending} fullWidth>
+        {setUp.data ? (
+          <>
+            <Sentence tone="idle">An administrator requires a second factor. Set it up to sign in.</Sentence>
+            <SetupDetails setup={setUp.data} />
+          </>
+        ) : null}
+        {second ? (
+          <CodeInput value={code} onChange={setCode} first={!asksCode} autoFocus={asksCode} />
+        ) : (
+          <>
+            <TextInput label="E-mail or user name" name="username" autoComplete="username" value={user} onChange={(e) => setUser(e.currentTarget.value)} required withAsterisk={false} autoFocus />
+            <PasswordInput
+              label="Password"
+              name="password"
+              autoComplete="current-password"
+              value={password}
+              onChange={(e) => setPassword(e.currentTarget.value)}
+              required
+              withAsterisk={false}
+              visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }}
+            />
+          </>
+        )}
+        <ActError error={aboutTheCode ? error : words(error, wait)} />
+        <Button type="submit" loading={busy} fullWidth>
           Sign in
         </Button>
+        {second ? (
+          <Button variant="subtle" onClick={back} fullWidth>
+            Back
+          </Button>
+        ) : null}
       </Stack>
     </form>
   );

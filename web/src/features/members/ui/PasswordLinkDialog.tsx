@@ -6,7 +6,7 @@ import { usePasswordLink } from '../queries';
 import { LinkOnce } from './LinkOnce';
 
 /** For who forgot the password: a link that sets a new one, shown once. */
-export function PasswordLinkDialog({ member, onClose }: { member: Member; onClose: () => void }) {
+export function PasswordLinkDialog({ member, onClose }: { member: Pick<Member, 'id' | 'name'>; onClose: () => void }) {
   const [key] = useState(newKey);
   const act = usePasswordLink();
   if (act.data) return <LinkOnce title={`Password reset link for ${member.name}`} to={member.name} does="can set the password" link={act.data} onClose={onClose} />;

@@ -8,6 +8,7 @@ import { PageHead } from '~/shared/ui/PageHead';
 import { Sentence } from '~/shared/ui/Sentence';
 import { PasswordCard } from './PasswordCard';
 import { PersonCard } from './PersonCard';
+import { SecondFactorCard } from './SecondFactorCard';
 import { SessionsCard } from './SessionsCard';
 import classes from './Profile.module.css';
 
@@ -25,6 +26,7 @@ export function ProfilePage() {
               <>
                 <PersonCard key={me.id} me={me} />
                 <PasswordCard />
+                <SecondFactorCard />
                 <SessionsCard />
               </>
             ) : (

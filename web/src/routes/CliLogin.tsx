@@ -1,0 +1,5 @@
+import { CliLoginPage } from '~/features/profile/ui/CliLoginPage';
+
+export function CliLogin() {
+  return <CliLoginPage />;
+}

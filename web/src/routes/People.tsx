@@ -1,0 +1,5 @@
+import { PeoplePage } from '~/features/members/ui/PeoplePage';
+
+export function People() {
+  return <PeoplePage />;
+}
