@@ -16,7 +16,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("builds", &["drivers", "model"]),
         ("runtimes", &["drivers", "model"]),
         ("logins", &["model"]),
-        ("identity", &["model"]),
+        ("identity", &["drivers", "model"]),
         ("storages", &["checksums", "drivers", "logins", "model"]),
         ("providers", &["drivers", "logins", "model"]),
         ("notifiers", &["drivers", "model"]),

@@ -4,3 +4,4 @@ pub mod acme;
 pub mod passwords;
 pub mod second_factor;
 pub mod totp;
+pub mod oidc;

@@ -65,6 +65,7 @@ pub enum ErrorCode {
     WrongEngine, WrongHost, WrongKey, WrongPassword, WrongToken, WrongVersion,
     CodeNeeded, CodeUsed, CommonPassword, LoginDenied, LoginExpired, SecondFactorRequired, SetupExpired, TooManyCodes, TooManyLogins,
     WrongCode,
+    SsoNotSet, SsoProtocol, SsoRefused, SsoRequired, SsoStateInvalid, SsoTokenInvalid, SsoUnreachable, SsoUntested,
     KeysInDoubt, NotShardable, ShardDown, Sharded, SlotsMoving, SlotsOutdated,
     HostKeyUnknown, MachineInUse, MachineLimit, MachineNotOurs, MachineSilent, MachineUnfit, PriceChanged, ProviderCredentials,
     ProviderInUse, ProviderProtocol, ProviderQuota, ProviderRateLimit, ProviderRefused, ProviderUnreachable, SoldOut, SshFailed, SshRefused,

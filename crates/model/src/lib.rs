@@ -54,6 +54,7 @@ pub mod sequence_cache;
 pub mod server_log;
 pub mod shard;
 pub mod size_plan;
+pub mod sso;
 pub mod text;
 pub mod threshold;
 pub mod time;

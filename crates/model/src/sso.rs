@@ -1,0 +1,199 @@
+//! Single sign-on: the identity provider, the accounts that are linked to it, and the rights that its groups give.
+
+use crate::{Error, ProjectId, Result, Role, Time, UserId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// How long the provider's last confirmation of an account counts.
+pub const CONFIRMATION_HOURS: i64 = 12;
+const RETURN_ADDRESS_MAX: usize = 2000;
+
+/// The client secret is stored apart from it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SsoSettings {
+    /// What the button on the sign-in page calls the provider.
+    pub name: String,
+    pub issuer: String,
+    pub client_id: String,
+    /// Without `openid`, which is always requested.
+    pub scopes: Vec<String>,
+    pub groups_claim: String,
+    /// Certificates in PEM format that are trusted in addition to those of the system.
+    pub ca: Option<String>,
+    /// Whether passwords are refused.
+    pub required: bool,
+    pub mappings: Vec<GroupMapping>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupMapping {
+    pub group: String,
+    pub grant: GroupGrant,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum GroupGrant {
+    Administrator,
+    Member { project: ProjectId, role: Role },
+}
+
+/// The link between a user and a person at the provider.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkedAccount {
+    pub user: UserId,
+    pub issuer: String,
+    pub subject: String,
+    /// As the provider last named them.
+    pub groups: Vec<String>,
+    pub signed_in_at: Time,
+    /// When the provider last confirmed the person. `None` since it refused to.
+    pub confirmed_at: Option<Time>,
+    /// Why the last check did not confirm the person.
+    pub problem: Option<String>,
+}
+
+/// What a user may do.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct UserRights {
+    pub administrator: bool,
+    pub roles: BTreeMap<ProjectId, Role>,
+}
+
+impl GroupGrant {
+    /// `None` for the whole installation.
+    pub fn project(&self) -> Option<&ProjectId> {
+        match self {
+            GroupGrant::Administrator => None,
+            GroupGrant::Member { project, .. } => Some(project),
+        }
+    }
+}
+
+impl GroupMapping {
+    /// Some providers name a group by its path. `dba` is also `/dba` then, but not `/sales/dba`, which other people may manage.
+    fn matches(&self, group: &str) -> bool {
+        group == self.group || group.strip_prefix('/') == Some(self.group.as_str())
+    }
+}
+
+impl SsoSettings {
+    /// The rights that the account's groups give. Groups of an earlier provider give none.
+    pub fn mapped_rights(&self, account: &LinkedAccount) -> UserRights {
+        let mut rights = UserRights::default();
+        if account.issuer != self.issuer {
+            return rights;
+        }
+        for mapping in self.mappings.iter().filter(|mapping| account.groups.iter().any(|group| mapping.matches(group))) {
+            match &mapping.grant {
+                GroupGrant::Administrator => rights.administrator = true,
+                GroupGrant::Member { project, role } => rights.grant(project.clone(), *role),
+            }
+        }
+        rights
+    }
+}
+
+impl LinkedAccount {
+    /// When the user's sessions and tokens stop working, unless the provider confirms the person again.
+    pub fn confirmed_until(&self) -> Option<Time> {
+        self.confirmed_at.map(|at| at.plus_seconds(CONFIRMATION_HOURS * 3600))
+    }
+
+    pub fn is_confirmed(&self, now: Time) -> bool {
+        self.confirmed_until().is_some_and(|until| now < until)
+    }
+}
+
+impl UserRights {
+    /// The higher of two roles in a project counts.
+    pub fn grant(&mut self, project: ProjectId, role: Role) {
+        let held = self.roles.entry(project).or_insert(role);
+        *held = role.max(*held);
+    }
+
+    pub fn covers(&self, project: &ProjectId, needed: Role) -> bool {
+        self.administrator || self.roles.get(project).is_some_and(|role| role.covers(needed))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        !self.administrator && self.roles.is_empty()
+    }
+}
+
+/// Checks the page to open after a sign-in. Browsers read `\` as `/` and skip tabs and line breaks, so these could hide another site.
+pub fn check_return_address(path: &str) -> Result<()> {
+    let is_own = path.starts_with('/') && !path.starts_with("//") && !path.contains(|c: char| c == '\\' || c.is_control());
+    if is_own && path.len() <= RETURN_ADDRESS_MAX {
+        return Ok(());
+    }
+    let why = format!("the return address must be a path of this dashboard with at most {RETURN_ADDRESS_MAX} bytes, such as /p/default");
+    Err(Error::invalid("next", why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ISSUER: &str = "https://login.example";
+
+    fn account(groups: &[&str]) -> LinkedAccount {
+        LinkedAccount {
+            user: UserId::new(),
+            issuer: ISSUER.into(),
+            subject: "1".into(),
+            groups: groups.iter().map(|group| group.to_string()).collect(),
+            signed_in_at: Time(0),
+            confirmed_at: Some(Time(0)),
+            problem: None,
+        }
+    }
+
+    #[test]
+    fn the_highest_role_of_the_matching_groups_counts() {
+        let project = ProjectId::new();
+        let member = |group: &str, role| GroupMapping { group: group.into(), grant: GroupGrant::Member { project: project.clone(), role } };
+        let administrator = GroupMapping { group: "/it/root".into(), grant: GroupGrant::Administrator };
+        let settings = SsoSettings {
+            name: "Example".into(),
+            issuer: ISSUER.into(),
+            client_id: "mainstay".into(),
+            scopes: vec![],
+            groups_claim: "groups".into(),
+            ca: None,
+            required: false,
+            mappings: vec![member("dba", Role::Admin), member("staff", Role::Viewer), administrator],
+        };
+        for (groups, role, is_administrator) in [
+            (vec![], None, false),
+            (vec!["staff"], Some(Role::Viewer), false),
+            (vec!["staff", "/dba"], Some(Role::Admin), false),
+            (vec!["/sales/dba", "/dba/interns", "DBA", "root", "it/root"], None, false),
+            (vec!["/it/root"], None, true),
+        ] {
+            let rights = settings.mapped_rights(&account(&groups));
+            assert_eq!((rights.roles.get(&project).copied(), rights.administrator), (role, is_administrator), "{groups:?}");
+        }
+        let elsewhere = LinkedAccount { issuer: "https://other.example".into(), ..account(&["dba", "/it/root"]) };
+        assert!(settings.mapped_rights(&elsewhere).is_empty());
+    }
+
+    #[test]
+    fn a_confirmation_expires() {
+        let end = Time(0).plus_seconds(CONFIRMATION_HOURS * 3600);
+        assert!(account(&[]).is_confirmed(end.plus_seconds(-1)));
+        assert!(!account(&[]).is_confirmed(end));
+        assert!(!LinkedAccount { confirmed_at: None, ..account(&[]) }.is_confirmed(Time(0)));
+    }
+
+    #[test]
+    fn a_return_address_stays_on_this_site() {
+        for own in ["/", "/p/default/clusters?q=a%20b#top"] {
+            assert_eq!(check_return_address(own), Ok(()), "{own}");
+        }
+        let long = format!("/{}", "a".repeat(RETURN_ADDRESS_MAX));
+        for bad in ["", "https://other.example", "//other.example", "/\\other.example", "/\t/other.example", "javascript:1", &long] {
+            assert_eq!(check_return_address(bad).unwrap_err().field.as_deref(), Some("next"), "{bad:?}");
+        }
+    }
+}
