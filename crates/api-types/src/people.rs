@@ -228,8 +228,14 @@ pub struct Member {
     pub name: String,
     /// E-mail address.
     pub email: String,
-    /// Role of the user in the project.
+    /// Role of the user in the project: the higher of `direct_role` and `sso_role`.
     pub role: Role,
+    /// Role that was given by an invitation or by hand. `null` if the user is a member only through a group.
+    #[serde(default)]
+    pub direct_role: Option<Role>,
+    /// Role that the user's groups at the identity provider give. `null` if they give none.
+    #[serde(default)]
+    pub sso_role: Option<Role>,
     /// Whether the user is an administrator of the whole installation, with full access regardless of the role.
     pub administrator: bool,
     /// Whether the user is disabled and cannot sign in.

@@ -12,27 +12,44 @@ fn name(secure: bool) -> &'static str {
     if secure { "__Host-mainstay" } else { "mainstay_session" }
 }
 
-pub fn session(headers: &HeaderMap, secure: bool) -> Option<Secret> {
-    let texts = headers.get_all(header::COOKIE).into_iter().filter_map(|v| v.to_str().ok());
-    let mut pairs = texts.flat_map(|text| text.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    let (_, value) = pairs.find(|(key, _)| *key == name(secure))?;
-    (!value.is_empty() && value.len() <= 256).then(|| Secret::new(value))
+/// The cookie that holds a sign-in while the browser is at the identity provider.
+fn sso_name(secure: bool) -> &'static str {
+    if secure { "__Host-mainstay-sso" } else { "mainstay_sso" }
 }
 
-fn cookie(value: &str, seconds: i64, secure: bool) -> HeaderValue {
+pub fn session(headers: &HeaderMap, secure: bool) -> Option<Secret> {
+    read(headers, name(secure), 256)
+}
+
+pub fn pending_sso(headers: &HeaderMap, secure: bool) -> Option<Secret> {
+    read(headers, sso_name(secure), 4096)
+}
+
+fn read(headers: &HeaderMap, name: &str, most_bytes: usize) -> Option<Secret> {
+    let texts = headers.get_all(header::COOKIE).into_iter().filter_map(|v| v.to_str().ok());
+    let mut pairs = texts.flat_map(|text| text.split(';')).filter_map(|pair| pair.trim().split_once('='));
+    let (_, value) = pairs.find(|(key, _)| *key == name)?;
+    (!value.is_empty() && value.len() <= most_bytes).then(|| Secret::new(value))
+}
+
+fn cookie(name: &str, value: &str, seconds: i64, secure: bool) -> HeaderValue {
     let end = if secure { "; Secure" } else { "" };
-    let text = format!("{}={value}; Path=/; HttpOnly; SameSite=Strict; Max-Age={seconds}{end}", name(secure));
+    let text = format!("{name}={value}; Path=/; HttpOnly; SameSite=Strict; Max-Age={seconds}{end}");
     HeaderValue::from_str(&text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
 pub fn begun(secret: &Secret, seconds: i64, secure: bool) -> HeaderValue {
-    let mut value = cookie(secret.reveal(), seconds, secure);
+    let mut value = cookie(name(secure), secret.reveal(), seconds, secure);
     value.set_sensitive(true);
     value
 }
 
 pub fn ended(secure: bool) -> HeaderValue {
-    cookie("", 0, secure)
+    cookie(name(secure), "", 0, secure)
+}
+
+pub fn set_pending_sso(sealed: &str, seconds: i64, secure: bool) -> HeaderValue {
+    cookie(sso_name(secure), sealed, seconds, secure)
 }
 
 #[cfg(test)]

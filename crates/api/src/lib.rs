@@ -73,6 +73,7 @@ pub fn router(app: Arc<App>, options: &Options, listen: Option<SocketAddr>, shut
         strangers: Arc::new(Rate::new(FAILURES)),
         tries: Arc::new(Rate::new(TRIES)),
         tries_for: Arc::new(Rate::new(TRIES_FOR)),
+        sso_requests: Arc::new(Rate::new(SSO_REQUESTS)),
         openings: Arc::new(Rate::new(OPENINGS)),
         secure: options.tls.is_some() || options.public_url.as_ref().is_some_and(|url| url.starts_with("https://")),
         touched: Arc::default(),
@@ -89,6 +90,9 @@ const TRIES: u32 = 20;
 /// Wrong passwords per user name and minute, from all addresses. The limit is higher than that of an address, so that
 /// one attacker cannot lock out a user.
 const TRIES_FOR: u32 = 200;
+
+/// Steps of single sign-on per address and minute. Each makes Mainstay call the identity provider.
+const SSO_REQUESTS: u32 = 120;
 
 /// Consoles that one user or token can open per minute.
 const OPENINGS: u32 = 30;

@@ -21,6 +21,8 @@ pub struct Shared {
     /// Password attempts, by address and by user name.
     pub(crate) tries: Arc<Rate<IpAddr>>,
     pub(crate) tries_for: Arc<Rate<String>>,
+    /// Steps of single sign-on, by address.
+    pub(crate) sso_requests: Arc<Rate<IpAddr>>,
     /// Opened consoles, by user or token.
     pub(crate) openings: Arc<Rate<String>>,
     pub(crate) touched: Arc<touched::Touched>,

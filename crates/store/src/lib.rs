@@ -50,6 +50,7 @@ pub mod secrets;
 mod select;
 pub mod sessions;
 mod sqlite;
+pub mod sso;
 pub mod storages;
 pub mod tokens;
 mod transfer;

@@ -26,6 +26,7 @@ const MIGRATIONS: &[Migration] = &[
     Migration { version: 9, name: "metrics", sql: include_str!("../migrations/0009_metrics.sql") },
     Migration { version: 10, name: "hosts", sql: include_str!("../migrations/0010_hosts.sql") },
     Migration { version: 11, name: "providers", sql: include_str!("../migrations/0011_providers.sql") },
+    Migration { version: 12, name: "sso", sql: include_str!("../migrations/0012_sso.sql") },
 ];
 
 /// Held while migrating, so that of two control planes that start at once one waits. The number

@@ -94,6 +94,22 @@ macro_rules! with_routes { ($callback:ident) => { $callback! {
         create_first_link() -> created<LinkMade>: Post "/users/first-link",
             "Create a link for the first administrator", ADMINISTRATOR checked => first_link;
     }
+    "sso" in sso {
+        show_sso() -> reply<Sso>: Get "/sso", "Show the settings of single sign-on", ADMINISTRATOR => show;
+        set_sso() with SetSso -> reply<Sso>: Patch "/sso", "Set up or change the identity provider", ADMINISTRATOR checked => set;
+        remove_sso() with Confirm -> no_content: Delete "/sso", "Remove single sign-on", ADMINISTRATOR checked => remove;
+        require_sso() with RequireSso -> reply<Sso>: Put "/sso/required", "Refuse or accept passwords", ADMINISTRATOR checked => require;
+        map_sso_group() with MapGroup -> reply<Sso>: Put "/sso/mappings", "Map a group to a role", ADMINISTRATOR checked => map;
+        unmap_sso_group() with MapGroup -> reply<Sso>: Delete "/sso/mappings", "Remove a group's mapping", ADMINISTRATOR checked => unmap;
+        list_sso_accounts() -> list<SsoAccount>: Get "/sso/accounts", "List linked users", ADMINISTRATOR => accounts;
+    }
+    "sso" in sso_session {
+        show_sso_offer() -> reply<SsoOffer>: Post "/session/sso/look", "Show whether there is single sign-on", OPEN silent => offer;
+        start_sso_sign_in() with StartSso -> reply<SsoRedirect>: Post "/session/sso/start", "Start single sign-on", OPEN discreet => start;
+        sign_in_with_sso() with FinishSso -> reply<SsoRedirect>: Post "/session/sso", "Finish single sign-on", OPEN discreet => finish;
+        show_sso_link() -> reply<SsoLink>: Get "/me/sso", "Show whether the current user is linked", KNOWN => show_link;
+        start_sso_link() with LinkSso -> reply<SsoRedirect>: Post "/me/sso", "Start to link the current user", KNOWN discreet => link;
+    }
     "engines" in engines {
         list_engines() -> list<Engine>: Get "/engines", "List database engines", VIEWER => list;
         show_engine(name) -> reply<Engine>: Get "/engines/{name}", "Show a database engine", VIEWER => show;

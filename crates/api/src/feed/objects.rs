@@ -6,7 +6,7 @@ use mainstay_control::{
         backups::{self, groups, retention, schedules},
         clusters,
         monitoring::{alerts, notifiers},
-        people, restores,
+        restores,
     },
     state::storages,
 };
@@ -67,11 +67,7 @@ async fn object(s: &Shared, noun: &str, id: &str, project: &ProjectId) -> Result
             let row = notifiers::resolve(app, project, id).await?;
             value(routes::notifier(notifiers::view(app, row).await?))?
         }
-        "member" => {
-            let missing = || Error::not_found("member", id);
-            let all = people::members(app, project).await?;
-            value(routes::member(all.into_iter().find(|m| m.user.id.as_str() == id).ok_or_else(missing)?))?
-        }
+        "member" => value(routes::member(app, project, id).await?)?,
         _ => return Ok(None),
     };
     Ok(Some(shown))

@@ -14,16 +14,21 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::people;
-use mainstay_model::{Project, user::Link};
+use mainstay_control::{
+    App,
+    requests::people::{self, sso_accounts},
+};
+use mainstay_model::{Error, Project, ProjectId, Result, user::Link};
 use mainstay_store::members::Member;
 
-pub(crate) fn view(m: Member) -> dto::Member {
+fn view(m: Member) -> dto::Member {
     dto::Member {
         id: m.user.id.to_string(),
         name: m.user.name,
         email: m.user.email,
         role: m.role,
+        direct_role: Some(m.role),
+        sso_role: None,
         administrator: m.user.administrator,
         disabled: m.user.disabled_at.is_some(),
         added_at: m.added_at,
@@ -31,9 +36,30 @@ pub(crate) fn view(m: Member) -> dto::Member {
     }
 }
 
+/// The members who were added by hand, and then those who are members only through a group.
+async fn all(app: &App, project: &ProjectId) -> Result<Vec<dto::Member>> {
+    let mut members: Vec<dto::Member> = people::members(app, project).await?.into_iter().map(view).collect();
+    for mapped in sso_accounts::mapped_members(app, project).await? {
+        let sso_role = Some(mapped.role);
+        match members.iter_mut().find(|member| member.id == mapped.user.id.as_str()) {
+            Some(member) => {
+                member.role = member.role.max(mapped.role);
+                member.administrator = mapped.user.administrator;
+                member.sso_role = sso_role;
+            }
+            None => members.push(dto::Member { direct_role: None, sso_role, ..view(mapped) }),
+        }
+    }
+    Ok(members)
+}
+
+pub(crate) async fn one(app: &App, project: &ProjectId, id: &str) -> Result<dto::Member> {
+    all(app, project).await?.into_iter().find(|member| member.id == id).ok_or_else(|| Error::not_found("member", id))
+}
+
 pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let project = seen(&s, &c, &id).await?;
-    let items = people::members(&s.app, &project.id).await?.into_iter().map(view).collect();
+    let items = all(&s.app, &project.id).await?;
     Ok(part(&q, items, |m: &dto::Member| &m.id)?.into_response())
 }
 
@@ -46,7 +72,7 @@ pub async fn add(
     let project = seen(&s, &c, &id).await?;
     let user = people::find(&s.app, &b.user).await.map_err(|e| e.with_field("user"))?;
     let member = people::add(&s.app, &project, &user, b.role).await?;
-    Ok((StatusCode::CREATED, Json(view(member))).into_response())
+    Ok((StatusCode::CREATED, Json(one(&s.app, &project.id, member.user.id.as_str()).await?)).into_response())
 }
 
 pub async fn set_role(
@@ -56,7 +82,8 @@ pub async fn set_role(
     Body(b): Body<dto::SetRole>,
 ) -> Answer {
     let project = seen(&s, &c, &id).await?;
-    Ok(Json(view(people::set_role(&s.app, &project, &user, b.role).await?)).into_response())
+    let member = people::set_role(&s.app, &project, &user, b.role).await?;
+    Ok(Json(one(&s.app, &project.id, member.user.id.as_str()).await?).into_response())
 }
 
 pub async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, user)): Path<(String, String)>) -> Answer {

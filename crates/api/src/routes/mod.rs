@@ -45,6 +45,8 @@ mod second_factor;
 pub mod session;
 pub mod settings;
 mod shards;
+mod sso;
+mod sso_session;
 pub mod staging;
 pub mod storages;
 pub mod terminal;
@@ -53,7 +55,7 @@ pub mod upgrades;
 pub mod users;
 mod workload;
 
-pub(crate) use members::view as member;
+pub(crate) use members::one as member;
 pub(crate) use notifiers::view as notifier;
 pub(crate) use on_cluster::host;
 pub(crate) use schedules::view as schedule;

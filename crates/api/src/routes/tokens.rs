@@ -15,7 +15,10 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::people::tokens::{self, NewToken};
+use mainstay_control::{
+    requests::people::tokens::{self, NewToken},
+    state::people::sso,
+};
 use mainstay_model::{Error, ErrorCode, Kind, Role, TokenId};
 use mainstay_store::tokens::TokenRow;
 
@@ -39,7 +42,7 @@ pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Bo
     if !c.actor.role_in(&project.id).is_some_and(|role| role.covers(Role::Owner)) {
         return Err(Error::forbidden(format!("this requires the role owner in project {}", project.name)).into());
     }
-    let made_by = c.actor.person.as_ref().map(|p| p.user_id().clone());
+    let made_by = sso::token_creator(&s.app, &c.actor).await?;
     let new = NewToken { name: b.name, role: b.role, project: Some(project.id), expires_days: b.expires, made_by };
     let (row, secret) = tokens::create(&s.app, new).await?;
     c.on("token", row.id.as_str(), &row.name);

@@ -138,6 +138,9 @@ fn the_table_says_what_was_agreed() {
             "createDbUser showDbUserCredentials rotateDbUser disableDbUser enableDbUser deleteDbUser createDatabase deleteDatabase \
              deleteSlot freeDiskSpace browseData browseRows resizeCluster setShards",
         ),
+        (Need::Open, "showSsoOffer startSsoSignIn signInWithSso"),
+        (Need::Known, "showSsoLink startSsoLink"),
+        (Need::Administrator, "showSso setSso removeSso requireSso mapSsoGroup unmapSsoGroup listSsoAccounts"),
         (Need::Open, "signIn lookAtLink acceptLink"),
         (Need::Open, "setUpRequiredSecondFactor startCliLogin pollCliLogin"),
         (

@@ -18,6 +18,8 @@ mod retention;
 mod schedules;
 mod second_factor;
 mod settings;
+mod sso;
+mod sso_provider;
 mod storages;
 mod streams;
 mod support;

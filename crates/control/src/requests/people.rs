@@ -11,11 +11,14 @@ pub mod passwords;
 pub mod projects;
 pub mod second_factors;
 pub mod sessions;
+pub mod sso_accounts;
+pub mod sso_settings;
+pub mod sso_sign_in;
 pub mod tokens;
 pub mod users;
 
 pub use links::{Accept, FIRST_SECONDS, LinkInfo, accept, ensure_first_link, invitations, invite, link_info, password_link, withdraw};
-pub use members::{add, members, remove, roles, set_role};
+pub use members::{add, members, remove, set_role};
 pub use sessions::{IDLE_SECONDS, authenticate, end, end_others, forget, known_addresses, sessions, sign_in, stays, touch};
 pub use users::{Change, Profile, change, delete, find, list, set_password, set_profile};
 

@@ -6,12 +6,13 @@ pub mod clusters;
 pub mod hosts;
 pub mod monitoring;
 pub mod nodes;
+pub mod people;
 pub mod restores;
 pub mod resume_stuck;
 pub mod storages;
 pub mod supervisor;
 
-use crate::{App, plan::monitoring::metrics, requests::people};
+use crate::{App, plan::monitoring::metrics, requests};
 use futures::future::BoxFuture;
 use mainstay_model::{Error, Result};
 use std::{
@@ -108,7 +109,8 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("prune", Duration::from_secs(3600), |app| async move { storages::prune::all(&app).await });
     tasks.every("scrub", Duration::from_secs(3600), |app| async move { storages::scrub::all(&app).await });
     tasks.every("forget_deliveries", Duration::from_secs(3600), |app| async move { monitoring::deliver::forget(&app).await });
-    tasks.every("forget_people", Duration::from_secs(3600), |app| async move { people::forget(&app).await });
+    tasks.every("forget_people", Duration::from_secs(3600), |app| async move { requests::people::forget(&app).await });
+    tasks.every("refresh_sso", Duration::from_secs(300), |app| async move { people::refresh_sso::all(&app).await });
     tasks.every("prune_history", Duration::from_secs(3600), |app| async move { monitoring::history::prune(&app).await });
     tasks.with_state("measure", Duration::from_secs(metrics::STEP_SECONDS.unsigned_abs()), |app, last| {
         Box::pin(monitoring::measure::all(app, last))

@@ -4,6 +4,8 @@ use crate::{
     Actor, App,
     requests::people::{passwords, second_factors, sessions, tokens, wrong},
     state::people::projects,
+    requests::people::{passwords, sessions, tokens, wrong},
+    state::people::{projects, sso},
 };
 use mainstay_model::{
     Error, ErrorCode, Kind, LinkId, Result, Role, Secret, UserId,
@@ -150,6 +152,10 @@ pub async fn link_info(app: &App, token: &str) -> Result<LinkInfo> {
 /// Does what the link is for, and signs the user in unless that needs a second factor.
 pub async fn accept(app: &App, token: &str, answer: Accept<'_>) -> Result<(User, Option<(Session, Secret)>)> {
     let link = store::links::by_hash(&mut *app.store.read().await?, &tokens::hash(token), app.now()).await?.ok_or_else(used)?;
+    // The other links come from administrators, and are the way in if the identity provider fails.
+    if link.kind == LinkKind::Invitation {
+        sso::refuse_if_sso_required(app).await?;
+    }
     let known = match (&link.kind, &link.email) {
         (LinkKind::Invitation, Some(email)) => store::users::named(&mut *app.store.read().await?, email).await?,
         _ => None,
@@ -172,6 +178,9 @@ pub async fn accept(app: &App, token: &str, answer: Accept<'_>) -> Result<(User,
         (LinkKind::Password, _) => renewed(&mut tx, &link, &hash).await?,
         _ => newcomer(app, &mut tx, &link, &answer, &hash).await?,
     };
+    if link.kind == LinkKind::Password {
+        sso::unlink(&mut tx, &user, app.now()).await?;
+    }
     join(app, &mut tx, &link, &user).await?;
     let session = match second_factors::is_needed(app, &mut tx, &user.id).await? {
         true => None,
@@ -227,7 +236,7 @@ async fn renewed(tx: &mut Tx, link: &Link, hash: &str) -> Result<User> {
 }
 
 /// The first administrator owns the first project. An invitation never takes rights away.
-async fn join(app: &App, tx: &mut Tx, link: &Link, user: &User) -> Result<()> {
+pub(super) async fn join(app: &App, tx: &mut Tx, link: &Link, user: &User) -> Result<()> {
     let (project, role) = match (link.kind, &link.project, link.role) {
         (LinkKind::First, ..) => (store::projects::by_name(tx, projects::DEFAULT).await?.id, Role::Owner),
         (LinkKind::Invitation, Some(project), Some(role)) => (project.clone(), role),

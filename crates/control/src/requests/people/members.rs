@@ -1,6 +1,6 @@
 //! Members of a project. A project keeps at least one owner.
 
-use crate::App;
+use crate::{App, requests::people::sso_accounts};
 use mainstay_model::{
     Error, ErrorCode, Kind, ProjectId, Result, Role, UserId,
     project::Project,
@@ -12,16 +12,6 @@ use mainstay_store::members::Member;
 
 pub async fn members(app: &App, project: &ProjectId) -> Result<Vec<Member>> {
     store::members::of_project(&mut *app.store.read().await?, project).await
-}
-
-/// The user's role in each project.
-pub async fn roles(app: &App, user: &UserId) -> Result<Vec<(Project, Role)>> {
-    let mut conn = app.store.read().await?;
-    let mut out = Vec::new();
-    for (id, role) in store::members::of_user(&mut conn, user).await? {
-        out.push((store::projects::get(&mut conn, &id).await?, role));
-    }
-    Ok(out)
 }
 
 /// Adds an existing user to the project.
@@ -39,7 +29,13 @@ pub async fn add(app: &App, project: &Project, user: &User, role: Role) -> Resul
 /// Finds a member of the project by ID, name or e-mail address. Other users stay hidden.
 async fn found(app: &App, project: &ProjectId, named: &str) -> Result<Member> {
     let all = members(app, project).await?;
-    all.into_iter().find(|m| is(&m.user, named)).ok_or_else(|| Error::not_found("member", named))
+    if let Some(member) = all.into_iter().find(|m| is(&m.user, named)) {
+        return Ok(member);
+    }
+    let mapped = sso_accounts::mapped_members(app, project).await?;
+    let member = mapped.iter().find(|m| is(&m.user, named)).ok_or_else(|| Error::not_found("member", named))?;
+    let why = format!("{} has this role through a group of the identity provider; change the group or its mapping", member.user.name);
+    Err(Error::conflict(ErrorCode::NotAllowed, why))
 }
 
 async fn keep_an_owner(tx: &mut Tx, project: &Project, leaving: &Member) -> Result<()> {

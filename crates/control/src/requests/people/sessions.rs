@@ -8,6 +8,8 @@ use crate::{
         second_factors::{self, Proof},
         tokens, wrong,
     },
+    requests::people::{passwords, tokens, wrong},
+    state::people::sso,
 };
 use mainstay_model::{
     Error, ErrorCode, Kind, Result, Role, Secret, SessionId, Time, UserId,
@@ -33,6 +35,9 @@ pub async fn sign_in(
     from: IpAddr,
     agent: &str,
 ) -> Result<((User, Session, Secret), Option<Proof>)> {
+/// Returns the session and its secret, which is not stored.
+pub async fn sign_in(app: &App, name: &str, password: &str, from: IpAddr, agent: &str) -> Result<(User, Session, Secret)> {
+    sso::refuse_if_sso_required(app).await?;
     let found = store::users::named(&mut *app.store.read().await?, name).await?;
     let right = passwords::verify(password, found.as_ref().map(|(_, hash)| hash.as_str())).await?;
     let (user, _) = found.filter(|(user, _)| right && user.disabled_at.is_none()).ok_or_else(wrong)?;
@@ -86,11 +91,12 @@ pub async fn authenticate(app: &App, secret: &str, from: Option<IpAddr>) -> Resu
     if user.disabled_at.is_some() {
         return Err(ended());
     }
-    let memberships = store::members::of_user(&mut conn, &user.id).await?;
+    let rights = sso::current_rights(&mut conn, &user, app.now()).await?.ok_or_else(ended)?;
+    let memberships = rights.roles.into_iter().collect();
     Ok(Actor {
         name: format!("user:{}", user.name),
         token: None,
-        administrator: user.administrator,
+        administrator: rights.administrator,
         project: None,
         role: Role::Viewer,
         from,
@@ -109,13 +115,12 @@ pub async fn stays(app: &App, actor: &Actor, project: &mainstay_model::ProjectId
             Some(person) => Some(store::users::get(&mut conn, person).await?),
             None => None,
         };
-        return Ok(maker.is_none_or(|user| user.disabled_at.is_none()));
+        return Ok(maker.is_none_or(|user| user.disabled_at.is_none()) && sso::allows_token(&mut conn, row, app.now()).await?);
     }
     let Some(person) = &actor.person else { return Ok(false) };
     let Some(session) = store::sessions::get(&mut conn, &person.session.id).await? else { return Ok(false) };
     let user = store::users::get(&mut conn, &session.user).await?;
-    let roles = store::members::of_user(&mut conn, &user.id).await?;
-    let covers = user.administrator || roles.iter().any(|(p, role)| p == project && role.covers(needed));
+    let covers = sso::current_rights(&mut conn, &user, app.now()).await?.is_some_and(|rights| rights.covers(project, needed));
     // An open stream counts as use, so only the end of the session matters.
     Ok(user.disabled_at.is_none() && covers && app.now() < session.expires_at)
 }

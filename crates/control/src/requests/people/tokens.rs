@@ -1,6 +1,6 @@
 //! API tokens: shown once, kept as a hash.
 
-use crate::{Actor, App};
+use crate::{Actor, App, state::people::sso};
 use mainstay_model::{Error, ErrorCode, Name, ProjectId, Result, Secret, TokenId, UserId, role::Role};
 use mainstay_store as store;
 use mainstay_store::tokens::TokenRow;
@@ -100,6 +100,7 @@ pub async fn authenticate(app: &App, token: &str, from: Option<IpAddr>) -> Resul
     {
         return Err(refused());
     }
+    sso::check_token(&mut conn, &row, app.now()).await?;
     Ok(Actor {
         name: format!("token:{}", row.name),
         token: Some(row.id),

@@ -1,0 +1,49 @@
+//! The linked accounts and their rights, for the lists of users and members.
+
+use crate::{App, state::people::sso};
+use mainstay_model::{
+    Project, ProjectId, Result, Role, UserId,
+    sso::{LinkedAccount, UserRights},
+    user::User,
+};
+use mainstay_store as store;
+use mainstay_store::members::Member;
+
+pub async fn list(app: &App) -> Result<Vec<(User, LinkedAccount)>> {
+    let mut conn = app.store.read().await?;
+    let mut all = Vec::new();
+    for account in store::sso::accounts(&mut conn).await? {
+        all.push((store::users::get(&mut conn, &account.user).await?, account));
+    }
+    Ok(all)
+}
+
+pub async fn is_linked(app: &App, user: &UserId) -> Result<bool> {
+    Ok(store::sso::account(&mut *app.store.read().await?, user).await?.is_some())
+}
+
+/// Whether the user is an administrator, and the user's roles: those given by hand and those of the last known groups.
+pub async fn all_rights(app: &App, user: &User) -> Result<(bool, Vec<(Project, Role)>)> {
+    let mut conn = app.store.read().await?;
+    let account = store::sso::account(&mut conn, &user.id).await?;
+    let UserRights { administrator, roles } = sso::rights_with(&mut conn, user, account.as_ref()).await?;
+    let mut named = Vec::new();
+    for (project, role) in roles {
+        named.push((store::projects::get(&mut conn, &project).await?, role));
+    }
+    Ok((administrator, named))
+}
+
+/// The users whose last known groups give them a role in the project.
+pub async fn mapped_members(app: &App, project: &ProjectId) -> Result<Vec<Member>> {
+    let settings = store::sso::settings(&mut *app.store.read().await?).await?;
+    let Some(settings) = settings else { return Ok(vec![]) };
+    let member = |(user, account): (User, LinkedAccount)| {
+        let rights = settings.mapped_rights(&account);
+        let role = *rights.roles.get(project)?;
+        let added_at = user.created_at;
+        Some(Member { user: User { administrator: user.administrator || rights.administrator, ..user }, role, added_at })
+    };
+    let accounts = list(app).await?;
+    Ok(accounts.into_iter().filter_map(member).collect())
+}

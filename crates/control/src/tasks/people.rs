@@ -1,0 +1,3 @@
+//! Tasks about users.
+
+pub mod refresh_sso;
