@@ -27,6 +27,7 @@ pub mod restore;
 pub mod schedule;
 pub mod shards;
 pub mod sign_in;
+pub mod sso;
 pub mod testing;
 pub mod upgrade;
 
@@ -149,6 +150,8 @@ Example:
     Logout,
     /// Set up, require or reset the second factor for passwords
     SecondFactor(sign_in::SecondFactor),
+    /// Set up single sign-on with an OpenID Connect provider
+    Sso(sso::Sso),
     /// Manage API tokens
     Token(nouns::Token),
     /// Show, export or check the audit log
@@ -247,6 +250,7 @@ impl OfCluster {
 
 /// The nouns whose verbs talk to a server.
 const NOUNS: [&str; 29] = [
+const NOUNS: [&str; 27] = [
     "status",
     "engine",
     "plan",
@@ -269,6 +273,7 @@ const NOUNS: [&str; 29] = [
     "login",
     "logout",
     "second-factor",
+    "sso",
     "token",
     "audit",
     "recover",

@@ -111,7 +111,12 @@ pub enum UserVerb {
     #[command(after_help = "Example:\n  mainstay user remove ada")]
     Remove(OneUser),
     /// Create a link to set a new password; the link is shown only once
-    #[command(after_help = "The old password works until the link is used.\n\nExample:\n  mainstay user reset-password ada")]
+    #[command(after_help = "\
+The old password works until the link is used. Using the link also unlinks a user from single sign-on, and then revokes
+the user's tokens.
+
+Example:
+  mainstay user reset-password ada")]
     ResetPassword(OneUser),
     /// Create a new link to set up the first administrator
     #[command(after_help = "This only works while there are no users. Earlier links stop working.\n\nExample:\n  mainstay user first-link")]

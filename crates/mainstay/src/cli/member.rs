@@ -7,7 +7,7 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{AddMember, Invitation, Invite, LinkMade, Member, SetRole, routes};
-use mainstay_model::role::Role;
+use mainstay_model::{role::Role, user::key};
 
 pub async fn run(s: &Session, verb: MemberVerb) -> Outcome {
     match verb {
@@ -69,8 +69,18 @@ async fn remove(s: &Session, user: &str) -> Outcome<()> {
     let ask = routes::remove_member(project(s), user);
     if s.at_once(ask, &format!("remove {user} from the project")).await?.is_some() {
         note(format!("{user} removed from the project"));
+        note_mapped_role(s, user).await;
     }
     Ok(())
+}
+
+/// A group may still give the user a role. Users who removed themselves may no longer see the members.
+async fn note_mapped_role(s: &Session, user: &str) {
+    let members = s.list(routes::list_members(project(s))).await.unwrap_or_default();
+    let is_user = |member: &&Member| [&member.id, &member.name, &member.email].into_iter().any(|name| key(name) == key(user));
+    if let Some(role) = members.iter().find(is_user).and_then(|member| member.sso_role) {
+        note(format!("{user} still has the role {} through a group of the identity provider", role.as_str()));
+    }
 }
 
 impl Row for Member {
@@ -79,6 +89,7 @@ impl Row for Member {
     fn cells(&self) -> Vec<String> {
         let role = self.role.as_str();
         let role = if self.administrator { format!("{role}, administrator") } else { role.into() };
+        let role = if self.sso_role == Some(self.role) { format!("{role} (by group)") } else { role };
         let role = if self.disabled { format!("{role} (disabled)") } else { role };
         vec![self.name.clone(), self.email.clone(), role, local(self.added_at), or_dash(self.last_seen_at, local), self.id.clone()]
     }

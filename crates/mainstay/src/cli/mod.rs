@@ -52,6 +52,7 @@ mod schedule;
 mod second_factor;
 mod settings;
 mod shards;
+mod sso;
 mod staging;
 mod status;
 mod storage;
@@ -91,6 +92,7 @@ pub async fn run(s: &Session, command: Command) -> Outcome {
         Command::Login(a) => login::login(s, a).await,
         Command::Logout => login::logout(s).await,
         Command::SecondFactor(a) => second_factor::run(s, a.verb).await,
+        Command::Sso(a) => sso::run(s, a.verb).await,
         Command::Token(a) => token::run(s, a.verb).await,
         Command::Audit(a) => audit::run(s, a.verb).await,
         Command::Up(_)
