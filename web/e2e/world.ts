@@ -127,8 +127,8 @@ async function leave(context: BrowserContext) {
 }
 
 /** A Mainstay for this file alone, with nobody in it, or with its administrator. */
-export function ownWorld(people: 'nobody' | 'administrator' = 'administrator'): World & { server: Server } {
-  const server = new Server();
+export function ownWorld(people: 'nobody' | 'administrator' = 'administrator', flags: string[] = []): World & { server: Server } {
+  const server = new Server(undefined, flags);
   const world = new World(server);
   beforeAll(async () => {
     await server.start();

@@ -37,6 +37,8 @@ const signIn = createRoute({
   component: lazyRouteComponent(() => import('./routes/SignIn'), 'SignIn'),
 });
 
+const ssoCallback = createRoute({ getParentRoute: () => root, path: '/sign-in/sso', component: lazyRouteComponent(() => import('./routes/SsoCallback'), 'SsoCallback') });
+
 const welcome = createRoute({
   getParentRoute: () => root,
   path: '/welcome',
@@ -190,6 +192,8 @@ const tokens = createRoute({ getParentRoute: () => projectRoute, path: '/tokens'
 
 const members = createRoute({ getParentRoute: () => projectRoute, path: '/members', component: lazyRouteComponent(() => import('./routes/Members'), 'Members') });
 
+const sso = createRoute({ getParentRoute: () => shell, path: '/sso', component: lazyRouteComponent(() => import('./routes/Sso'), 'Sso') });
+
 const profile = createRoute({ getParentRoute: () => shell, path: '/me', component: lazyRouteComponent(() => import('./routes/Profile'), 'Profile') });
 
 const people = createRoute({ getParentRoute: () => shell, path: '/users', component: lazyRouteComponent(() => import('./routes/People'), 'People') });
@@ -202,8 +206,10 @@ const pages = [projectBackups, storages, hosts, operations, alerts, bin, audit, 
 
 const tree = root.addChildren([
   signIn,
+  ssoCallback,
   welcome,
   shell.addChildren([home, profile, people, cliLogin, projectRoute.addChildren([projectHome, clusters, create, clusterRoute.addChildren(tabs), ...pages])]),
+  shell.addChildren([home, sso, profile, projectRoute.addChildren([projectHome, clusters, create, clusterRoute.addChildren(tabs), ...pages])]),
 ]);
 
 export const router = createRouter({

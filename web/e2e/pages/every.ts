@@ -53,6 +53,7 @@ export const PAGES: Shown[] = [
   ['members', '/p/default/members'],
   ['tokens', '/p/default/tokens'],
   ['recovery', '/p/default/recovery'],
+  ['sso', '/sso'],
   ['profile', '/me'],
   ['people', '/users'],
   ['cli-login', '/cli-login'],

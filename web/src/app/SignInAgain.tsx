@@ -5,6 +5,7 @@ import { setConnection, useConnection } from '~/api/connection';
 import { reconnect } from '~/api/events';
 import { hearSession } from '~/api/session';
 import { meQuery, SignInForm } from '~/features/auth';
+import { SsoInNewTab } from '~/features/sso';
 
 /** The session ended, here or in another tab: the page stays behind, with all that was typed. */
 export function SignInAgain() {
@@ -38,6 +39,7 @@ export function SignInAgain() {
       <Stack gap="md">
         <Text c="dimmed">Your session has ended. Sign in to continue. Your input on this page is kept.</Text>
         <SignInForm onDone={done} />
+        <SsoInNewTab />
       </Stack>
     </Modal>
   );

@@ -1,5 +1,6 @@
 import { ActionIcon, Menu, Text, useMantineColorScheme } from '@mantine/core';
 import { IconKeyboard, IconLayoutRows, IconLogout, IconUser, IconUserCircle, IconUsers } from '@tabler/icons-react';
+import { IconKeyboard, IconLayoutRows, IconLogin2, IconLogout, IconUser, IconUserCircle } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { meQuery, useSignOut } from '~/features/auth';
@@ -37,6 +38,9 @@ export function UserMenu({ onKeys }: { onKeys: () => void }) {
             Users
           </Menu.Item>
         ) : null}
+        <Menu.Item leftSection={<IconLogin2 {...icon} />} onClick={() => void navigate({ to: '/sso' })}>
+          Single sign-on
+        </Menu.Item>
         <Menu.Divider />
         <Menu.Label>Theme</Menu.Label>
         <Menu.RadioGroup value={colorScheme} onChange={(value) => setColorScheme(value as typeof colorScheme)}>

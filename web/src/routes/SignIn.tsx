@@ -2,6 +2,7 @@ import { useNavigate, useRouter, useSearch } from '@tanstack/react-router';
 import { useEffect, useEffectEvent } from 'react';
 import { hearSession } from '~/api/session';
 import { SignInForm } from '~/features/auth';
+import { WithSso } from '~/features/sso';
 import { useTitle } from '~/shared/lib/title';
 import { Door } from './Door';
 
@@ -22,7 +23,9 @@ export function SignIn() {
   }, []);
   return (
     <Door title="Sign in">
-      <SignInForm onDone={done} />
+      <WithSso next={next}>
+        <SignInForm onDone={done} />
+      </WithSso>
     </Door>
   );
 }

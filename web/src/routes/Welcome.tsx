@@ -5,6 +5,7 @@ import { Link, useNavigate } from '@tanstack/react-router';
 import type { LinkShown } from '~/api/schema';
 import { isProblem } from '~/api/problem';
 import { useAcceptLink, useLinkLook, useWait } from '~/features/auth';
+import { WithSso } from '~/features/sso';
 import { useTitle } from '~/shared/lib/title';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -32,9 +33,10 @@ export function Welcome() {
     if (token) mutate(token);
   }, [token, mutate]);
   if (!token || isProblem(look.error, 404) || isProblem(look.error, 401)) return <Spent />;
+  const accept = look.data ? <Accept token={token} link={look.data} /> : look.error ? <ActError error={look.error} /> : <Waiting />;
   return (
     <Door title={look.data?.project ? `Welcome to ${look.data.project}` : 'Welcome to Mainstay'}>
-      {look.data ? <Accept token={token} link={look.data} /> : look.error ? <ActError error={look.error} /> : <Waiting />}
+      {look.data?.kind === 'invitation' ? <WithSso invitation={token}>{accept}</WithSso> : accept}
     </Door>
   );
 }

@@ -18,6 +18,7 @@ export function actionTitle(action: string): string {
     .replace(/([a-z0-9])([A-Z])/g, '$1 $2')
     .replaceAll('_', ' ')
     .toLowerCase()
+    .replace(/\bsso\b/, 'SSO')
     .replace(' db ', ' database ');
   return words.charAt(0).toUpperCase() + words.slice(1);
 }

@@ -38,15 +38,16 @@ export function MembersPage() {
       Invite member
     </ActButton>
   );
+  const locked = (m: Member) => (m.direct_role === null ? 'This role comes from a group of the identity provider.' : lastOwner(members, m, project));
   const role = (m: Member) => {
-    const why = lastOwner(members, m, project);
+    const why = locked(m);
     if (!owner || why) return <span title={why}>{m.role}</span>;
     return (
       <NativeSelect
         size="xs"
         aria-label={`Role of ${m.name}`}
         data={[...roles]}
-        value={m.role}
+        value={m.direct_role ?? m.role}
         disabled={change.isPending}
         onChange={(e) => change.mutate({ user: m.id, role: e.currentTarget.value as Role })}
       />
@@ -54,7 +55,7 @@ export function MembersPage() {
   };
   const menu = (m: Member): MenuItem[] => [
     ...(administrator ? [{ label: 'Reset password…', onClick: () => setLinking(m) }] : []),
-    { label: 'Remove…', danger: true, blocked: lastOwner(members, m, project), onClick: () => setRemoving(m) },
+    { label: 'Remove…', danger: true, blocked: locked(m), onClick: () => setRemoving(m) },
   ];
   return (
     <>
@@ -105,7 +106,7 @@ function columns(role: (m: Member) => ReactNode): Column<Member>[] {
     { id: 'email', head: 'E-mail', cell: (m) => m.email },
     { id: 'role', head: 'Role', cell: role },
     { id: 'seen', head: 'Last seen', cell: (m) => <Time at={m.last_seen_at} as="age" none="Never signed in" /> },
-    { id: 'note', head: 'Note', cell: (m) => [m.administrator ? 'administrator' : '', m.disabled ? 'cannot sign in' : ''].filter(Boolean).join(', ') },
+    { id: 'note', head: 'Note', cell: (m) => [m.sso_role ? `${m.sso_role} by group` : '', m.administrator ? 'administrator' : '', m.disabled ? 'cannot sign in' : ''].filter(Boolean).join(', ') },
   ];
 }
 
@@ -114,7 +115,7 @@ function RemoveDialog({ project, member, onClose }: { project: string; member: M
   return (
     <ConfirmDialog opened onClose={onClose} title={`Remove ${member.name}`} action="Remove member" danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(member.id, { onSuccess: onClose })}>
       <p style={{ margin: 0 }}>
-        {member.name} loses access to {project} immediately. Their past actions stay in the audit log.
+        {member.sso_role ? `${member.name} keeps the role ${member.sso_role} through a group of the identity provider.` : `${member.name} loses access to ${project} immediately.`} Their past actions stay in the audit log.
       </p>
     </ConfirmDialog>
   );

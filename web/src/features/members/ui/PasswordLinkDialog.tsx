@@ -13,7 +13,8 @@ export function PasswordLinkDialog({ member, onClose }: { member: Pick<Member, '
   return (
     <ConfirmDialog opened onClose={onClose} title={`Reset the password of ${member.name}`} action="Create reset link" busy={act.isPending} error={act.error} onConfirm={() => act.mutate({ key, user: member.id })}>
       <p style={{ margin: 0 }}>
-        {member.name} can use the link to set a new password. The current password works until then. Setting the new password ends all of {member.name}’s sessions.
+        {member.name} can use the link to set a new password. The current password works until then. Setting the new password ends all of {member.name}’s sessions. It also unlinks a user
+        from single sign-on, and then revokes that user’s API tokens.
       </p>
     </ConfirmDialog>
   );

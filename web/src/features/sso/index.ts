@@ -1,0 +1,1 @@
+export { SsoInNewTab, WithSso } from './ui/WithSso';

@@ -1,0 +1,5 @@
+import { SsoPage } from '~/features/sso/ui/SsoPage';
+
+export function Sso() {
+  return <SsoPage />;
+}
