@@ -111,6 +111,40 @@ certificate() {
   cat test-ca.pem >>/etc/ssl/certs/ca-certificates.crt
 }
 
+# The configuration and the keys of https://login.example.com/realms/staff, where nobody can sign in.
+identity_provider() {
+  certificate
+  name_host $web_address login.example.com
+  echo secret >secret.txt
+  python3 - $web_address <<'END' &>identity.log &
+import http.server, json, ssl, sys
+
+ISSUER = "https://login.example.com/realms/staff"
+REPLY = {name: f"{ISSUER}/{name}" for name in ("authorization_endpoint", "token_endpoint", "jwks_uri")} | {
+    "issuer": ISSUER,
+    "response_types_supported": ["code"],
+    "subject_types_supported": ["public"],
+    "id_token_signing_alg_values_supported": ["RS256"],
+    "keys": [],
+}
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        body = json.dumps(REPLY).encode()
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+tls.load_cert_chain("full.pem", "key.pem")
+server = http.server.ThreadingHTTPServer((sys.argv[1], 443), Handler)
+server.socket = tls.wrap_socket(server.socket, server_side=True)
+server.serve_forever()
+END
+  wait_until listens $web_address 443
+}
+
 # The bucket `backups` at https://s3.example.com. The server checks no signatures.
 s3_server() {
   certificate
