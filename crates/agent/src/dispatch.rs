@@ -160,6 +160,7 @@ table! {
     SessionVerifiers => session_verifiers,
     PauseSessions => pause_sessions,
     CountSessions => count_sessions,
+    ListConnections => list_connections,
     CheckPooler => check_pooler,
     PoolerUsers => pooler_users,
     KeepPooler => keep_pooler,

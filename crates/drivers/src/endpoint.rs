@@ -7,6 +7,7 @@ use crate::Result;
 use async_trait::async_trait;
 use mainstay_model::{
     ClusterId, NodeId,
+    connection::ConnectionReport,
     fleet::{TunnelProblems, Tunnels},
     leader::Gate,
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
@@ -31,6 +32,9 @@ pub trait Endpoint: Send + Sync {
 
     /// Every route that is applied, by cluster id.
     async fn statuses(&self) -> Result<BTreeMap<String, RouteStatus>>;
+
+    /// Also for a cluster that has no route. A gateway that is too old for this, and for requiring TLS, answers `Malformed`.
+    async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport>;
 
     /// Applies the table of nodes on other hosts as a whole.
     async fn set_tunnels(&self, tunnels: &Tunnels) -> Result<TunnelProblems>;

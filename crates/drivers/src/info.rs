@@ -133,14 +133,25 @@ pub struct WireProtocol {
     pub cancel_request_code: Option<u32>,
     /// An error for a client that has not logged in, in its protocol. Empty where that has none.
     pub refusal: fn(&str) -> Vec<u8>,
+    /// The same for a client that has sent its first message in plain text.
+    pub plain_text_refusal: fn(&str) -> Vec<u8>,
     /// How its clients ask for TLS. The endpoint speaks it with them; the engine's nodes get plain text.
     pub client_tls: fn() -> ClientTls,
 }
 
 impl WireProtocol {
-    pub const PLAIN: WireProtocol = WireProtocol { cancel_request_code: None, refusal: |_| vec![], client_tls: ClientTls::default };
-    pub const HTTP: WireProtocol =
-        WireProtocol { client_tls: || ClientTls { requests: vec![], protocols: vec!["http/1.1".into()] }, ..Self::PLAIN };
+    pub const PLAIN: WireProtocol =
+        WireProtocol { cancel_request_code: None, refusal: |_| vec![], plain_text_refusal: |_| vec![], client_tls: ClientTls::default };
+    pub const HTTP: WireProtocol = WireProtocol {
+        plain_text_refusal: forbidden,
+        client_tls: || ClientTls { protocols: vec!["http/1.1".into()], ..ClientTls::default() },
+        ..Self::PLAIN
+    };
+}
+
+fn forbidden(why: &str) -> Vec<u8> {
+    format!("HTTP/1.1 403 Forbidden\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{why}\n", why.len() + 1)
+        .into()
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -23,7 +23,8 @@
 //! ever replayed, and a hand-over inside the hold limit is a pause rather than an error.
 //!
 //! A client that begins with TLS, or with its engine's request for it, speaks TLS with the gateway, and plain text
-//! goes on to the backend ([`transport::tls`]). Every other session is carried as it comes.
+//! goes on to the backend ([`transport::tls`]). Every other session is carried as it comes, unless the route requires TLS and the
+//! client begins in plain text. What became of each connection is logged ([`routing::connection_log`]).
 //!
 //! Where the engine can, sessions of the read-write endpoint are followed: they pause for a planned promotion and continue on the
 //! new primary ([`routing::pause`]).
@@ -57,8 +58,8 @@ pub use transport::{gates::boot_time, tunnels::TunnelOptions};
 
 use endpoints::hub::Hub;
 use mainstay_drivers::engine::Engine;
-use mainstay_model::Result;
-use std::{path::PathBuf, sync::Arc};
+use mainstay_model::{Result, Time};
+use std::{fs::DirBuilder, os::unix::fs::DirBuilderExt, path::PathBuf, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
 /// Descriptors kept free for listeners, threads, the control socket, the state file and the log.
@@ -68,8 +69,9 @@ const RESERVED_DESCRIPTORS: u64 = 128;
 pub struct Options {
     /// The control socket. Its directory is made (0700) where it is missing.
     pub socket: PathBuf,
-    /// Where routes are kept, so that a restarted gateway serves at once.
+    /// Where routes are kept, so that a restarted gateway serves at once. The connection logs are in a directory beside it.
     pub state_file: PathBuf,
+    pub clock: fn() -> Time,
     /// Most sessions, waiting and open together; lowered to what the descriptor limit allows.
     pub max_sessions: usize,
     /// Without it clients speak plain text only.
@@ -89,11 +91,22 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<()> {
     let certificates = certificates::server::Certificates::open(options.tls);
     let network = transport::tunnels::Network::open(options.tunnels)?;
     let _threads = network.threads.stop.clone().drop_guard();
-    let hub = Arc::new(Hub::new(saved, affordable(options.max_sessions), certificates.clone(), network.clone(), options.engines));
+    let log_dir = options.state_file.with_file_name("connections");
+    // It may exist, and a full disk must not keep clients out. A log that cannot be saved is reported then.
+    let _ = DirBuilder::new().mode(0o700).create(&log_dir);
+    let max_sessions = affordable(options.max_sessions);
+    let hub = Arc::new(Hub::new(saved, max_sessions, certificates.clone(), network.clone(), options.engines, log_dir, options.clock));
     hub.restore(routes).await;
     tracing::info!("the gateway is running; its control socket is {}", options.socket.display());
-    let serve =
-        async { tokio::join!(control.serve(hub.clone()), certificates.follow(), network.keep_listening(), network.gates.keep_frozen()) };
+    let serve = async {
+        tokio::join!(
+            control.serve(hub.clone()),
+            certificates.follow(),
+            network.keep_listening(),
+            network.gates.keep_frozen(),
+            hub.keep_saving_logs()
+        )
+    };
     shutdown.run_until_cancelled(serve).await;
     hub.close().await;
     network.close().await;

@@ -234,6 +234,9 @@ pub struct Setup {
     pub replication: Option<crate::leader::Replication>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pooling: Option<crate::pooling::Pooling>,
+    /// Whether its endpoints refuse clients that use plain text.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub require_tls: bool,
     /// Set for a copy of another cluster, such as one for tests.
     #[serde(default)]
     pub copy: Option<CopyOf>,
@@ -254,8 +257,8 @@ pub struct Setup {
 impl Setup {
     /// For a cluster that gets new nodes and new addresses: without what belongs to the old ones, or was planned for them.
     pub fn for_new_nodes(self) -> Setup {
-        let Setup { server_defaults, reasons, locale, plan, replication, attached, .. } = self;
-        Setup { server_defaults, reasons, locale, plan, replication, attached, ..Setup::default() }
+        let Setup { server_defaults, reasons, locale, plan, replication, require_tls, attached, .. } = self;
+        Setup { server_defaults, reasons, locale, plan, replication, require_tls, attached, ..Setup::default() }
     }
 
     /// `None` if the node shares the machine.

@@ -12,6 +12,7 @@ pub mod backup;
 pub mod browse;
 pub mod build;
 pub mod cluster;
+pub mod connection;
 pub mod console;
 pub mod contents;
 pub mod control_plane_key;

@@ -32,6 +32,12 @@ pub struct ClusterRoute {
     /// it is told nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusal: Vec<u8>,
+    /// Clients that use plain text are refused, and their open sessions are closed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub require_tls: bool,
+    /// As `refusal`, for a client that has begun in plain text although TLS is required.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub plain_text_refusal: Vec<u8>,
     /// The engine, if sessions of `read_write` are followed so that they can move to another node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<String>,
@@ -73,6 +79,16 @@ pub struct ClientTls {
     /// Protocols that clients name in the handshake (ALPN) and expect to be confirmed.
     #[serde(default)]
     pub protocols: Vec<String>,
+    /// For a server that greets first, and speaks TLS itself.
+    #[serde(default)]
+    pub flag: Option<TlsFlag>,
+}
+
+/// The bit in a client's answer to the server's greeting that says that a TLS handshake follows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TlsFlag {
+    pub offset: usize,
+    pub mask: u8,
 }
 
 /// A client's first message that asks for encryption, and its answer.
@@ -134,6 +150,9 @@ pub struct RouteStatus {
     /// Whether clients may speak TLS. A gateway of an older version does not say, and does not offer it.
     #[serde(default)]
     pub tls: bool,
+    /// Whether plain text is refused. A gateway of an older version does not say, and does not refuse it.
+    #[serde(default)]
+    pub require_tls: bool,
     /// By the address of each node that clients are sent to.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub traffic: BTreeMap<String, Traffic>,

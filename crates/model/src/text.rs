@@ -89,6 +89,7 @@ pub fn operation_title(kind: &str) -> String {
         "set_database" => "create or delete database".into(),
         "set_db_user" => "change database user".into(),
         "set_log" => "change point-in-time recovery".into(),
+        "set_tls" => "change TLS requirement".into(),
         "undelete_storage" => "undelete backups".into(),
         "verify" => "verify backup".into(),
         _ => kind.replace('_', " "),

@@ -1,5 +1,6 @@
 //! What a database server is doing: its sessions, its queries, and what takes its space.
 
+use crate::connection::SessionClient;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -36,6 +37,13 @@ pub struct DbSession {
     pub database: Option<String>,
     /// Name that the client gave itself. `null` if it gave none.
     pub application: Option<String>,
+    /// Where the session comes from. `null` if it did not come through an endpoint, or if the host of that endpoint did not answer.
+    #[serde(default)]
+    pub client: Option<SessionClient>,
+    /// Address and port that the engine sees, and writes to its log. For a client of an endpoint, they belong to Mainstay. `null` for a
+    /// Unix socket.
+    #[serde(default)]
+    pub peer: Option<String>,
     /// What the session does.
     pub state: DbSessionState,
     /// What the session waits for, in the engine's words. `null` if it does not wait.

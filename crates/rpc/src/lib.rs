@@ -16,7 +16,7 @@ pub use server::{Call, Heard, Out, Performer, serve, serve_connections};
 pub use verbs::Verb;
 
 /// Grows when hosts get verbs or behaviour that the control plane must not expect of older ones. See [`verbs::since`].
-pub const PROTOCOL: u32 = 3;
+pub const PROTOCOL: u32 = 4;
 
 /// A connection to another host.
 pub trait Io: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin {}

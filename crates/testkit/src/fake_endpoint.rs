@@ -5,6 +5,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{Result, endpoint::Endpoint};
 use mainstay_model::{
     ClusterId, Error, ErrorCode,
+    connection::ConnectionReport,
     fleet::{TunnelProblems, Tunnels},
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
@@ -37,6 +38,7 @@ fn status(route: &ClusterRoute) -> RouteStatus {
         held: route.read_write.target.is_held(),
         listens: route.listens(),
         tls: true,
+        require_tls: route.require_tls,
         ..RouteStatus::default()
     }
 }
@@ -53,6 +55,10 @@ impl Endpoint for FakeEndpoint {
 
     async fn moved_sessions(&self, _: &ClusterId) -> Result<Option<MovedSessions>> {
         Ok(None)
+    }
+
+    async fn connections(&self, _: &ClusterId) -> Result<ConnectionReport> {
+        Ok(ConnectionReport { has_certificate: true, ..ConnectionReport::default() })
     }
 
     async fn set_tunnels(&self, _: &Tunnels) -> Result<TunnelProblems> {

@@ -200,7 +200,7 @@ impl FakeWorld {
             walk(&top, self.dir.path(), &mut all);
         }
         all.repositories = self.storages.published();
-        let leads = |r: &ClusterRoute| format!("{:?} {:?} {:?}", r.read_write, r.read_only, r.allow_list);
+        let leads = |r: &ClusterRoute| format!("{:?} {:?} {:?} {}", r.read_write, r.read_only, r.allow_list, r.require_tls);
         all.routes = self.endpoint.routes().into_iter().map(|(id, route)| (id.to_string(), leads(&route))).collect();
         all
     }

@@ -11,12 +11,13 @@ use mainstay_drivers::{
 };
 use mainstay_gateway::Client;
 use mainstay_model::{
-    ClusterId, ErrorCode, NodeId, Result,
+    ClusterId, Error, ErrorCode, NodeId, Result,
+    connection::ConnectionReport,
     fleet::{TunnelProblems, Tunnels},
     leader::Gate,
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
-use mainstay_rpc::verbs::{CountSessions, Done, PauseSessions, RemoveRoute, RouteStatuses, SessionVerifiers, SetRoute};
+use mainstay_rpc::verbs::{CountSessions, Done, ListConnections, PauseSessions, RemoveRoute, RouteStatuses, SessionVerifiers, SetRoute};
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
@@ -28,6 +29,7 @@ pub use mainstay_drivers::endpoint::Endpoint;
 
 const NOT_ALLOWED: &str =
     "your address is not in the allow-list of this cluster; an administrator can add it with `mainstay cluster allow`";
+const TLS_REQUIRED: &str = "this cluster requires TLS; turn TLS on in your client";
 
 /// The client of the gateway's control socket.
 pub struct Gateway(pub Client);
@@ -49,6 +51,9 @@ impl Endpoint for Gateway {
     async fn statuses(&self) -> Result<BTreeMap<String, RouteStatus>> {
         Ok(self.0.status().await?.into_iter().map(|(id, status)| (id.to_string(), status)).collect())
     }
+    async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport> {
+        self.0.connections(cluster).await
+    }
     async fn set_tunnels(&self, tunnels: &Tunnels) -> Result<TunnelProblems> {
         self.0.set_tunnels(tunnels).await
     }
@@ -69,15 +74,16 @@ impl Agent {
         let engine = self.engine(&verb.engine).ok();
         let wire = engine.map_or(WireProtocol::PLAIN, |engine| engine.info().wire);
         let (told_to_all, refusal) = (wire.cancel_request_code, (wire.refusal)(NOT_ALLOWED));
+        let plain_text_refusal = if verb.route.require_tls { (wire.plain_text_refusal)(TLS_REQUIRED) } else { vec![] };
         // Clients that connect to every node find the new primary themselves.
         let sessions = engine.and_then(|engine| engine.abilities().sessions).filter(|_| verb.route.nodes.is_empty());
         let protocol = sessions.map(|_| verb.engine.clone());
         let unpooled = verb.route.pooled.is_none().then(|| verb.route.cluster.clone());
         let first_node = verb.route.nodes.first().map(|node| node.listen.clone());
-        let status = self.lead_by(ClusterRoute { told_to_all, refusal, protocol, ..verb.route }).await?;
+        let status = self.lead_by(ClusterRoute { told_to_all, refusal, plain_text_refusal, protocol, ..verb.route }).await?;
         if first_node.is_some_and(|listen| !status.listens.contains(&listen)) {
             let sentence = "the gateway is of an older version and has no endpoints for single nodes; end it: it starts again by itself";
-            return Err(mainstay_model::Error::conflict(ErrorCode::OldGateway, sentence));
+            return Err(Error::conflict(ErrorCode::OldGateway, sentence));
         }
         if let Some(cluster) = unpooled {
             self.remove_pooler(&cluster).await?;
@@ -96,6 +102,20 @@ impl Agent {
 
     pub(crate) async fn count_sessions(&self, verb: CountSessions, _: &Act) -> Result<Option<MovedSessions>> {
         self.parts.endpoint.moved_sessions(&verb.cluster).await
+    }
+
+    pub(crate) async fn list_connections(&self, verb: ListConnections, _: &Act) -> Result<ConnectionReport> {
+        let report = self.parts.endpoint.connections(&verb.cluster).await;
+        if !report.as_ref().is_err_and(|e| e.code == ErrorCode::Malformed) {
+            return report;
+        }
+        let pid = self.parts.runtime.inspect(&InstanceId("gateway".into())).await?.pid;
+        let command = pid.map(|pid| format!(" with `kill {pid}`")).unwrap_or_default();
+        let sentence = format!(
+            "the gateway was started by an older version of Mainstay, and can neither require TLS nor list connections; end it{command}, \
+             which closes the open connections of clients. It starts again by itself"
+        );
+        Err(Error::conflict(ErrorCode::OldGateway, sentence))
     }
 
     pub(crate) async fn remove_route(&self, verb: RemoveRoute, _: &Act) -> Result<Done> {

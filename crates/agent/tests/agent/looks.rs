@@ -82,6 +82,8 @@ async fn routes_are_passed_on() {
         pooled: None,
         nodes: vec![],
         refusal: vec![],
+        require_tls: false,
+        plain_text_refusal: vec![],
     };
     assert_eq!(host.does(SetRoute { route: route.clone(), engine: String::new() }).await.unwrap().generation, 3);
     assert_eq!(host.client().look(&RouteStatuses {}).await.unwrap().len(), 1);

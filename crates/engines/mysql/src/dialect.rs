@@ -2,8 +2,9 @@
 
 use mainstay_drivers::engine::{Node, WireProtocol};
 use mainstay_engine_support::Row;
+use mainstay_model::route::{ClientTls, TlsFlag};
 
-pub(super) const WIRE: WireProtocol = WireProtocol { refusal, ..WireProtocol::PLAIN };
+pub(super) const WIRE: WireProtocol = WireProtocol { refusal, plain_text_refusal, client_tls, ..WireProtocol::PLAIN };
 
 pub(super) const OTHER_PARAMETERS: Option<&str> =
     Some("parameters of a session, such as transaction_isolation, can be set with SET SESSION in each connection");
@@ -13,6 +14,17 @@ pub(super) const OTHER_PARAMETERS: Option<&str> =
 fn refusal(why: &str) -> Vec<u8> {
     let packet = [&[0xff][..], &1130u16.to_le_bytes(), why.as_bytes()].concat();
     [&(packet.len() as u32).to_le_bytes()[..], &packet].concat()
+}
+
+/// The error `ER_SECURE_TRANSPORT_REQUIRED` as packet 2: the greeting was 0, and the client's answer 1.
+fn plain_text_refusal(why: &str) -> Vec<u8> {
+    let packet = [&[0xff][..], &3159u16.to_le_bytes(), b"#HY000", why.as_bytes()].concat();
+    [&(packet.len() as u32).to_le_bytes()[..3], &[2], &packet].concat()
+}
+
+/// The client's capabilities follow the four bytes of the packet's header, low byte first. `CLIENT_SSL` is 0x0800.
+fn client_tls() -> ClientTls {
+    ClientTls { flag: Some(TlsFlag { offset: 5, mask: 0x08 }), ..ClientTls::default() }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -57,13 +57,13 @@ pub(super) async fn waits(node: &Node, session: &mut Session) -> Result<Vec<(u64
 impl Workload for MariaDb {
     async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {
         let all = format!(
-            "SELECT ID, USER, DB, COMMAND, TIME, NULLIF(STATE, ''), LEFT(INFO, {QUERY_CHARS} + 1), TIMESTAMPDIFF(SECOND, trx_started, UTC_TIMESTAMP())
+            "SELECT ID, USER, DB, COMMAND, TIME, NULLIF(STATE, ''), LEFT(INFO, {QUERY_CHARS} + 1), TIMESTAMPDIFF(SECOND, trx_started, UTC_TIMESTAMP()), HOST
                FROM information_schema.PROCESSLIST LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID WHERE {OF_CLIENTS}"
         );
         let mut admin = admin(node).await?;
         let (rows, waits) = (admin.rows("listing the sessions", &all).await?, waits(node, &mut admin).await?);
         let session = |row: Vec<Option<String>>| {
-            let [id, user, database, command, seconds, doing, query, transaction] = <[_; 8]>::try_from(row).ok()?;
+            let [id, user, database, command, seconds, doing, query, transaction, host] = <[_; 9]>::try_from(row).ok()?;
             let id = number(&id)?;
             let blocked_by: Vec<u64> = waits.iter().filter(|(waiting, _)| *waiting == id).map(|(_, blocking)| *blocking).collect();
             // Without the performance schema, only the state tells.
@@ -80,6 +80,8 @@ impl Workload for MariaDb {
                 user: user?,
                 database,
                 application: None,
+                client: None,
+                peer: host.filter(|host| host.contains(':')).map(|host| host.replace("localhost", "127.0.0.1")),
                 state,
                 wait: doing.filter(|_| state == DbSessionState::Blocked),
                 seconds: number(&seconds).unwrap_or(0.0),

@@ -28,7 +28,7 @@ pub fn all() -> impl Iterator<Item = Arc<dyn Engine>> {
     std::iter::once(Postgres::PLAIN).chain(edition::ALL.iter().map(|edition| Postgres(Some(edition)))).map(|engine| Arc::new(engine) as _)
 }
 
-const WIRE: WireProtocol = WireProtocol { cancel_request_code: Some(80_877_102), refusal, client_tls };
+const WIRE: WireProtocol = WireProtocol { cancel_request_code: Some(80_877_102), refusal, plain_text_refusal: refusal, client_tls };
 
 /// An `ErrorResponse` with the state `invalid_authorization_specification`, as `pg_hba.conf` causes it.
 fn refusal(why: &str) -> Vec<u8> {
@@ -43,7 +43,11 @@ fn client_tls() -> ClientTls {
         answer: answer.into(),
         accepted,
     };
-    ClientTls { requests: vec![request(80_877_103, b"S", true), request(80_877_104, b"N", false)], protocols: vec!["postgresql".into()] }
+    ClientTls {
+        requests: vec![request(80_877_103, b"S", true), request(80_877_104, b"N", false)],
+        protocols: vec!["postgresql".into()],
+        flag: None,
+    }
 }
 
 #[async_trait]

@@ -35,7 +35,8 @@ impl Workload for Postgres {
             "SELECT pid::bigint, textsend(usename::text), textsend(datname::text), textsend(application_name), state,
                     textsend(CASE WHEN state = 'active' THEN wait_event_type || ': ' || wait_event END),
                     extract(epoch FROM now() - coalesce(state_change, backend_start))::float8, extract(epoch FROM now() - xact_start)::float8,
-                    substr(textsend(query), 1, {QUERY_CHARS} * 4), CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) END {CLIENTS}"
+                    substr(textsend(query), 1, {QUERY_CHARS} * 4), CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) END,
+                    host(client_addr) || ':' || client_port {CLIENTS}"
         );
         let session = |row: &Row| {
             let blocked_by: Vec<u64> =
@@ -46,6 +47,8 @@ impl Workload for Postgres {
                 user: text(row, 1)?.unwrap_or_default(),
                 database: text(row, 2)?,
                 application: text(row, 3)?,
+                client: None,
+                peer: row.cell(10)?,
                 state: match row.cell::<Option<&str>>(4)? {
                     _ if !blocked_by.is_empty() => DbSessionState::Blocked,
                     Some("idle") | None => DbSessionState::Idle,

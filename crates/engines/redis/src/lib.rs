@@ -71,4 +71,8 @@ impl RedisFamily {
     }
 }
 
-const WIRE: WireProtocol = WireProtocol { refusal: |why| format!("-ERR {why}\r\n").into(), ..WireProtocol::PLAIN };
+const WIRE: WireProtocol = WireProtocol { refusal, plain_text_refusal: refusal, ..WireProtocol::PLAIN };
+
+fn refusal(why: &str) -> Vec<u8> {
+    format!("-ERR {why}\r\n").into()
+}

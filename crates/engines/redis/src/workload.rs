@@ -48,6 +48,8 @@ fn session(node: &Node, line: &str) -> Option<DbSession> {
         user,
         database: text("db"),
         application: text("name"),
+        client: None,
+        peer: text("addr").filter(|address| !address.starts_with('/')),
         state: match flags {
             _ if flags.contains('b') => DbSessionState::Active,
             _ if flags.contains('x') => DbSessionState::IdleInTransaction,

@@ -45,8 +45,8 @@ impl Engine for Etcd {
             login_note: Some("etcdctl ignores the user in a URL: use --endpoints=http://HOST:PORT --user=USER:PASSWORD"),
             series_numbers: 2,
             wire: WireProtocol {
-                client_tls: || ClientTls { requests: vec![], protocols: vec!["http/1.1".into(), "h2".into()] },
-                ..WireProtocol::PLAIN
+                client_tls: || ClientTls { protocols: vec!["http/1.1".into(), "h2".into()], ..ClientTls::default() },
+                ..WireProtocol::HTTP
             },
             client_family: NAME,
             download: "one .db file, which etcdutl restores",

@@ -3,6 +3,7 @@
 use super::protocol::{self, Call, MAX_REPLY_BYTES, Outcome};
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
+    connection::ConnectionReport,
     fleet::{TunnelProblems, Tunnels},
     leader::Gate,
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
@@ -59,6 +60,11 @@ impl Client {
 
     pub async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>> {
         self.call(Call::MovedSessions(cluster.clone())).await
+    }
+
+    /// A gateway that is too old for this answers `Malformed`. Such a gateway also ignores that a route requires TLS.
+    pub async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport> {
+        self.call(Call::Connections(cluster.clone())).await
     }
 
     pub async fn status(&self) -> Result<BTreeMap<ClusterId, RouteStatus>> {

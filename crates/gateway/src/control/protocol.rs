@@ -29,6 +29,7 @@ pub(crate) enum Call {
     SetGates(NodeId, Vec<Gate>),
     PauseSessions { cluster: ClusterId, verifiers: Verifiers, within_ms: u64 },
     MovedSessions(ClusterId),
+    Connections(ClusterId),
     Status,
     Ping,
 }

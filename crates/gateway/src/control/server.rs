@@ -137,6 +137,7 @@ async fn answer(call: Call, hub: &Hub) -> Result<Outcome> {
         Call::SetGates(node, gates) => ok(hub.network.gates.set(node, gates).await?),
         Call::PauseSessions { cluster, verifiers, within_ms } => ok(hub.pause_sessions(&cluster, verifiers, within_ms).await?),
         Call::MovedSessions(cluster) => ok(hub.moved_sessions(&cluster).await),
+        Call::Connections(cluster) => ok(hub.connections(&cluster)),
         Call::Status => ok(hub.status()),
         Call::Ping => ok(protocol::REVISION),
     }

@@ -3,21 +3,24 @@
 use super::listeners::Listeners;
 use crate::{
     certificates::server::Certificates,
-    routing::{cluster::Cluster, policy::validate, state_file::Saved},
+    routing::{cluster::Cluster, connection_log::ConnectionLog, policy::validate, state_file::Saved},
     transport::tunnels::Network,
 };
 use mainstay_drivers::engine::Engine;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Result,
+    ClusterId, Error, ErrorCode, Result, Time,
+    connection::ConnectionReport,
     fleet::{TunnelProblems, Tunnels},
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::sync::Semaphore;
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use tokio::{sync::Semaphore, task::spawn_blocking, time::sleep};
 
 /// Below the limit of a call.
 const LONGEST_PAUSE_MS: u64 = 10_000;
+/// A crash of the gateway or of its host loses so much of the connection logs.
+const SAVE_LOGS_EVERY: Duration = Duration::from_secs(300);
 
 pub(crate) struct Hub {
     clusters: Mutex<BTreeMap<ClusterId, Arc<Listeners>>>,
@@ -27,6 +30,8 @@ pub(crate) struct Hub {
     certificates: Arc<Certificates>,
     pub(crate) network: Arc<Network>,
     engines: Arc<[Arc<dyn Engine>]>,
+    log_dir: PathBuf,
+    clock: fn() -> Time,
 }
 
 impl Hub {
@@ -36,9 +41,20 @@ impl Hub {
         certificates: Arc<Certificates>,
         network: Arc<Network>,
         engines: Vec<Arc<dyn Engine>>,
+        log_dir: PathBuf,
+        clock: fn() -> Time,
     ) -> Self {
         let permits = Arc::new(Semaphore::new(max_sessions.min(Semaphore::MAX_PERMITS)));
-        Hub { clusters: Mutex::default(), saved: tokio::sync::Mutex::new(saved), permits, certificates, network, engines: engines.into() }
+        Hub {
+            clusters: Mutex::default(),
+            saved: tokio::sync::Mutex::new(saved),
+            permits,
+            certificates,
+            network,
+            engines: engines.into(),
+            log_dir,
+            clock,
+        }
     }
 
     /// Serves what the state file held.
@@ -99,6 +115,7 @@ impl Hub {
         saved.remove(id).await?;
         let Some(listeners) = self.clusters.lock().remove(id) else { return Ok(()) };
         listeners.close().await;
+        listeners.cluster.log.delete();
         drop(saved);
         tracing::info!("{id} is no longer served");
         listeners.cluster.settle().await
@@ -124,6 +141,22 @@ impl Hub {
         self.clusters.lock().iter().map(|(id, listeners)| (id.clone(), listeners.cluster.status())).collect()
     }
 
+    pub(crate) fn connections(&self, id: &ClusterId) -> ConnectionReport {
+        let has_certificate = self.certificates.are_there();
+        let tunnels = self.network.ends.items();
+        let (open, log) = self.find(id).map(|found| (found.cluster.connections.items(), found.cluster.log.entries())).unwrap_or_default();
+        ConnectionReport { has_certificate, open, log, tunnels }
+    }
+
+    /// Saves the connection logs for as long as it is polled.
+    pub(crate) async fn keep_saving_logs(&self) {
+        loop {
+            sleep(SAVE_LOGS_EVERY).await;
+            let clusters: Vec<_> = self.clusters.lock().values().cloned().collect();
+            save_logs(clusters).await;
+        }
+    }
+
     /// Ends all sessions and listeners; what is saved stays.
     pub(crate) async fn close(&self) {
         let _no_changes = self.saved.lock().await;
@@ -136,12 +169,14 @@ impl Hub {
                 tracing::warn!("{error}");
             }
         }
+        save_logs(clusters.into_values().collect()).await;
     }
 
     async fn open(&self, route: ClusterRoute) -> Arc<Cluster> {
         let id = route.cluster.clone();
         tracing::info!("{id} is served at {}", route.read_write.listen);
-        let cluster = Cluster::new(route, self.permits.clone(), self.certificates.clone(), self.network.clone(), self.engines.clone());
+        let log = ConnectionLog::open(self.log_dir.join(format!("{id}.json")), self.clock);
+        let cluster = Cluster::new(route, log, self.permits.clone(), self.certificates.clone(), self.network.clone(), self.engines.clone());
         let listeners = Listeners::new(cluster.clone());
         listeners.listen().await;
         self.clusters.lock().insert(id, Arc::new(listeners));
@@ -150,5 +185,11 @@ impl Hub {
 
     fn find(&self, id: &ClusterId) -> Option<Arc<Listeners>> {
         self.clusters.lock().get(id).cloned()
+    }
+}
+
+async fn save_logs(clusters: Vec<Arc<Listeners>>) {
+    if let Err(error) = spawn_blocking(move || clusters.iter().for_each(|listeners| listeners.cluster.log.save())).await {
+        tracing::error!("the connection logs were not saved: {error}");
     }
 }

@@ -1,17 +1,19 @@
 //! One cluster as the gateway serves it: the policy in force and its counts.
 
 use super::{
+    connection_log::ConnectionLog,
     gauge::{Counted, Gauge},
     pause::{self, Pause, Tally},
     policy::{Policy, Side},
 };
-use crate::{certificates::server::Certificates, transport::tunnels::Network};
+use crate::{certificates::server::Certificates, system::registry::Registry, transport::tunnels::Network};
 use mainstay_drivers::{
     engine::Engine,
     sessions::{Follower, Followers},
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Result,
+    connection::{ConnectionAttempt, ConnectionOutcome, OpenConnection},
     route::{ClusterRoute, RouteStatus, Target, Verifiers},
 };
 use parking_lot::Mutex;
@@ -46,6 +48,9 @@ pub(crate) struct Cluster {
     pub(crate) refused: AtomicU64,
     /// Open sessions by where their clients are.
     peers: Arc<Mutex<BTreeMap<IpAddr, u64>>>,
+    /// The open sessions that were accepted.
+    pub(crate) connections: Registry<OpenConnection>,
+    pub(crate) log: ConnectionLog,
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) network: Arc<Network>,
     /// When a client's failed handshake was last logged.
@@ -68,6 +73,7 @@ const MOST_PEERS: usize = 1_000;
 impl Cluster {
     pub(crate) fn new(
         route: ClusterRoute,
+        log: ConnectionLog,
         permits: Arc<Semaphore>,
         certificates: Arc<Certificates>,
         network: Arc<Network>,
@@ -85,6 +91,8 @@ impl Cluster {
             waiting: Gauge::default(),
             refused: AtomicU64::new(0),
             peers: Arc::default(),
+            connections: Registry::new(),
+            log,
             certificates,
             network,
             complained: Mutex::default(),
@@ -116,6 +124,7 @@ impl Cluster {
             problem: (!problems.is_empty()).then(|| problems.join("; ")),
             peers: Some(self.peers.lock().clone()).filter(|all| all.len() <= MOST_PEERS),
             tls: self.certificates.are_there(),
+            require_tls: policy.route.require_tls,
             traffic: policy.route.targets().map(|node| (node.to_string(), self.network.meters.traffic(node))).collect(),
         }
     }
@@ -202,9 +211,19 @@ impl Cluster {
         problems.extend(problem.map(|problem| (side, problem)));
     }
 
+    /// Counts and logs what became of a new connection. The pooler is no client, so it is not logged.
+    pub(crate) fn record(&self, side: Side, address: IpAddr, tls: Option<bool>, outcome: ConnectionOutcome) {
+        if outcome != ConnectionOutcome::Accepted {
+            self.refused.fetch_add(1, Relaxed);
+        }
+        if side != Side::FromPooler {
+            self.log.record(ConnectionAttempt { address, endpoint: side.kind(), tls, outcome });
+        }
+    }
+
     /// A client that is let in got no TLS session.
-    pub(crate) fn count_failed_handshake(&self, peer: IpAddr, why: &str) {
-        self.refused.fetch_add(1, Relaxed);
+    pub(crate) fn count_failed_handshake(&self, side: Side, peer: IpAddr, why: &str) {
+        self.record(side, peer, Some(true), ConnectionOutcome::HandshakeFailed);
         let mut last = self.complained.lock();
         if last.is_none_or(|at| at.elapsed() >= COMPLAINS_EVERY) {
             *last = Some(Instant::now());

@@ -1,6 +1,7 @@
 //! The route that is in force for each cluster, and what the cluster's sessions share.
 
 pub(crate) mod cluster;
+pub(crate) mod connection_log;
 pub(crate) mod gauge;
 pub(crate) mod pause;
 pub(crate) mod policy;

@@ -9,6 +9,7 @@ use mainstay_model::{
     Error, Result,
     allow_list::{self, MAX_ENTRIES},
     cluster::SocketAddress,
+    connection::EndpointKind,
     route::{ClusterRoute, Route, Target},
 };
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
@@ -59,6 +60,15 @@ impl Side {
         }
     }
 
+    pub(crate) fn kind(self) -> EndpointKind {
+        match self {
+            Side::ReadWrite => EndpointKind::ReadWrite,
+            Side::ReadOnly => EndpointKind::ReadOnly,
+            Side::Pooled | Side::FromPooler => EndpointKind::Pooled,
+            Side::Node(_) => EndpointKind::Node,
+        }
+    }
+
     pub(crate) fn leads_to_primary(self) -> bool {
         matches!(self, Side::ReadWrite | Side::FromPooler)
     }
@@ -99,6 +109,10 @@ impl Policy {
     pub(crate) fn admits(&self, side: Side, peer: IpAddr) -> bool {
         *self.target(side) != Target::Closed
             && (side == Side::FromPooler && peer.is_loopback() || allow_list::allows(&self.route.allow_list, peer))
+    }
+    /// The pooler itself speaks plain text on loopback: its clients were judged at the pooled endpoint.
+    pub(crate) fn refuses_plain_text(&self, side: Side) -> bool {
+        self.route.require_tls && side != Side::FromPooler
     }
     /// Whether an open session to `backend` may go on.
     pub(crate) fn keeps(&self, side: Side, peer: IpAddr, backend: &SocketAddress) -> bool {
@@ -179,6 +193,8 @@ mod tests {
             pooled: None,
             nodes: vec![],
             refusal: vec![],
+            require_tls: false,
+            plain_text_refusal: vec![],
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::{
     pump::Pump,
-    session::{Cut, Session},
+    session::{Channel, Cut, Session},
 };
 use crate::{
     routing::{
@@ -11,10 +11,7 @@ use crate::{
         policy::Side,
     },
     system::sockets::reset,
-    transport::{
-        backend::{self, Backend},
-        tls::{self, Failed},
-    },
+    transport::backend::{self, Backend},
 };
 use mainstay_drivers::sessions::{Duplex, Follower, NO_ANSWER, Obstacle, Standing};
 use mainstay_model::cluster::SocketAddress;
@@ -57,26 +54,18 @@ impl Followed<'_> {
     }
 
     fn link_to(&mut self, (backend, at): (Backend, SocketAddress)) {
+        self.session.list(&backend, &at);
         self.link = Some(Link { backend, at, _open: self.session.cluster.opened(self.session.side) });
     }
 
     async fn converse(&mut self, client: &mut TcpStream, mut pump: Pump) -> Result<(), Cut> {
         self.until_first_word(client).await?;
         pump.follower.connected(self.session.cluster.epoch());
-        let (cluster, peer, link) = (self.session.cluster.clone(), self.session.peer, self.link.as_mut().ok_or(Cut)?);
-        let Some(notes) = self.session.finish(&link.at, tls::wanted(&cluster.certificates, client, &mut link.backend)).await? else {
-            return self.pump(client, &mut pump).await;
-        };
-        match self.session.finish(&link.at, Box::pin(tls::accept(client, &cluster.certificates, &notes))).await? {
-            Ok(stream) => self.pump(&mut Box::new(stream), &mut pump).await,
-            Err(Failed::Told(why)) => {
-                cluster.count_failed_handshake(peer, &why);
-                Ok(())
-            }
-            Err(Failed::Silent(why)) => {
-                cluster.count_failed_handshake(peer, &why);
-                Err(Cut)
-            }
+        let link = self.link.as_mut().ok_or(Cut)?;
+        match self.session.negotiate(client, &mut link.backend, &link.at).await? {
+            Channel::Direct(client) => self.pump(client, &mut pump).await,
+            Channel::Decrypted(mut client) => self.pump(&mut client, &mut pump).await,
+            Channel::Ended => Ok(()),
         }
     }
 
@@ -148,6 +137,7 @@ impl Followed<'_> {
     /// The next node is the old one again if the promotion is undone.
     async fn change_node(&mut self, pause: &Pause) -> Result<(), Cut> {
         (self.under_way, self.blame) = (Some(pause.tally.under_way.enter()), Some((pause.tally.clone(), NO_PRIMARY)));
+        self.session.listed = None;
         self.link = None;
         let to = self.session.reach_again(PATIENCE).await.ok_or(Cut)?;
         self.link_to(to);

@@ -3,6 +3,7 @@
 pub(crate) mod admission;
 mod cancel_request;
 mod follow;
+mod opening;
 mod pump;
 mod refusal;
 mod session;

@@ -1,4 +1,4 @@
-//! Tells a client that the allow-list keeps out why, so that nobody looks for a broken network.
+//! Tells a client why it is refused, so that nobody looks for a broken network.
 
 use crate::{
     certificates::server::Certificates,
@@ -22,6 +22,11 @@ pub(crate) static TOLD_AT_ONCE: Semaphore = Semaphore::const_new(16);
 pub(crate) async fn tell(mut client: TcpStream, certificates: &Certificates, refusal: &[u8]) {
     // Whether it was heard is the client's affair.
     let _ = timeout(LIMIT, answer(&mut client, certificates, refusal)).await;
+}
+
+/// For a client that has begun in plain text although TLS is required.
+pub(super) async fn tell_in_plain_text(client: &mut TcpStream, refusal: &[u8]) {
+    let _ = timeout(LIMIT, say(client, refusal)).await;
 }
 
 /// Inside TLS where the client asks for it: a client that requires TLS believes nothing else.

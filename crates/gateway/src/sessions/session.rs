@@ -4,27 +4,39 @@
 //! the first thing looked at is whether the route changed, so that no byte passes under a route
 //! that was replaced.
 
-use super::cancel_request::{ToldToo, of_another, pass_first_message, tell};
+use super::{
+    cancel_request::{ToldToo, of_another, pass_first_message, tell},
+    opening::{self, Opening},
+    refusal,
+};
 use crate::{
-    certificates::server::{Certificates, TlsNotes},
+    certificates::server::TlsNotes,
     routing::{
         cluster::Cluster,
         policy::{Policy, Side},
     },
-    system::sockets::{CONNECT_LIMIT, FIRST_PAUSE, reset},
+    system::{
+        registry::Registration,
+        sockets::{CONNECT_LIMIT, FIRST_PAUSE, reset},
+    },
     transport::{
         backend::{self, Backend, connect},
-        tls::{self, Failed},
+        tls::{self, Failed, Lenient},
     },
 };
-use mainstay_model::{cluster::SocketAddress, route::Target};
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use mainstay_model::{
+    cluster::SocketAddress,
+    connection::{ConnectionOutcome, OpenConnection},
+    route::Target,
+};
+use std::{io, net::IpAddr, sync::Arc, time::Duration};
 use tokio::{
-    io::{Interest, copy_bidirectional_with_sizes},
+    io::{AsyncWriteExt, Interest, copy_bidirectional_with_sizes},
     net::TcpStream,
     sync::{OwnedSemaphorePermit, watch},
     time::{Instant, sleep_until},
 };
+use tokio_rustls::server::TlsStream;
 
 /// Each way.
 pub(super) const BUFFER_BYTES: usize = 16 * 1024;
@@ -34,6 +46,9 @@ pub(super) struct Session {
     pub(super) cluster: Arc<Cluster>,
     pub(super) side: Side,
     pub(super) peer: IpAddr,
+    /// `None` until the session is accepted.
+    pub(super) tls: Option<bool>,
+    pub(super) listed: Option<Registration<OpenConnection>>,
     pub(super) accepted: Instant,
     pub(super) changes: watch::Receiver<Arc<Policy>>,
     pub(super) _permit: OwnedSemaphorePermit,
@@ -44,6 +59,16 @@ pub(super) struct Session {
 
 /// The session ends with a reset.
 pub(super) struct Cut;
+
+/// The client's end of a session.
+pub(super) enum Channel<'a> {
+    /// The bytes go to the node as they come.
+    Direct(&'a mut TcpStream),
+    /// In a place of its own, so that sessions without TLS stay as small as they are.
+    Decrypted(Box<Lenient<TlsStream<&'a mut TcpStream>>>),
+    /// The client was refused, or has left.
+    Ended,
+}
 
 impl Session {
     /// For a session that has left its node.
@@ -62,7 +87,7 @@ impl Session {
                 changed = self.changes.changed() => {
                     changed.ok()?;
                     let next = self.changes.borrow_and_update().clone();
-                    if !next.admits(self.side, self.peer) {
+                    if !next.admits(self.side, self.peer) || self.lacks_tls_for(&next) {
                         return None;
                     }
                     self.policy = next;
@@ -75,13 +100,83 @@ impl Session {
     pub(super) async fn carry(&mut self, mut client: TcpStream, mut backend: Backend, at: &SocketAddress) {
         let _open = self.cluster.opened(self.side);
         let _from = self.cluster.from(self.peer);
-        let too = self.told_too(at);
-        let cluster = self.cluster.clone();
-        let ended = self.finish(at, transfer(&cluster, self.peer, &mut client, &mut backend, too)).await;
-        if !matches!(ended, Ok(Ended::Itself)) {
+        if self.transfer(&mut client, &mut backend, at).await.is_err() {
             reset(client);
             backend::cut(backend);
         }
+    }
+
+    /// Carries bytes both ways until both ends are done. How a session ends is its two ends' affair.
+    async fn transfer(&mut self, client: &mut TcpStream, backend: &mut Backend, at: &SocketAddress) -> Result<(), Cut> {
+        let too = self.told_too(at);
+        match self.negotiate(client, backend, at).await? {
+            Channel::Direct(client) => {
+                self.finish(at, copy_bidirectional_with_sizes(client, backend, BUFFER_BYTES, BUFFER_BYTES)).await.map(drop)
+            }
+            Channel::Decrypted(mut client) => self.finish(at, Box::pin(carry_tls(&mut client, backend, too))).await.map(drop),
+            Channel::Ended => Ok(()),
+        }
+    }
+
+    /// Accepts or refuses the client by its first bytes, before the node gets any of them.
+    pub(super) async fn negotiate<'a>(
+        &mut self,
+        client: &'a mut TcpStream,
+        backend: &mut Backend,
+        at: &SocketAddress,
+    ) -> Result<Channel<'a>, Cut> {
+        let certificates = self.cluster.certificates.clone();
+        let found = Box::pin(opening::find(&certificates, self.policy.route.told_to_all, client, backend));
+        let Ok(opening) = self.finish(at, found).await? else { return Ok(Channel::Ended) };
+        let (channel, has_tls) = match opening {
+            Opening::NoSession => return Ok(Channel::Direct(client)),
+            Opening::PlainText if self.policy.refuses_plain_text(self.side) => {
+                return Box::pin(self.refuse_plain_text(client, backend, at)).await.map(|()| Channel::Ended);
+            }
+            Opening::PlainText => (Channel::Direct(client), false),
+            Opening::TlsWithNode => (Channel::Direct(client), true),
+            Opening::Tls(notes) => (Box::pin(self.shake_hands(client, &notes, at)).await?, true),
+        };
+        if !matches!(channel, Channel::Ended) {
+            self.tls = Some(has_tls);
+            self.cluster.record(self.side, self.peer, self.tls, ConnectionOutcome::Accepted);
+            self.list(backend, at);
+        }
+        Ok(channel)
+    }
+
+    async fn shake_hands<'a>(&mut self, client: &'a mut TcpStream, notes: &TlsNotes, at: &SocketAddress) -> Result<Channel<'a>, Cut> {
+        let certificates = self.cluster.certificates.clone();
+        let (why, ended) = match self.finish(at, tls::accept(client, &certificates, notes)).await? {
+            Ok(stream) => return Ok(Channel::Decrypted(Box::new(stream))),
+            Err(Failed::Told(why)) => (why, Ok(Channel::Ended)),
+            Err(Failed::Silent(why)) => (why, Err(Cut)),
+        };
+        self.cluster.count_failed_handshake(self.side, self.peer, &why);
+        ended
+    }
+
+    async fn refuse_plain_text(&mut self, client: &mut TcpStream, backend: &mut Backend, at: &SocketAddress) -> Result<(), Cut> {
+        self.cluster.record(self.side, self.peer, Some(false), ConnectionOutcome::TlsRequired);
+        let message = self.policy.route.plain_text_refusal.clone();
+        let told = async {
+            // The node does not keep a connection while the client takes its time.
+            let _ = backend.shutdown().await;
+            refusal::tell_in_plain_text(client, &message).await;
+        };
+        self.finish(at, told).await
+    }
+
+    /// Lists an accepted session among the cluster's open connections, in place of its entry for an earlier node.
+    pub(super) fn list(&mut self, backend: &Backend, at: &SocketAddress) {
+        let Some(link) = self.tls.and_then(|_| backend.link()) else { return };
+        let client = (self.side != Side::FromPooler).then_some(self.peer);
+        let open = OpenConnection { client, tls: client.and(self.tls), endpoint: self.side.kind(), node: at.clone(), link };
+        self.listed = Some(self.cluster.connections.register(open));
+    }
+
+    fn lacks_tls_for(&self, policy: &Policy) -> bool {
+        self.tls == Some(false) && policy.refuses_plain_text(self.side)
     }
 
     /// Does `work` with the backend at `at`. `None` if the route changed first and the session may go on.
@@ -90,7 +185,7 @@ impl Session {
             biased;
             changed = self.changes.changed() => {
                 let next = self.changes.borrow_and_update().clone();
-                if changed.is_err() || !next.keeps(self.side, self.peer, at) {
+                if changed.is_err() || !next.keeps(self.side, self.peer, at) || self.lacks_tls_for(&next) {
                     return Err(Cut);
                 }
                 self.policy = next;
@@ -116,30 +211,6 @@ impl Session {
         let others: Vec<_> = targets.iter().filter(|target| *target != at).cloned().collect();
         (!others.is_empty()).then(|| (code, others, self.cluster.network.clone()))
     }
-}
-
-enum Ended {
-    Itself,
-    /// One that is there and does not go on.
-    Silent,
-}
-
-/// Carries bytes both ways until both ends are done.
-async fn transfer(cluster: &Cluster, peer: IpAddr, client: &mut TcpStream, backend: &mut Backend, too: ToldToo) -> Ended {
-    if let Some(notes) = tls::wanted(&cluster.certificates, client, backend).await {
-        // In a place of its own, so that sessions without TLS stay as small as they are.
-        let carried = Box::pin(carry_tls(client, backend, &cluster.certificates, &notes, too)).await;
-        let Err(failed) = carried else { return Ended::Itself };
-        let (why, ended) = match &failed {
-            Failed::Told(why) => (why, Ended::Itself),
-            Failed::Silent(why) => (why, Ended::Silent),
-        };
-        cluster.count_failed_handshake(peer, why);
-        return ended;
-    }
-    // How a session ends is its two ends' affair.
-    let _ = copy_bidirectional_with_sizes(client, backend, BUFFER_BYTES, BUFFER_BYTES).await;
-    Ended::Itself
 }
 
 /// Goes round the targets until one accepts, or until `deadline`. The first round is granted in
@@ -197,22 +268,9 @@ async fn stays_until(client: Option<&TcpStream>, until: Instant) -> bool {
     }
 }
 
-/// Makes the handshake and carries the session to its end.
-async fn carry_tls(
-    client: &mut TcpStream,
-    backend: &mut Backend,
-    certificates: &Certificates,
-    notes: &TlsNotes,
-    too: ToldToo,
-) -> Result<(), Failed> {
-    let mut client = tls::accept(client, certificates, notes).await?;
-    // How a session ends is its two ends' affair.
-    let _ = async {
-        if let Some((code, others, network)) = too {
-            pass_first_message(&mut client, backend, code, &others, &network).await?;
-        }
-        copy_bidirectional_with_sizes(&mut client, backend, BUFFER_BYTES, BUFFER_BYTES).await
+async fn carry_tls(client: &mut Lenient<TlsStream<&mut TcpStream>>, backend: &mut Backend, too: ToldToo) -> io::Result<()> {
+    if let Some((code, others, network)) = too {
+        pass_first_message(client, backend, code, &others, &network).await?;
     }
-    .await;
-    Ok(())
+    copy_bidirectional_with_sizes(client, backend, BUFFER_BYTES, BUFFER_BYTES).await.map(drop)
 }

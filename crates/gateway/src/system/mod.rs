@@ -3,5 +3,6 @@
 pub(crate) mod files;
 pub(crate) mod freeze;
 pub(crate) mod port_holder;
+pub(crate) mod registry;
 pub(crate) mod sockets;
 pub(crate) mod threads;

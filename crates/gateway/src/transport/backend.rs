@@ -1,8 +1,11 @@
 //! A session's connection to its node, on this host or through a tunnel.
 
-use super::{meters::Meter, tunnels::Network};
+use super::{
+    meters::Meter,
+    tunnels::{Network, tunnel_id},
+};
 use crate::system::sockets::{connect_here, reset};
-use mainstay_model::cluster::SocketAddress;
+use mainstay_model::{cluster::SocketAddress, connection::NodeLink};
 use std::{
     io,
     net::SocketAddr,
@@ -24,6 +27,16 @@ type Stream = Either<TcpStream, Box<BufReader<TlsStream<TcpStream>>>>;
 pub(crate) struct Backend {
     stream: Stream,
     meter: Arc<Meter>,
+}
+
+impl Backend {
+    /// `None` if the connection has ended already.
+    pub(crate) fn link(&self) -> Option<NodeLink> {
+        match &self.stream {
+            Either::Left(stream) => stream.local_addr().ok().map(NodeLink::Local),
+            Either::Right(stream) => tunnel_id(stream.get_ref().get_ref().1).ok().map(NodeLink::Tunnel),
+        }
+    }
 }
 
 impl AsyncRead for Backend {

@@ -10,15 +10,18 @@ use crate::{
     system::{
         files::write_atomically,
         port_holder::holder_of,
+        registry::Registry,
         sockets::{self, CONNECT_LIMIT},
         threads::Threads,
     },
 };
 use mainstay_model::{
     Error, Result,
+    connection::{TunnelEnd, TunnelId},
     fleet::{FarNode, TunnelProblems, Tunnels},
 };
 use parking_lot::Mutex;
+use rustls::ConnectionCommon;
 use std::{collections::BTreeMap, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional_with_sizes},
@@ -55,6 +58,8 @@ pub(crate) struct Network {
     pub(crate) gates: Gates,
     pub(crate) threads: Threads,
     pub(crate) meters: Meters,
+    /// The open tunnels from other hosts.
+    pub(crate) ends: Registry<TunnelEnd>,
 }
 
 impl Network {
@@ -71,6 +76,7 @@ impl Network {
             changing,
             strangers: Semaphore::new(MOST_STRANGERS),
             meters: Default::default(),
+            ends: Registry::new(),
             gates,
             threads: Threads::start()?,
         }))
@@ -189,6 +195,7 @@ impl Network {
             return Err(io::Error::other(format!("it may not connect to {address}")));
         }
         let mut here = sockets::connect_here(address, CONNECT_LIMIT).await.ok_or_else(|| io::Error::other("the node does not answer"))?;
+        let _end = self.ends.register(TunnelEnd { id: tunnel_id(there.get_ref().1)?, node: address, from: here.local_addr()? });
         there.write_all(&[CONNECTED]).await?;
         there.flush().await?;
         let ended = self.carry(address, &mut here, &mut there, |table| admits(table, &peer, address)).await;
@@ -207,6 +214,11 @@ impl Network {
             copied = copy_bidirectional_with_sizes(here, there, BUFFER_BYTES, BUFFER_BYTES) => copied.map(drop),
         }
     }
+}
+
+/// It is not sent, so gateways of older versions need not know of it. Addresses would not do, as NAT changes them.
+pub(super) fn tunnel_id<Data>(session: &ConnectionCommon<Data>) -> io::Result<TunnelId> {
+    session.export_keying_material(TunnelId::default(), b"EXPORTER-mainstay-tunnel-id", None).map_err(io::Error::other)
 }
 
 fn closed() -> io::Error {

@@ -1,8 +1,10 @@
 //! The gateway over real sockets, each test on loopback addresses of its own.
 
 mod admission;
+mod client_addresses;
 mod control;
 mod load;
+mod plain_text;
 mod switching;
 mod tls;
 mod tunnels;

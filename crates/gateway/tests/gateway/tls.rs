@@ -30,7 +30,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 const ASKS: &[u8] = &[0, 0, 0, 8, 4, 210, 22, 47];
 const ASKS_OTHERWISE: &[u8] = &[0, 0, 0, 8, 4, 210, 22, 48];
 
-fn now() -> Time {
+pub fn now() -> Time {
     Time::from_micros(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_micros() as i64)
 }
 
@@ -41,12 +41,13 @@ async fn world(clock: fn() -> Time) -> World {
     Authority::open(&options.dir, clock()).unwrap();
     let request =
         |message: &[u8], answer: &[u8]| EncryptionRequest { message: message.into(), answer: answer.into(), accepted: answer == b"S" };
-    let clients = ClientTls { requests: vec![request(ASKS, b"S"), request(ASKS_OTHERWISE, b"N")], protocols: vec!["shop".into()] };
+    let clients =
+        ClientTls { requests: vec![request(ASKS, b"S"), request(ASKS_OTHERWISE, b"N")], protocols: vec!["shop".into()], flag: None };
     TlsNotes { names: vec!["db.example".into()], clients, ..TlsNotes::default() }.write(&options.dir).unwrap();
     World::with_tls(dir, 100, Some(options)).await
 }
 
-fn trusting(ca: &CertificateDer<'static>, protocol: Option<&str>) -> TlsConnector {
+pub fn trusting(ca: &CertificateDer<'static>, protocol: Option<&str>) -> TlsConnector {
     let mut roots = RootCertStore::empty();
     roots.add(ca.clone()).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -56,11 +57,11 @@ fn trusting(ca: &CertificateDer<'static>, protocol: Option<&str>) -> TlsConnecto
     Arc::new(config).into()
 }
 
-fn ca(dir: &Path) -> CertificateDer<'static> {
+pub fn ca(dir: &Path) -> CertificateDer<'static> {
     Authority::read(&dir.join("tls"), now()).unwrap().certificate().clone()
 }
 
-async fn secured(connector: &TlsConnector, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+pub async fn secured(connector: &TlsConnector, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
     let address: IpAddr = stream.peer_addr()?.ip();
     timeout(PATIENCE, connector.connect(ServerName::from(address), stream)).await.expect("a handshake or an end")
 }
@@ -128,7 +129,7 @@ async fn a_peer_outside_the_list_is_told_why_inside_tls() {
 }
 
 /// Echoes what comes, and says nothing before.
-async fn echoing() -> mainstay_model::cluster::SocketAddress {
+pub async fn echoing() -> mainstay_model::cluster::SocketAddress {
     let at = fresh();
     let listener = tokio::net::TcpListener::bind(addr(&at)).await.unwrap();
     tokio::spawn(async move {

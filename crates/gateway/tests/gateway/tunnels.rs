@@ -14,7 +14,7 @@ fn now() -> Time {
     Time::from_micros(std::time::UNIX_EPOCH.elapsed().unwrap().as_micros() as i64)
 }
 
-fn host(dir: &Path, ca: &Authority, roles: &[Role], at: Time) -> Identity {
+pub fn host(dir: &Path, ca: &Authority, roles: &[Role], at: Time) -> Identity {
     let identity = Identity::of(dir);
     identity.install(&ca.sign_host(&identity.public_key().unwrap(), [10, 0, 0, 2].into(), roles, &[], at).unwrap().0).unwrap();
     identity

@@ -3,7 +3,7 @@
 
 use mainstay_gateway::{Client, Options, TlsOptions, run};
 use mainstay_model::{
-    AllowEntry, ClusterId, Result,
+    AllowEntry, ClusterId, Result, Time,
     cluster::SocketAddress,
     route::{ClusterRoute, Route, RouteStatus, Target},
 };
@@ -72,6 +72,7 @@ impl World {
         Options {
             socket: dir.join("run/gateway.sock"),
             state_file: dir.join("state/routes.json"),
+            clock: || Time::from_micros(std::time::UNIX_EPOCH.elapsed().unwrap().as_micros() as i64),
             max_sessions,
             tunnels: Some(mainstay_gateway::TunnelOptions {
                 file: dir.join("tunnels.json"),
@@ -118,6 +119,8 @@ pub fn route(listen: SocketAddress, target: Target) -> ClusterRoute {
         pooled: None,
         nodes: vec![],
         refusal: vec![],
+        require_tls: false,
+        plain_text_refusal: vec![],
     }
 }
 

@@ -28,6 +28,7 @@ pub async fn run(data_dir: &Path) -> Result<()> {
         socket,
         tunnels,
         state_file: data_dir.join("agent/routes.json"),
+        clock: up::now,
         max_sessions: MAX_SESSIONS,
         tls: Some(tls),
         engines: mainstay_engines::all(),

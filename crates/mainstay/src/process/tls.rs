@@ -84,6 +84,7 @@ pub fn of_clients() -> ClientTls {
         let of_engine = (engine.info().wire.client_tls)();
         clients.requests.extend(of_engine.requests);
         clients.protocols.extend(of_engine.protocols);
+        clients.flag = clients.flag.or(of_engine.flag);
     }
     clients
 }

@@ -4,6 +4,7 @@ use super::{Done, Verb};
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     ClusterId, NodeId, Secret,
+    connection::ConnectionReport,
     pooling::Pooling,
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
@@ -18,6 +19,8 @@ verbs! {
     /// While new connections are held: open sessions pause where they can, and continue at the route's next target.
     PauseSessions { cluster: ClusterId, verifiers: Verifiers, within_ms: u64 } -> Done;
     CountSessions { cluster: ClusterId } -> Option<MovedSessions>;
+    /// A host that answers this can also require TLS.
+    ListConnections { cluster: ClusterId } -> ConnectionReport;
     /// An error unless this host can pool connections of this engine.
     CheckPooler { engine: String } -> Done;
     PoolerUsers { plan: NodePlan } -> Secret where on plan.id;

@@ -111,6 +111,7 @@ fn write_rows(text: &mut String, rows: &Rows, without: &BTreeSet<BackupId>) -> s
             c.id, c.name, c.engine, c.version, c.mode, c.wanted, c.phase, c.phase_reason
         )?;
         write!(text, " primary {:?} at {} and {:?}", c.primary, c.read_write, c.read_only)?;
+        write!(text, " requires TLS {}", c.setup.require_tls)?;
         writeln!(text, " settings {:?} list {:?} deleted {} log {}", c.settings, c.allow_list, c.deleted_at.is_some(), c.log.is_some())?;
     }
     for n in &rows.nodes {

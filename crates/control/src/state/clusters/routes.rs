@@ -82,6 +82,8 @@ pub fn route(topology: &Topology, lead: &Lead, generation: i64, hold_ms: u64) ->
         protocol: None,
         pooled: cluster.setup.pooling.as_ref().map(|pooling| pooling.route.clone()),
         refusal: vec![],
+        require_tls: cluster.setup.require_tls,
+        plain_text_refusal: vec![],
     }
 }
 

@@ -1,0 +1,117 @@
+//! Connections of clients to the endpoints of a cluster, as the gateways see them.
+
+use crate::{Time, cluster::SocketAddress};
+use serde::{Deserialize, Serialize};
+use std::net::{IpAddr, SocketAddr};
+use utoipa::ToSchema;
+
+/// Which endpoint of a cluster a client connects to: `read_write`, `read_only`, `pooled` or `node` (the endpoint of one node).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum EndpointKind {
+    ReadWrite,
+    ReadOnly,
+    Pooled,
+    Node,
+}
+
+/// What the endpoint did with a connection: `accepted` (passed on to the database, which checks the login), `not_allowed` (the address
+/// is not in the allow-list), `tls_required` (the client used plain text), `handshake_failed` (of TLS), `unavailable` (the cluster is
+/// stopped, or no node took the connection in time) or `too_many_connections` (on that host).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ConnectionOutcome {
+    Accepted,
+    NotAllowed,
+    TlsRequired,
+    HandshakeFailed,
+    Unavailable,
+    TooManyConnections,
+}
+
+/// Where a session of a database node comes from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SessionClient {
+    /// IP address of the client. `null` for a session of the connection pooler, which serves several clients in turn.
+    #[schema(value_type = Option<String>)]
+    pub address: Option<IpAddr>,
+    /// Whether the client uses TLS. `null` for a session of the connection pooler.
+    pub tls: Option<bool>,
+    /// The endpoint that the client connected to.
+    pub endpoint: EndpointKind,
+    /// Name of the host of that endpoint.
+    pub host: String,
+}
+
+/// What the gateway of one host knows about the clients of a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectionReport {
+    /// Whether the gateway has a certificate to show to clients.
+    pub has_certificate: bool,
+    pub open: Vec<OpenConnection>,
+    pub log: Vec<LoggedConnections>,
+    /// The connections that other hosts have opened to the nodes of this host.
+    pub tunnels: Vec<TunnelEnd>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenConnection {
+    /// `None` for the pooler's own connections to the primary. `tls` is then `None` too.
+    pub client: Option<IpAddr>,
+    pub tls: Option<bool>,
+    pub endpoint: EndpointKind,
+    pub node: SocketAddress,
+    pub link: NodeLink,
+}
+
+/// How a gateway reaches the node of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeLink {
+    /// The node is on the same host, and sees this address as that of its client.
+    Local(SocketAddr),
+    Tunnel(TunnelId),
+}
+
+/// Both ends of a tunnel derive the same one from its TLS session.
+pub type TunnelId = [u8; 16];
+
+/// The end of a tunnel on the host of its node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TunnelEnd {
+    pub id: TunnelId,
+    pub node: SocketAddr,
+    /// The node sees this address as that of its client.
+    pub from: SocketAddr,
+}
+
+/// The connections of one hour that differ only in their time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoggedConnections {
+    pub attempt: ConnectionAttempt,
+    pub first_at: Time,
+    pub last_at: Time,
+    pub count: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ConnectionAttempt {
+    pub address: IpAddr,
+    pub endpoint: EndpointKind,
+    /// `None` if the client was refused before it had said anything.
+    pub tls: Option<bool>,
+    pub outcome: ConnectionOutcome,
+}
+
+/// An address from which clients connect without TLS.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PlainTextClient {
+    /// IP address of the clients.
+    #[schema(value_type = String)]
+    pub address: IpAddr,
+    /// Number of its connections without TLS that are open now.
+    pub open: u64,
+    /// When its last connection without TLS was accepted. `null` if that was more than 7 days ago, or is no longer in the log.
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub last_at: Option<Time>,
+}
