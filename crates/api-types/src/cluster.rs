@@ -72,6 +72,9 @@ pub struct Cluster {
     pub endpoints: Endpoints,
     /// IP addresses and networks that can connect. Empty if every address can connect.
     pub allow_list: Vec<AllowEntry>,
+    /// Whether the cluster is set to refuse clients without TLS. `GET /clusters/{id}/tls` says whether every host does.
+    #[serde(default)]
+    pub require_tls: bool,
     /// When the cluster was created.
     #[schema(value_type = String, format = DateTime)]
     pub created_at: Time,
@@ -242,6 +245,9 @@ pub struct CreateCluster {
     /// IP addresses and networks that can connect. Default: every address can connect.
     #[serde(default)]
     pub allow_list: Vec<AllowListEntry>,
+    /// Refuse clients that do not use TLS. Default: `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub require_tls: bool,
     /// First backup schedule of the cluster. Default: every day at 03:00, backups kept for 7 days, in the storage
     /// `local`. The storages do not have to be reachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -28,6 +28,9 @@ pub struct Host {
     /// IP address on which the host listens. `null` if that is `address`.
     #[serde(default)]
     pub listen_address: Option<String>,
+    /// Whether other machines can reach the endpoints that new clusters get on this host. `mainstay up --endpoint-address` decides that.
+    #[serde(default)]
+    pub has_network_endpoints: bool,
     /// SSH login with which Mainstay upgrades the host, such as `root@192.0.2.7`. `null` if it has none.
     #[serde(default)]
     pub ssh: Option<String>,

@@ -16,7 +16,7 @@ pub struct DbSessions {
     /// Prepared transactions, oldest first, at most 100 per primary. They have no session.
     #[serde(default)]
     pub prepared_transactions: Vec<PreparedTransaction>,
-    /// Nodes that did not answer, one sentence each.
+    /// Nodes and hosts that did not answer, one sentence each.
     pub warnings: Vec<String>,
 }
 

@@ -148,7 +148,7 @@ fn in_words(expected: &str) -> String {
 pub struct Query(Vec<(String, String)>);
 
 /// Parameters that are `true` or `false`.
-const SWITCHES: [&str; 3] = ["dry_run", "deleted", "active"];
+const SWITCHES: [&str; 4] = ["dry_run", "deleted", "active", "refused"];
 
 impl Query {
     pub fn read(uri: &Uri) -> Result<Self> {

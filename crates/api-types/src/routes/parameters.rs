@@ -24,6 +24,11 @@ pub const LOG_FILTERS: Query = &[
     ("severity", "Only entries of this or a higher severity: `info`, `warning` or `error`."),
     ("slow", "`true`: only slow queries or commands."),
 ];
+pub const CONNECTION_FILTERS: Query = &[
+    ("address", "Only connections from this IP address."),
+    ("refused", "`true`: only connections that were not accepted."),
+    ("lines", "Number of entries, 1 to 5000. Default: 100."),
+];
 pub const REGION: Query = &[("region", "Name of the region. Required.")];
 pub const PROVIDER: Query = &[("provider", "Name or ID of a provider. Default: all providers.")];
 pub const METRICS_PERIOD: Query = &[

@@ -174,6 +174,13 @@ macro_rules! with_routes { ($callback:ident) => { $callback! {
         set_pooling(id) with SetPooling -> operation(OfCluster): Put "/clusters/{id}/pooling",
             "Set connection pooling", ADMIN dry guarded => set_pooling;
     }
+    "connections" in connections {
+        show_tls(id) -> reply<ClusterTls>: Get "/clusters/{id}/tls", "Show whether TLS is required", VIEWER => show_tls;
+        set_tls(id) with SetTls -> operation(OfCluster): Put "/clusters/{id}/tls",
+            "Require TLS or allow plain text", ADMIN dry guarded => set_tls;
+        show_connection_log(id) -> reply<ConnectionLog>: Get "/clusters/{id}/connections",
+            "Show the log of connections", VIEWER query(CONNECTION_FILTERS) => log;
+    }
     "extensions" in extensions {
         list_extensions(id) -> list<Extension>: Get "/clusters/{id}/extensions", "List database extensions", VIEWER => list;
         create_extension(id) with CreateExtension -> operation(ExtensionSet): Post "/clusters/{id}/extensions",

@@ -57,6 +57,8 @@ const ROWS: &[(&str, &str)] = &[
         "setAllowList",
         "Replaces the list of IP addresses and networks that can connect to the cluster. Open connections from other addresses are closed.",
     ),
+    ("setTls", "Requiring TLS closes the open connections without it. The warnings of a dry run name the clients that use plain text."),
+    ("showConnectionLog", "Each host keeps its newest 1,500 entries for 30 days. Logins and user names are not in this log."),
     ("setPooling", "Turns connection pooling on or off, or changes it. Pooled connections use a second port of the endpoint."),
     ("listAssertions", "Queries that every restore test of the cluster runs on the restored data."),
     ("setAssertions", "Replaces the queries that every restore test of the cluster runs on the restored data."),

@@ -80,6 +80,7 @@ pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q:
         locale: b.locale,
         settings: b.settings,
         allow_list: entries(b.allow_list)?,
+        require_tls: b.require_tls,
         schedule: schedules::wish(b.schedule.unwrap_or_default())?,
         pitr: log::wish(b.point_in_time.unwrap_or_default()),
     };
@@ -100,7 +101,7 @@ pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q:
                 .also(format!("hosts of the nodes: {}", create::hosts(&s.app, &c.project, &p, &new).await?.names.join(", "))),
         };
         let would = would.warning(p.warnings.clone()).warning(assumed);
-        let would = backups.into_iter().fold(would, Would::also);
+        let would = backups.into_iter().chain(new.require_tls.then(|| "clients must use TLS".into())).fold(would, Would::also);
         let sentence = |r: mainstay_model::engine::RecommendedSetting| format!("{}={}: {}", r.name, r.value, r.reason);
         return fitting.into_iter().fold(would, |would, r| would.also(sentence(r))).planned(&s).await;
     }

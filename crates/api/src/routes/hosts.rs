@@ -22,7 +22,7 @@ use mainstay_control::{
 };
 use mainstay_model::{Error, OperationId, Result, cluster::Cluster, fleet::Host, node::Node, provider::Machine};
 
-fn view(HostView { host, status, status_reason, seen, nodes, machine }: HostView, actor: &Actor) -> dto::Host {
+fn view(HostView { host, status, status_reason, seen, nodes, machine, has_network_endpoints }: HostView, actor: &Actor) -> dto::Host {
     let capacity = seen.facts.map(|facts| dto::HostCapacity {
         cpus: facts.cpus,
         memory_bytes: facts.memory_bytes,
@@ -51,6 +51,7 @@ fn view(HostView { host, status, status_reason, seen, nodes, machine }: HostView
         first: host.member.is_none(),
         standby: host.standby && host.member.is_some(),
         drained: host.drained,
+        has_network_endpoints,
         address: host.address.map(|address| address.to_string()),
         listen_address: host.listen_address.map(|address| address.to_string()),
         ssh: host.ssh.filter(|_| actor.administrator).map(|login| login.to_string()),

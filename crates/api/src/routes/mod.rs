@@ -11,6 +11,7 @@ pub mod backups;
 mod builds;
 mod cli_logins;
 pub mod clusters;
+mod connections;
 pub mod coordination;
 mod databases;
 mod db_users;

@@ -27,7 +27,7 @@ pub(crate) async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Cluster> {
 /// ETag of a cluster: changes with everything that matters for a decision about it, but not with running operations.
 pub(crate) fn tag(c: &Cluster) -> String {
     let shape = (&c.id, &c.version, c.mode, c.wanted, &c.primary, c.next_node, &c.setup.shards);
-    etag(&(shape, c.protected, c.auto_failover, &c.settings, &c.allow_list))
+    etag(&(shape, c.protected, c.auto_failover, &c.settings, &c.allow_list, c.setup.require_tls))
 }
 
 /// The hosts, to name those of nodes. Clusters are also shown if they cannot be read.

@@ -66,6 +66,7 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         attached: v.cluster.setup.attached,
         nodes: v.nodes.into_iter().filter(|_| !v.cluster.setup.attached).map(|n| node(n, hosts)).collect(),
         allow_list: v.cluster.allow_list,
+        require_tls: v.cluster.setup.require_tls,
         created_at: v.cluster.created_at,
         deleted_at: v.cluster.deleted_at,
         deleted_until: v.cluster.bin.and_then(|b| b.until),

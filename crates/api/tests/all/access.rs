@@ -55,6 +55,7 @@ pub fn body(endpoint: &Endpoint) -> serde_json::Value {
         "setMemberRole" => json!({ "role": "viewer" }),
         "inviteMember" => json!({ "email": "x", "role": "viewer" }),
         "setAllowList" => json!({ "allow_list": [] }),
+        "setTls" => json!({ "require_tls": false }),
         "setAssertions" => json!({ "assertions": [] }),
         "setPointInTime" => json!({ "on": true }),
         "patchSettings" => json!({ "settings": {} }),
@@ -132,6 +133,8 @@ fn the_table_says_what_was_agreed() {
         ),
         (Need::Known, "showMe patchMe changePassword listSessions endSession endOtherSessions signOut listProjects showCaCertificate"),
         (Need::Role(Role::Viewer), "listDbUsers listDatabases listSlots listDbSessions showTopQueries showLargest showLogs downloadLogs"),
+        (Need::Role(Role::Viewer), "showTls showConnectionLog"),
+        (Need::Role(Role::Admin), "setTls"),
         (Need::Role(Role::Operator), "cancelQuery terminateSession planMaintenance cancelMaintenance"),
         (
             Need::Role(Role::Admin),

@@ -14,6 +14,7 @@ mod once;
 mod people;
 mod plans;
 mod requests;
+mod required_tls;
 mod retention;
 mod schedules;
 mod second_factor;

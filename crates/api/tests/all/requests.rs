@@ -109,6 +109,7 @@ async fn bad_bodies_of_verbs() {
         ("POST", "/clusters/shop/backups", json!({ "description": "a\u{1b}[31m" }), "invalid_field", "description"),
         ("PUT", "/clusters/shop/allow-list", json!({ "allow_list": many }), "invalid_field", "allow_list"),
         ("PUT", "/clusters/shop/allow-list", json!({}), "invalid_field", "allow_list"),
+        ("PUT", "/clusters/shop/tls", json!({}), "invalid_field", "require_tls"),
         ("POST", "/clusters/shop/extensions", json!({}), "invalid_field", "name"),
         ("PATCH", "/clusters/shop/settings", json!({ "recommended": "yes" }), "invalid_field", "recommended"),
         ("DELETE", "/clusters/shop", json!({ "confirm": "shopp" }), "confirmation_mismatch", "confirm"),

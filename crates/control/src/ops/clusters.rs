@@ -15,5 +15,6 @@ pub mod set_database;
 pub mod set_db_user;
 pub mod set_extension;
 pub mod set_pooling;
+pub mod set_tls;
 pub mod start_stop;
 pub mod upgrade;

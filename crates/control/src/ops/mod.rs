@@ -72,6 +72,7 @@ pub fn registry() -> Registry<App> {
         .with(clusters::set_database::SetDatabase)
         .with(clusters::set_db_user::SetDbUser)
         .with(clusters::set_pooling::SetPooling)
+        .with(clusters::set_tls::SetTls)
         .with(clusters::set_extension::SetExtension)
         .with(backups::set_pitr::SetLog)
         .with(restores::set_recovery_keys::SetRecoveryKeys)

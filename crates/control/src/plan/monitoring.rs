@@ -3,6 +3,7 @@
 pub mod activity;
 pub mod alert_delays;
 pub mod certificate;
+pub mod connections;
 pub mod damaged_nodes;
 pub mod delivery;
 pub mod disk_alerts;

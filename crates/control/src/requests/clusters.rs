@@ -14,6 +14,7 @@ pub mod resize;
 pub mod settings;
 pub mod terminals;
 pub mod test_copies;
+pub mod tls;
 pub mod upgrades;
 
 pub use deletion::{Deletion, delete, may_delete};
@@ -131,7 +132,9 @@ pub async fn show(app: &App, cluster: &Cluster) -> Result<ClusterView> {
         let topology = Topology::load(app, &cluster.id).await?;
         probe::look(app, &topology).await?;
     }
-    view(app, cluster.clone()).await
+    let mut shown = view(app, cluster.clone()).await?;
+    shown.notes.extend(clusters::gateways::tls_gaps(app, cluster).await?);
+    Ok(shown)
 }
 
 pub async fn list(app: &App, project: &ProjectId, deleted: bool, paging: &Paging) -> Result<Page<ClusterView>> {

@@ -44,6 +44,8 @@ pub struct HostView {
     pub nodes: Vec<(Cluster, Node)>,
     /// The rented one, and the name of its provider.
     pub machine: Option<(Machine, String)>,
+    /// Whether other machines can reach the endpoints that new clusters get.
+    pub has_network_endpoints: bool,
 }
 
 /// Lets the control plane use other hosts; call it before the runner starts. The first host keeps `address` from now on.
@@ -110,7 +112,8 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
         Some(machine) => Some((machine.clone(), providers::resolve(app, machine.provider.as_str()).await?.name)),
         None => None,
     };
-    Ok(HostView { nodes: nodes_on(app, &host).await?, host, status, status_reason, seen, machine })
+    let has_network_endpoints = app.options.endpoint_address.is_some_and(|address| !address.is_loopback());
+    Ok(HostView { nodes: nodes_on(app, &host).await?, host, status, status_reason, seen, machine, has_network_endpoints })
 }
 
 fn other_version(description: &Description) -> Option<String> {

@@ -2,6 +2,7 @@
 
 pub mod activity;
 pub mod alerts;
+pub mod connections;
 pub mod inspect;
 pub mod metrics;
 pub mod notifiers;

@@ -164,6 +164,7 @@ loops! {
     set_password_pausing: settings::Rotate(MEMOS, Default::default());
     set_recovery_keys: settings::Keys(MEMO);
     set_settings: settings::Configure(MEMOS);
+    set_tls: settings::RequireTls(MEMO);
     db_user_create_in_data: db_users::User(LEDGERS, Change::Create);
     db_user_create_on_nodes: db_users::User(MEMOS, Change::Create);
     db_user_rotate: db_users::User(MEMOS, Change::Rotate);

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use mainstay_control::{
     App,
     ops::{
-        clusters::{configure, move_endpoint, rotate_password, set_allow_list},
+        clusters::{configure, move_endpoint, rotate_password, set_allow_list, set_tls},
         restores::set_recovery_keys::SetRecoveryKeys,
     },
     requests::{self, clusters, people::projects},
@@ -79,6 +79,27 @@ impl Story for SetAllowList {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let list = vec![entry("127.0.0.0/8"), entry("10.1.0.0/16")];
         clusters::set_allow_list(app, &somebody(), &cluster(app, "shop").await?, list).await
+    }
+}
+
+#[derive(Clone)]
+pub struct RequireTls(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for RequireTls {
+    fn kind(&self) -> &'static str {
+        set_tls::SetTls::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        clusters::tls::set(app, &somebody(), &cluster(app, "shop").await?, true).await
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let shop = cluster(app, "shop").await?;
+        let (saved, applied) = (shop.setup.require_tls, world.outside.endpoint.routes()[&shop.id].require_tls);
+        if saved == succeeded && applied == succeeded { Ok(()) } else { wrong(format!("required TLS: saved {saved}, applied {applied}")) }
     }
 }
 

@@ -82,6 +82,8 @@ Example:
     Copy(super::copy::Copy),
     Refresh(super::copy::Refresh),
     Allow(Allow),
+    Tls(super::connections::Tls),
+    Connections(super::connections::Connections),
     /// Enable or disable termination protection
     #[command(after_help = "A protected cluster cannot be deleted or stopped.\n\nExample:\n  mainstay cluster protect shop on")]
     Protect(Switched),
@@ -277,6 +279,9 @@ pub struct Create {
     /// IP addresses and networks that may connect [default: all]
     #[arg(long, value_name = "CIDR,...")]
     pub allow: Vec<String>,
+    /// Refuse clients that do not use TLS
+    #[arg(long)]
+    pub require_tls: bool,
     #[command(flatten)]
     pub schedule: FirstSchedule,
     /// Enable point-in-time recovery; WAL is archived to the same storages as the backups

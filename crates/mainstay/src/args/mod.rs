@@ -5,6 +5,7 @@ pub mod assertions;
 pub mod attach;
 pub mod backup;
 pub mod cluster;
+pub mod connections;
 pub mod copy;
 pub mod db_user;
 pub mod disk;

@@ -5,7 +5,7 @@ use crate::{
     args::inspect::Activity,
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Show, bytes, cell, grid, local, note, or_dash, seconds, word},
+    output::{Show, bytes, cell, grid, local, note, or_dash, seconds, word, yes_no},
     session::Session,
 };
 use mainstay_api_types::{DbSession, DbSessionState, LargeItem, Largest, PreparedTransaction, QueryStats, TopQueries, routes};
@@ -75,6 +75,11 @@ fn query(text: &Option<String>) -> String {
     or_dash(text.as_ref(), |text| cut(&text.split_whitespace().collect::<Vec<_>>().join(" "), 70))
 }
 
+/// A session of the pooler serves several clients in turn, so it has no address.
+fn client(session: &DbSession) -> String {
+    or_dash(session.client.as_ref(), |client| client.address.map_or_else(|| "pooler".into(), |address| address.to_string()))
+}
+
 fn section<T>(title: String, header: &[&str], items: &[T], cells: impl Fn(&T) -> Vec<String>) -> String {
     if items.is_empty() { format!("{title}: none") } else { format!("{title}:\n{}", grid(header, items.iter().map(cells))) }
 }
@@ -89,7 +94,7 @@ impl Report {
             0 => "sessions".into(),
             idle => format!("sessions, without {idle} idle (--idle lists them)"),
         };
-        let header = ["session", "node", "user", "application", "database", "state", "for", "blocking", "query"];
+        let header = ["session", "node", "user", "client", "TLS", "application", "database", "state", "for", "blocking", "query"];
         section(title, &header, &shown, |one| {
             let prepared = one.blocked_by_prepared.then(|| "a prepared transaction".to_string());
             let waits_for = one.blocked_by.iter().map(u64::to_string).chain(prepared).collect::<Vec<_>>().join(", ");
@@ -101,6 +106,8 @@ impl Report {
                 one.id.to_string(),
                 one.node.clone(),
                 one.user.clone(),
+                client(one),
+                or_dash(one.client.as_ref().and_then(|client| client.tls), yes_no),
                 application,
                 database,
                 state,

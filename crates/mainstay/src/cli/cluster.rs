@@ -63,6 +63,8 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Copy(a) => staging::copy(s, a).await,
         Verb::Refresh(a) => staging::refresh(s, a).await,
         Verb::Allow(a) => access::allow(s, a).await,
+        Verb::Tls(a) => super::connections::tls(s, a).await,
+        Verb::Connections(a) => super::connections::log(s, a).await,
     }
 }
 
@@ -128,6 +130,7 @@ async fn create(s: &Session, mut a: Create) -> Outcome {
         locale: a.locale,
         settings: a.settings.into_iter().collect(),
         allow_list: input::list(&a.allow).into_iter().map(|cidr| AllowListEntry { cidr, note: String::new() }).collect(),
+        require_tls: a.require_tls,
         schedule: first_schedule(a.schedule),
         point_in_time: a.pitr.then(|| SetPointInTime { on: true, ..SetPointInTime::default() }),
     };
@@ -264,6 +267,7 @@ impl Show for Cluster {
             ("read-write", self.endpoints.read_write.url.clone()),
             ("read-only", or_dash(self.endpoints.read_only.as_ref(), |e| e.url.clone())),
             ("allowed addresses", allowed),
+            ("TLS", if self.require_tls { "required" } else { "optional" }.into()),
             ("protected", yes_no(self.protected)),
             ("automatic failover", yes_no(self.auto_failover)),
             ("created", local(self.created_at)),
@@ -271,7 +275,8 @@ impl Show for Cluster {
             ("copies", self.recoverability.three_two_one.clone()),
         ];
         if self.attached {
-            fields.retain(|(name, _)| !["mode", "read-write", "read-only", "allowed addresses", "automatic failover"].contains(name));
+            fields
+                .retain(|(name, _)| !["mode", "read-write", "read-only", "allowed addresses", "TLS", "automatic failover"].contains(name));
             fields.push(("attached at", format!("{}:{}", self.endpoints.read_write.host, self.endpoints.read_write.port)));
         }
         let nodes: Vec<_> = self.endpoints.nodes.iter().map(|e| format!("{}:{}", e.host, e.port)).collect();

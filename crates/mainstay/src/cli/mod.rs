@@ -15,6 +15,7 @@ pub mod bundle;
 mod cluster;
 pub mod completions;
 pub mod connect;
+mod connections;
 mod console;
 mod control_plane;
 mod coordination;

@@ -47,6 +47,7 @@ mod orphans;
 mod pebble;
 mod pitr;
 mod places;
+mod plain_text;
 mod plans;
 mod pooling;
 mod prometheus;

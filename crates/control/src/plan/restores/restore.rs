@@ -79,7 +79,8 @@ pub fn heritage(of: &str, origin: Option<&Cluster>) -> String {
     let open = if origin.is_open_to_all() { ", so any IP address can connect" } else { "" };
     let schedules = if origin.deleted_at.is_none() { "; its schedules are copied, but paused until `schedule resume`" } else { "" };
     let replicas = if origin.mode == Mode::Single { "" } else { "; it has one node, add more with `node add`" };
-    format!("the new cluster gets the settings and the allow-list of {of}{open}{replicas}{schedules}")
+    let tls = if origin.setup.require_tls { "; it requires TLS" } else { "" };
+    format!("the new cluster gets the settings and the allow-list of {of}{open}{tls}{replicas}{schedules}")
 }
 
 #[cfg(test)]

@@ -14,12 +14,12 @@ use crate::{
         hosts::machines::{self, Order, Ordered},
     },
     state::{
-        clusters::{self, Deployment, MAX_REPLICAS, plans},
+        clusters::{self, Deployment, MAX_REPLICAS, gateways, plans},
         hosts::engines,
     },
 };
 use mainstay_model::{
-    AllowEntry, ClusterName, Error, ErrorCode, HostId, OperationId, Result,
+    AllowEntry, ClusterId, ClusterName, Error, ErrorCode, HostId, OperationId, Result,
     amount::about,
     build::EngineBuild,
     cluster::{Cluster, Mode},
@@ -54,6 +54,7 @@ pub struct NewCluster {
     pub locale: Option<String>,
     pub settings: BTreeMap<String, String>,
     pub allow_list: Vec<AllowEntry>,
+    pub require_tls: bool,
     pub schedule: schedules::SetSchedule,
     /// Where no storage is named, the WAL goes where the schedule's backups go.
     pub pitr: pitr::Wanted,
@@ -114,6 +115,9 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
     let set = plan::clusters::settings::read(&entry, &new.settings)?;
     if store::clusters::by_name(&mut *app.store.read().await?, &project.id, name.as_str()).await.is_ok() {
         return Err(Error::conflict(ErrorCode::NameTaken, format!("project {} already has a cluster named {name}", project.name)));
+    }
+    if new.require_tls {
+        gateways::check_can_require_tls(app, &ClusterId::new()).await?;
     }
     let plan = plans::choose(app, new.plan.as_deref()).await?;
     let experimental = entry.experimental_note();
@@ -224,6 +228,7 @@ pub async fn submit_planned(
     cluster.settings.extend(plan::clusters::settings::read(&engines::get(app, &deployment.engine).await?, &new.settings)?);
     cluster.log = wal_archive(app, &cluster, &new).await?;
     cluster.allow_list = new.allow_list;
+    cluster.setup.require_tls = new.require_tls;
     let (shards, count) = (deployment.shards, deployment.replicas + 1);
     let nodes = match &ordered {
         // On hosts that never exist, until the machines are ready: one that fails must not seem to have a node.

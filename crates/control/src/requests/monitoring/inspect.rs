@@ -2,8 +2,9 @@
 
 use crate::{
     App,
+    plan::monitoring::connections::session_clients,
     requests::nodes,
-    state::clusters::{self, topology::Topology},
+    state::clusters::{self, gateways, topology::Topology},
 };
 use futures::future::join_all;
 use mainstay_drivers::engine::NodePlan;
@@ -45,11 +46,19 @@ async fn ask_all<V: Verb>(app: &App, cluster: &Cluster, verb: impl Fn(NodePlan) 
     }
 }
 
-/// With warnings about nodes that did not answer.
+/// With warnings about nodes and hosts that did not answer.
 pub async fn sessions(app: &App, cluster: &Cluster, hides_queries: bool) -> Result<(Vec<DbSession>, Vec<String>)> {
     let (replies, warnings) = ask_all(app, cluster, |plan| ListSessions { plan }).await?;
-    let shown = |session: DbSession| DbSession { query: session.query.filter(|_| !hides_queries), ..session };
-    Ok((replies.into_iter().flatten().map(shown).collect(), warnings))
+    // After the nodes, so that the gateways know every session that is still open.
+    let (reports, left_out) = gateways::connections(app, &cluster.id).await?;
+    let clients = session_clients(&reports);
+    let topology = Topology::load(app, &cluster.id).await?;
+    let client = |session: &DbSession| {
+        let node = topology.nodes.iter().find(|node| node.name == session.node)?;
+        clients.get(&(node.address.to_string(), session.peer.clone()?)).cloned()
+    };
+    let shown = |session: DbSession| DbSession { client: client(&session), query: session.query.filter(|_| !hides_queries), ..session };
+    Ok((replies.into_iter().flatten().map(shown).collect(), [warnings, left_out].concat()))
 }
 
 /// Those of the primaries that answer probes, with warnings about the ones that could not list them.

@@ -134,6 +134,9 @@ async fn hear(app: &App, host: &Host, census: &Census) -> Result<()> {
         let Some(id) = ClusterId::parse(&id) else { continue };
         if let Some(Topology { cluster, .. }) = census.get(&id) {
             problem = problem.or(status.problem.map(|why| format!("clients cannot reach {} on this host: {why}", cluster.name)));
+            let ignores_tls = cluster.setup.require_tls && !status.require_tls;
+            problem =
+                problem.or(ignores_tls.then(|| format!("this host accepts clients without TLS, although {} requires it", cluster.name)));
             continue;
         }
         // One that is unknown may be missing because Mainstay's own database is an old copy.

@@ -61,6 +61,7 @@ pub static COMMANDS: &[Command] = &[
     command("delete user", Needs::Nothing, 1, users::delete_user),
     command("rotate", Needs::Nothing, 1, users::rotate),
     command("allow-list", Needs::Nothing, 1, options::allow_list),
+    command("require TLS", Needs::Nothing, 1, options::require_tls),
     command("pooling", Needs::Postgres, 1, options::pooling),
     command("protect", Needs::Nothing, 1, options::protect),
     command("failover", Needs::Nothing, 1, options::failover),

@@ -1,6 +1,6 @@
 //! Commands for the options of the cluster, and commands that must be refused.
 
-use crate::walk::Walk;
+use crate::walk::{Walk, client::Engine};
 use rand::{RngExt, seq::IteratorRandom};
 
 /// Locks the clients out, and lets them in again.
@@ -14,6 +14,15 @@ pub fn allow_list(walk: &mut Walk) -> Option<()> {
         walk.insist("cluster allow shop --add 127.0.0.0/8,10.77.0.0/24");
         walk.model.allow_list = ["192.0.2.0/24", "127.0.0.0/8", "10.77.0.0/24"].map(String::from).into();
     }
+    Some(())
+}
+
+/// Of the walk's clients only `psql` uses TLS, so plain text is allowed again.
+pub fn require_tls(walk: &mut Walk) -> Option<()> {
+    walk.run("cluster tls shop require")?;
+    let read = walk.client.try_read();
+    assert_eq!(read.is_ok(), walk.client.engine == Engine::Postgres, "{read:?}");
+    walk.insist("cluster tls shop allow");
     Some(())
 }
 

@@ -1,0 +1,59 @@
+//! Required TLS, and the log of connections.
+
+use mainstay_model::Time;
+pub use mainstay_model::connection::{ConnectionOutcome, EndpointKind, PlainTextClient, SessionClient};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Whether a cluster requires TLS, and who connects without it.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ClusterTls {
+    /// Whether the cluster is set to refuse clients without TLS.
+    pub require_tls: bool,
+    /// Whether TLS is required and every host confirms that it refuses clients without TLS.
+    pub enforced: bool,
+    /// Addresses that have connections without TLS open, or had one accepted in the last 7 days.
+    pub plain_text_clients: Vec<PlainTextClient>,
+    /// Hosts that do not enforce the setting, or whose clients are unknown, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+/// The new TLS setting of a cluster.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetTls {
+    /// `true` refuses clients without TLS, and closes their open connections. `false` lets each client choose.
+    pub require_tls: bool,
+}
+
+/// The log of connections to the endpoints of a cluster.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ConnectionLog {
+    /// Entries of all hosts, newest first.
+    pub entries: Vec<ConnectionEntry>,
+    /// Hosts whose entries are missing, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+/// The connections of one hour that differ only in their time.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ConnectionEntry {
+    /// Time of the first of these connections.
+    #[schema(value_type = String, format = DateTime)]
+    pub first_at: Time,
+    /// Time of the last of these connections.
+    #[schema(value_type = String, format = DateTime)]
+    pub last_at: Time,
+    /// Number of connections.
+    pub count: u64,
+    /// IP address of the client.
+    pub address: String,
+    /// The endpoint that the client connected to.
+    pub endpoint: EndpointKind,
+    /// Name of the host of that endpoint.
+    pub host: String,
+    /// Whether the client began with TLS. `null` if it was refused before that was known.
+    pub tls: Option<bool>,
+    /// Whether the connections were accepted, or why not.
+    pub outcome: ConnectionOutcome,
+}

@@ -1,0 +1,99 @@
+//! Required TLS, and the log of connections.
+
+use crate::{
+    auth::Caller,
+    body::{Json as Body, Query},
+    problem::Answer,
+    routes::{
+        answers::{Would, accepted, with_etag},
+        on_cluster::{OnCluster, find, tag},
+    },
+    shared::Shared,
+};
+use axum::{
+    Extension, Json,
+    extract::{Path, State},
+    response::IntoResponse,
+};
+use mainstay_api_types as dto;
+use mainstay_control::{
+    ops::clusters::set_tls::SetTls,
+    plan::monitoring::connections::RECENT_DAYS,
+    requests::{
+        clusters::tls,
+        monitoring::connections::{self, ConnectionFilter},
+    },
+};
+use mainstay_model::{
+    Error,
+    connection::{LoggedConnections, PlainTextClient},
+    text::count,
+};
+use std::net::IpAddr;
+
+/// A plan names so many clients.
+const NAMED_CLIENTS: usize = 20;
+
+pub async fn show_tls(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+    let cluster = find(&s, &c, &id).await?;
+    let view = tls::show(&s.app, &cluster).await?;
+    let shown = dto::ClusterTls {
+        require_tls: cluster.setup.require_tls,
+        enforced: cluster.setup.require_tls && view.gaps.is_empty(),
+        plain_text_clients: view.plain_text_clients,
+        warnings: [view.gaps, view.left_out].concat(),
+    };
+    Ok(with_etag(&tag(&cluster), Json(shown)))
+}
+
+pub async fn set_tls(on: OnCluster, Body(b): Body<dto::SetTls>) -> Answer {
+    let s = &on.shared;
+    let cluster = on.cluster().await?;
+    if !on.is_dry_run() {
+        return accepted(s, &tls::set(&s.app, &on.caller.actor, &cluster, b.require_tls).await?, None).await;
+    }
+    tls::check(&s.app, &cluster, b.require_tls).await?;
+    let would = |summary: &str| Would::of::<SetTls>(format!("{}: {summary}", cluster.name)).locking(cluster.id.as_str());
+    if !b.require_tls {
+        return would("clients can connect with or without TLS").planned(s).await;
+    }
+    let view = tls::show(&s.app, &cluster).await?;
+    let clients = view.plain_text_clients;
+    let is_complete = view.left_out.is_empty();
+    let mut would = would("every endpoint refuses clients without TLS; their open connections are closed");
+    if is_complete && clients.is_empty() {
+        would = would.also(format!("the log of connections has no client without TLS in the last {RECENT_DAYS} days"));
+    }
+    let cut = is_complete.then(|| clients.iter().map(|client| client.open).sum::<u64>());
+    would.number("connections_cut", cut).warning(lockout_warnings(&clients)).warning(view.left_out).planned(s).await
+}
+
+fn lockout_warnings(clients: &[PlainTextClient]) -> Vec<String> {
+    let sentence = |client: &PlainTextClient| match client.last_at.filter(|_| client.open == 0) {
+        Some(at) => format!("{} last connected without TLS at {}, and will be refused", client.address, at.in_utc()),
+        None => format!("{} has {} without TLS, and will be refused", client.address, count(client.open, "open connection")),
+    };
+    let mut warnings: Vec<String> = clients.iter().take(NAMED_CLIENTS).map(sentence).collect();
+    if clients.len() > NAMED_CLIENTS {
+        warnings.push(format!("{} addresses use plain text; `mainstay cluster tls` lists them all", clients.len()));
+    }
+    warnings
+}
+
+pub async fn log(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+    let cluster = find(&s, &c, &id).await?;
+    let address = q.get("address").map(str::parse::<IpAddr>).transpose();
+    let filter = ConnectionFilter {
+        address: address.map_err(|_| Error::invalid("address", "expected one IP address, such as 192.0.2.7"))?,
+        only_refused: q.is_true("refused"),
+        limit: q.number("lines")?.unwrap_or(100),
+    };
+    let (entries, warnings) = connections::log(&s.app, &cluster, filter).await?;
+    Ok(Json(dto::ConnectionLog { entries: entries.into_iter().map(entry).collect(), warnings }).into_response())
+}
+
+fn entry((host, logged): (String, LoggedConnections)) -> dto::ConnectionEntry {
+    let LoggedConnections { attempt, first_at, last_at, count } = logged;
+    let address = attempt.address.to_string();
+    dto::ConnectionEntry { first_at, last_at, count, address, endpoint: attempt.endpoint, host, tls: attempt.tls, outcome: attempt.outcome }
+}

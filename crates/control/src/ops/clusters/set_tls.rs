@@ -1,0 +1,70 @@
+//! Require TLS, or allow plain text: save the setting, then apply it at the gateways. Requiring TLS ends the sessions without it.
+
+use crate::{
+    App,
+    state::clusters::{gateways, routes, topology::Topology},
+};
+use mainstay_model::{ClusterId, Result, output};
+use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub require_tls: bool,
+    pub before: bool,
+}
+
+steps! {
+    Record = db("record", "Save the setting", undo),
+    Apply = effect("apply", "Apply it to the endpoints", undo),
+}
+
+pub struct SetTls;
+
+impl Operation for SetTls {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "set_tls";
+    /// Clients that were locked out by mistake do not wait until a backup has ended.
+    const LOCK: Lock = Lock::Joining;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
+
+    async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        apply(cx, &s.cluster, s.require_tls).await?;
+        if s.require_tls { gateways::confirm_tls_required(&cx.world, &s.cluster).await } else { Ok(()) }
+    }
+
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        s.before = record(tx, &s.cluster, s.require_tls).await?;
+        Ok(())
+    }
+
+    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        apply(cx, &s.cluster, s.before).await
+    }
+
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(tx, &s.cluster, s.before).await.map(drop)
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
+    }
+}
+
+/// Returns the setting that it replaces.
+async fn record(tx: &mut Tx, cluster: &ClusterId, require_tls: bool) -> Result<bool> {
+    let mut cluster = store::clusters::get(tx, cluster).await?;
+    let before = std::mem::replace(&mut cluster.setup.require_tls, require_tls);
+    store::clusters::update(tx, &cluster).await?;
+    Ok(before)
+}
+
+async fn apply(cx: &Cx<App>, cluster: &ClusterId, require_tls: bool) -> Result<()> {
+    let mut topology = Topology::load(&cx.world, cluster).await?;
+    topology.cluster.setup.require_tls = require_tls;
+    routes::lead_as_wanted(cx, &topology).await
+}
