@@ -38,3 +38,40 @@ export function useSetAllowList(project: string, cluster: string) {
     onSuccess: (operation) => began(client, project, operation as Operation),
   });
 }
+
+export const tlsQuery = (project: string, cluster: string) =>
+  queryOptions({
+    queryKey: keys.part(project, 'clusters', cluster, 'tls'),
+    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/tls', { params: { path: { id: cluster }, query: { project } } })),
+    refetchInterval: 5000,
+    staleTime: 0,
+  });
+
+export const tlsPlanQuery = (project: string, cluster: string, requireTls: boolean) =>
+  queryOptions({
+    queryKey: keys.plan(project, 'clusters', cluster, 'tls-plan', { requireTls }),
+    queryFn: async () => {
+      const params = { path: { id: cluster }, query: { project, dry_run: 'true' } };
+      return (await ask(api.PUT('/api/v1/clusters/{id}/tls', { params, body: { require_tls: requireTls } }))) as Plan;
+    },
+    retry: false,
+    gcTime: 0,
+  });
+
+export function useSetTls(project: string, cluster: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: (requireTls: boolean) => ask(api.PUT('/api/v1/clusters/{id}/tls', { params: { path: { id: cluster }, query: { project } }, body: { require_tls: requireTls } })),
+    onSuccess: (operation) => began(client, project, operation as Operation),
+  });
+}
+
+export const LOG_LINES = 200;
+
+export const connectionLogQuery = (project: string, cluster: string, filter: { address?: string; refused?: string }) =>
+  queryOptions({
+    queryKey: keys.part(project, 'clusters', cluster, 'connections', filter),
+    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/connections', { params: { path: { id: cluster }, query: { project, lines: String(LOG_LINES), ...filter } } })),
+    refetchInterval: 5000,
+    staleTime: 0,
+  });

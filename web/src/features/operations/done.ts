@@ -43,6 +43,7 @@ const words: Record<string, [doing: string, done: string, object?: string]> = {
   set_extension: ['Changing', 'Changed', 'an extension of'],
   set_log: ['Changing', 'Changed', 'PITR of'],
   set_pooling: ['Changing', 'Changed', 'the connection pooling of'],
+  set_tls: ['Changing', 'Changed', 'the TLS requirement of'],
   start_cluster: ['Starting', 'Started'],
   stop_cluster: ['Stopping', 'Stopped'],
   undelete_cluster: ['Restoring', 'Restored'],

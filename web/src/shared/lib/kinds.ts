@@ -46,6 +46,7 @@ const kinds: Record<string, string> = {
   set_db_user: 'Change database user',
   reindex: 'Rebuild indexes',
   set_pooling: 'Change connection pooling',
+  set_tls: 'Change TLS requirement',
   move_endpoint: 'Move endpoint',
   set_log: 'Change PITR',
   set_recovery_keys: 'Change recovery keys',

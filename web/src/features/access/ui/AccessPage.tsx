@@ -17,12 +17,24 @@ import { useLeaveGuard } from '~/shared/ui/useLeaveGuard';
 import { allows, changes, entryFault, howMany } from '../model';
 import { allowListQuery } from '../queries';
 import { ApplyDialog } from './ApplyDialog';
+import { ConnectionLog } from './ConnectionLog';
+import { TlsCard } from './TlsCard';
 import classes from './AccessPage.module.css';
 
 /** Who may connect? Changes collect here, and are applied together. */
 export function AccessPage() {
   const { project, cluster } = useParams({ from: '/shell/p/$project/clusters/$cluster/access' });
   useTitle(cluster, 'Access');
+  return (
+    <Stack gap="xl">
+      <AllowList project={project} cluster={cluster} />
+      <TlsCard project={project} cluster={cluster} />
+      <ConnectionLog project={project} cluster={cluster} />
+    </Stack>
+  );
+}
+
+function AllowList({ project, cluster }: { project: string; cluster: string }) {
   const query = useQuery(allowListQuery(project, cluster));
   if (query.isPending) return <Waiting />;
   if (!query.data) return <ErrorCard error={query.error} things="the allow-list" retry={() => void query.refetch()} />;

@@ -21,12 +21,14 @@ import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
 
 /** What it is called and how it stands; then it is made. */
-export function CreateName({ project, choice, search, change }: Part & { project: string; search: CreateSearch }) {
+export function CreateName({ project, choice, search, change, isReachable }: Part & { project: string; search: CreateSearch; isReachable: boolean }) {
   const { data: clusters } = useQuery(clustersQuery(project));
   const kept = keptOf(search, choice);
   const [key] = useState(newKey);
   const [checked, setChecked] = useState(false);
   const [failover, setFailover] = useState(true);
+  const [tlsChoice, setTlsChoice] = useState<boolean>();
+  const requireTls = tlsChoice ?? isReachable;
   const act = useCreateCluster(project);
   const navigate = useNavigate();
   const name = search.name ?? '';
@@ -44,7 +46,7 @@ export function CreateName({ project, choice, search, change }: Part & { project
       return;
     }
     act.mutate(
-      { key, body: bodyOf(choice, name, failover, kept) },
+      { key, body: { ...bodyOf(choice, name, failover, kept), require_tls: requireTls } },
       { onSuccess: () => void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: name } }) },
     );
   };
@@ -98,7 +100,12 @@ export function CreateName({ project, choice, search, change }: Part & { project
           />
         )}
         <CreateBackups project={project} kept={kept} choice={choice} change={change} />
-        <Sentence tone="idle">Only this server can connect, unless Mainstay runs with --endpoint-address. You can allow network access later.</Sentence>
+        <Switch label="Require TLS" description="Clients that connect without TLS are refused. You can change this later under Access." checked={requireTls} onChange={(e) => setTlsChoice(e.currentTarget.checked)} />
+        {isReachable ? (
+          <Sentence tone="idle">Other machines can connect. You can restrict the addresses later under Access.</Sentence>
+        ) : (
+          <Sentence tone="idle">Only this server can connect, unless Mainstay runs with --endpoint-address. You can allow network access later.</Sentence>
+        )}
         {unready ? <Sentence tone="warn">{unready}</Sentence> : null}
         {refused ? null : <ActError error={act.error} />}
         <Group justify="space-between" className={classes.buttons}>

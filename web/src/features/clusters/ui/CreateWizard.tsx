@@ -48,7 +48,7 @@ export function CreateWizard() {
             <Steps step={step} last={attached ? 1 : 3} go={(to) => change({ step: to === 1 ? undefined : to }, false)} />
             {step === 1 ? <CreateService engines={engines} plans={plans ?? []} search={search} choice={choice} change={change} /> : null}
             {step === 2 ? <CreatePlace project={project} hosts={hosts} wanted={search.version} choice={choice} change={change} /> : null}
-            {step === 3 ? <CreateName project={project} choice={choice} search={search} change={change} /> : null}
+            {step === 3 ? <CreateName project={project} choice={choice} search={search} change={change} isReachable={hosts.some((host) => host.has_network_endpoints)} /> : null}
           </div>
           {attached ? (
             <section className={classes.summary} aria-label="Summary">

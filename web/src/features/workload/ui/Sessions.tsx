@@ -27,6 +27,9 @@ const waitsFor = (s: DbSession) => [...s.blocked_by, ...(s.blocked_by_prepared ?
 const state = (s: DbSession) => (waitsFor(s) ? `Blocked by ${waitsFor(s)}` : stateTitles[s.state]);
 const stateFor = (s: DbSession) => `${state(s)} for ${duration(s.seconds)}`;
 const origin = (s: DbSession) => [s.database, s.application].filter(Boolean).join(' · ');
+/** A session of the pooler serves several clients in turn. */
+const clientAddress = ({ client }: DbSession) => (client ? (client.address ?? 'Connection pooler') : 'Unknown');
+const encryption = ({ client }: DbSession) => (typeof client?.tls === 'boolean' ? (client.tls ? 'TLS' : 'Plain text') : undefined);
 
 const columns: Column<DbSession>[] = [
   { id: 'id', head: 'Session', name: true, sort: (s) => s.id, cell: (s) => s.id },
@@ -39,6 +42,17 @@ const columns: Column<DbSession>[] = [
       <>
         {s.user}
         <span className={classes.dim}>{origin(s)}</span>
+      </>
+    ),
+  },
+  {
+    id: 'client',
+    head: 'Client',
+    sort: clientAddress,
+    cell: (s) => (
+      <>
+        {clientAddress(s)}
+        <span className={classes.dim}>{encryption(s)}</span>
       </>
     ),
   },
@@ -121,7 +135,7 @@ function Summary({ session: s }: { session: DbSession }) {
       <strong>
         Session {s.id} · {s.user}
       </strong>
-      <span className={classes.dim}>{[stateFor(s), s.node, origin(s)].filter(Boolean).join(' · ')}</span>
+      <span className={classes.dim}>{[stateFor(s), s.node, origin(s), s.client && clientAddress(s), encryption(s)].filter(Boolean).join(' · ')}</span>
       <QueryText text={s.query} />
     </div>
   );
