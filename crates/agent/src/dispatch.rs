@@ -111,6 +111,7 @@ table! {
     RemoveNode => remove_node,
     LeaveNode => leave_node,
     ConfigureNode => configure_node,
+    SetNodeCertificate => set_node_certificate,
     EnsureAccounts => ensure_accounts,
     RefuseClients => refuse_clients,
     StopWrites => stop_writes,

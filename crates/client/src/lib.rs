@@ -4,6 +4,7 @@
 //! exit code is decided in one place whichever side the error is from.
 
 mod events;
+mod node_certificates;
 mod problem;
 mod terminal;
 
@@ -62,6 +63,8 @@ impl Client {
         if url.scheme() == "http" {
             // Reading the system's certificates would be two fifths of a short command.
             http = http.tls_certs_only([]);
+        } else {
+            http = node_certificates::refuse(http);
         }
         if let Some(pem) = ca {
             let broken = |e| Error::invalid("server_ca", "the file contains no PEM certificates").with_inside(e);

@@ -18,6 +18,7 @@ pub mod terminals;
 pub mod write_queue;
 
 use crate::plan::monitoring::{certificate, public_certificate::PublicCertificate};
+use crate::plan::{clusters::certificates::NodeCertificate, monitoring::certificate};
 use dry_run_guard::Guarded;
 use latest::Latest;
 use mainstay_drivers::{
@@ -189,6 +190,8 @@ pub struct App {
     pub(crate) pooler_problems: Latest<ClusterId, Option<String>>,
     /// Why a node of a cluster is not held to its plan.
     pub(crate) limit_problems: Latest<ClusterId, String>,
+    /// The certificate that each node has confirmed since Mainstay started, or why it did not take one.
+    pub(crate) node_certificates: Latest<NodeId, Result<NodeCertificate, String>>,
     /// The replication slots of each cluster whose primary answered at the last check.
     pub slots: Latest<ClusterId, Vec<ReplicationSlot>>,
     /// When stuck operations were last continued without a user. Two tasks do that.
@@ -287,6 +290,7 @@ impl App {
             census: Default::default(),
             pooler_problems: Latest::new(),
             limit_problems: Latest::new(),
+            node_certificates: Latest::new(),
             slots: Latest::new(),
             resumed_at: Latest::new(),
             public_certificate: Default::default(),

@@ -8,7 +8,7 @@ use crate::{
     storage::{Known, Source},
 };
 use async_trait::async_trait;
-use mainstay_model::{ClusterName, ErrorCode, backup::Facts, credentials::Credentials, engine::Extension};
+use mainstay_model::{ClusterName, ErrorCode, Secret, backup::Facts, credentials::Credentials, engine::Extension};
 use std::{sync::Arc, time::Duration};
 
 /// What can be added to an engine, in the cluster's own database of a running primary.
@@ -20,6 +20,14 @@ pub trait Extensions: Send + Sync {
     async fn create(&self, node: &Node, name: &str) -> Result<()>;
     /// Makes it not be there.
     async fn remove(&self, node: &Node, name: &str) -> Result<()>;
+}
+
+/// An engine whose nodes speak TLS with clients themselves: the server greets first, so the endpoint cannot answer in its place.
+#[async_trait]
+pub trait Certificates: Send + Sync {
+    /// `pem` is a chain and its key, which no backup may contain. The node shows it to new clients from now on, also after a
+    /// restart, and open sessions stay. After an error, call it with another certificate: the same one may count as loaded.
+    async fn install(&self, node: &Node, pem: &Secret) -> Result<()>;
 }
 
 /// AssertionQueries of a user's own about the data of a running node, served or isolated.
@@ -89,7 +97,7 @@ pub trait Held: Send {
 #[async_trait]
 pub trait AccountKeeper: Send + Sync {
     /// The user and database a new cluster of that name gets.
-    fn credentials_for(&self, cluster: &ClusterName, password: mainstay_model::Secret) -> Credentials;
+    fn credentials_for(&self, cluster: &ClusterName, password: Secret) -> Credentials;
     /// Makes the plan's accounts exist with these passwords and privileges, on a running primary
     /// (and on replicas for engines that do not replicate accounts). Existing sessions stay.
     async fn ensure(&self, node: &Node) -> Result<()>;

@@ -27,7 +27,7 @@ use crate::{
     workload::Workload,
 };
 pub use crate::{
-    abilities::{ANSWER_BYTES, AccountKeeper, AssertionQueries, Consistency, Extensions, Held, Incremental, NOT_THERE},
+    abilities::{ANSWER_BYTES, AccountKeeper, AssertionQueries, Certificates, Consistency, Extensions, Held, Incremental, NOT_THERE},
     backups::{Backups, Restore, Seeds, StoppedBackups},
     failover::{Failover, LogTaken, WritesStopped},
     info::{Chunking, Clients, Info, WireProtocol},
@@ -68,6 +68,7 @@ pub struct Abilities<'a> {
     pub failover: Option<&'a dyn Failover>,
     pub backups: Option<&'a dyn Backups>,
     pub accounts: Option<&'a dyn AccountKeeper>,
+    pub certificates: Option<&'a dyn Certificates>,
     pub incremental: Option<&'a dyn Incremental>,
     pub consistency: Option<&'a dyn Consistency>,
     pub assertion_queries: Option<&'a dyn AssertionQueries>,

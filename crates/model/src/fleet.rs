@@ -7,6 +7,11 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
+/// A further name in every certificate whose key an engine holds. Mainstay itself trusts no server that has it.
+pub const NODE_MARK: &str = "node.mainstay.invalid";
+/// The common name in the certificates of hosts, and in no others.
+pub const HOST_COMMON_NAME: &str = "Mainstay host";
+
 /// Where agents are called.
 pub const AGENT_PORT: u16 = 8421;
 /// Where gateways take connections for the nodes of their host.

@@ -117,6 +117,7 @@ pub fn since(verb: &str) -> u32 {
         HoldLog::NAME | InstallEtcd::NAME | ResumeLog::NAME | SetWatch::NAME | TakeOwnUser::NAME => 2,
         ListPrepared::NAME | ReplicasData::NAME | TrySettings::NAME => 3,
         ListConnections::NAME => 4,
+        SetNodeCertificate::NAME => 4,
         verb if [builds::NAMES, inspect::NAMES, shards::NAMES, users::NAMES].iter().any(|names| names.contains(&verb)) => 2,
         verb if disk::NAMES.contains(&verb) => 3,
         _ => 1,

@@ -11,6 +11,7 @@ use mainstay_drivers::runtime::{InstanceId, InstanceSpec, InstanceState, Signal,
 use mainstay_gateway::Identity;
 use mainstay_model::{
     Error, ErrorCode, Result, build,
+    fleet::HOST_COMMON_NAME,
     leader::{ETCD_PEER_PORT, ETCD_PORT},
 };
 use std::{
@@ -90,6 +91,8 @@ impl Agent {
             args.extend([format!("--{side}cert-file={chain}"), format!("--{side}key-file={key}"), format!("--{side}trusted-ca-file={ca}")]);
             args.push(format!("--{side}client-cert-auth"));
         }
+        // Engines hold certificates of the same CA for the addresses of hosts. This also applies to the members that it calls.
+        args.push(format!("--peer-cert-allowed-cn={HOST_COMMON_NAME}"));
         args.extend(revoked.iter().flat_map(|file| ["client", "peer"].map(|side| format!("--{side}-crl-file={}", file.display()))));
         let fixed = "--auto-compaction-mode=periodic --auto-compaction-retention=10m --pre-vote --logger=zap --log-level=error";
         args.extend(fixed.split(' ').map(String::from));

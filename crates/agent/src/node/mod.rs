@@ -1,6 +1,7 @@
 //! Nodes: create, start, stop, probe and promote them.
 
 mod attached;
+mod certificate;
 pub mod consoles;
 mod disk_use;
 pub mod extensions;

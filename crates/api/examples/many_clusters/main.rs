@@ -57,6 +57,9 @@ impl Network for Sockets {
     fn sign(&self, _: &Host, _: &str) -> Result<(String, Time)> {
         Err(Error::internal("no certificate ends"))
     }
+    fn sign_node(&self, _: &[String]) -> Result<(mainstay_model::Secret, Time)> {
+        Err(Error::internal("no node has a certificate"))
+    }
 }
 
 async fn add_hosts(app: &App, count: usize) -> Result<Vec<Host>> {

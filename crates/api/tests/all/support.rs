@@ -38,6 +38,7 @@ fn facts() -> EngineFacts {
         chunking: Chunking::ContentDefined,
         url_scheme: "ledger".into(),
         tls_url: "ledgers://{}".into(),
+        has_node_certificates: false,
         login_note: None,
         multi_host_options: None,
         position_unit: Default::default(),

@@ -35,6 +35,8 @@ pub trait Network: Send + Sync {
     fn fingerprint(&self) -> Result<String>;
     /// The host's certificate with that of the CA, and when it ends.
     fn sign(&self, host: &Host, public_key: &str) -> Result<(String, Time)>;
+    /// A node's certificate for these names, with that of the CA and its key, and when it ends.
+    fn sign_node(&self, names: &[String]) -> Result<(Secret, Time)>;
 }
 
 /// A host that joined, and what it answered last.

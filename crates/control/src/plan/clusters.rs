@@ -1,5 +1,6 @@
 //! Decisions about clusters: their life, settings, versions, databases and users.
 
+pub mod certificates;
 pub mod collations;
 pub mod migration;
 pub mod plans_file;

@@ -1,5 +1,6 @@
 //! Background tasks for clusters: their life, settings, versions, databases and users.
 
+pub mod certificates;
 pub mod keep_running;
 pub mod maintenance;
 pub mod plan_limits;

@@ -89,6 +89,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("damage", Duration::from_secs(5), |app| async move { backups::damage::all(&app).await });
     tasks.every("limits", Duration::from_secs(10), |app| async move { clusters::plan_limits::all(&app).await });
     tasks.every(backups::archive_wal::NAME, Duration::from_secs(10), |app| async move { backups::archive_wal::all(&app).await });
+    tasks.every("node_certificates", Duration::from_secs(10), |app| async move { clusters::certificates::all(&app).await });
     tasks.every("slots", Duration::from_secs(10), |app| async move { clusters::slots::all(&app).await });
     tasks.every("replication_rights", Duration::from_secs(60), |app| async move { clusters::replication_rights::all(&app).await });
     tasks.every("maintenance", Duration::from_secs(15), |app| async move { clusters::maintenance::all(&app).await });

@@ -176,8 +176,8 @@ fn isolated_lines(node: &Node) -> Vec<Line> {
     lines
 }
 
-/// Clients from MariaDB 11.4 on want TLS and prove a certificate of the server's own with their password. A server
-/// without one makes a large key at each start, for seconds.
+/// A self-signed certificate, for a node that has none of Mainstay's CA. A server without any makes a large key at each
+/// start, for seconds.
 pub(super) async fn ensure_certificate(node: &Node) -> Result<()> {
     let path = certificate(node);
     if node.exposure == Exposure::Isolated || files::is_file(&path) {

@@ -46,7 +46,7 @@ pub(super) struct Dialect {
     /// Privileges to read the binary log of a source, and to replay it.
     pub to_read_log: &'static [&'static str],
     pub to_replay_log: &'static str,
-    /// A password is accepted only over TLS, for which the server makes its own certificate.
+    /// A password is accepted only over TLS.
     pub needs_tls: bool,
     pub has_galera: bool,
     /// One database can be read-only; otherwise only the whole server.

@@ -78,6 +78,7 @@ impl Engine for MariaDb {
             failover: Some(self),
             backups: Some(self),
             accounts: Some(self),
+            certificates: Some(self),
             consistency: Some(self),
             assertion_queries: Some(self),
             wal_archive: Some(self),

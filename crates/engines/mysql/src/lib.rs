@@ -13,6 +13,7 @@ mod assertion_queries;
 mod binlog;
 mod browse;
 mod capture;
+mod certificate;
 mod collations;
 mod config;
 mod connect;

@@ -4,7 +4,10 @@
 
 use super::identity::{self, Role};
 use crate::system::files::{private_parent, write_atomically};
-use mainstay_model::{Error, ErrorCode, Result, Time};
+use mainstay_model::{
+    Error, ErrorCode, Result, Secret, Time,
+    fleet::{HOST_COMMON_NAME, NODE_MARK},
+};
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, pem::PemObject};
 use sha2::{Digest, Sha256};
@@ -17,6 +20,7 @@ use std::{
 
 const CA_DAYS: i64 = 3650;
 const HOST_DAYS: i64 = 90;
+const NODE_DAYS: i64 = 90;
 /// An uncompressed point of P-256.
 const PUBLIC_KEY_BYTES: usize = 65;
 
@@ -92,12 +96,26 @@ impl Authority {
         let key = PublicKey(key.ok_or_else(|| Error::invalid("public_key", "the host's public key is not readable"))?);
         let names: Vec<String> = roles.iter().map(|role| role.name()).chain([address.to_string()]).chain(shared.to_vec()).collect();
         let mut params = CertificateParams::new(names).map_err(Error::internal)?;
-        params.distinguished_name.push(DnType::CommonName, "Mainstay host");
+        params.distinguished_name.push(DnType::CommonName, HOST_COMMON_NAME);
         params.serial_number = Some(identity::serial_number(&key.0));
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
         let until = hold(&mut params, HOST_DAYS, now);
         Ok((params.signed_by(&key, &self.issuer).map_err(Error::internal)?.pem() + &self.pem, until))
+    }
+
+    /// For an engine that speaks TLS itself: a certificate for these host names and addresses, that of the CA and a new key, as
+    /// one PEM text, and when it ends. Clients of MariaDB that have no CA file accept only a chain that ends in a self-signed one.
+    pub fn sign_node(&self, names: &[String], now: Time) -> Result<(Secret, Time)> {
+        let key = KeyPair::generate().map_err(Error::internal)?;
+        let marked: Vec<String> = names.iter().cloned().chain([NODE_MARK.to_string()]).collect();
+        let mut params = CertificateParams::new(marked).map_err(Error::internal)?;
+        params.distinguished_name.push(DnType::CommonName, "Mainstay node");
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        params.use_authority_key_identifier_extension = true;
+        let until = hold(&mut params, NODE_DAYS, now);
+        let certificate = params.signed_by(&key, &self.issuer).map_err(Error::internal)?.pem();
+        Ok((Secret::new(format!("{certificate}{}\n{}", self.pem.trim_end(), key.serialize_pem())), until))
     }
 
     /// A new key and a certificate for it, for a server with these host names and addresses.
@@ -162,6 +180,28 @@ fn hold(params: &mut CertificateParams, days: i64, now: Time) -> Time {
 mod tests {
     use super::*;
     use std::fs;
+
+    #[test]
+    fn the_certificate_of_a_node_is_no_other_identity() {
+        let dir = tempfile::tempdir().unwrap();
+        let now = Time::from_micros(1_795_000_000_000_000);
+        let authority = Authority::open(dir.path(), now).unwrap();
+        let (pem, _) = authority.sign_node(&["10.0.0.5".into(), "db.example".into()], now).unwrap();
+        let chain: Vec<_> = CertificateDer::pem_slice_iter(pem.reveal().as_bytes()).flatten().collect();
+        assert_eq!(&chain[1], authority.certificate());
+
+        let own = rustls::server::ParsedCertificate::try_from(&chain[0]).unwrap();
+        let has = |name: &str| rustls::client::verify_server_name(&own, &rustls::pki_types::ServerName::try_from(name).unwrap()).is_ok();
+        assert!(has("10.0.0.5") && has("db.example") && has(NODE_MARK));
+        assert!(!has("localhost") && !has("127.0.0.1") && !has(&Role::ControlPlane.name()));
+
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(authority.certificate().clone()).unwrap();
+        let clients = rustls::server::WebPkiClientVerifier::builder_with_provider(roots.into(), identity::provider()).build().unwrap();
+        let at = rustls::pki_types::UnixTime::since_unix_epoch(Duration::from_micros(now.micros().unsigned_abs()));
+        let refusal = clients.verify_client_cert(&chain[0], &[], at).err().unwrap();
+        assert!(format!("{refusal:?}").contains("InvalidPurpose"), "{refusal:?}");
+    }
 
     #[test]
     fn a_lost_key_is_not_replaced_silently() {

@@ -12,7 +12,7 @@ use mainstay_control::{
 use mainstay_drivers::progress::Progress;
 use mainstay_gateway::{Authority, Identity, Peer, Role};
 use mainstay_model::{
-    Error, ErrorCode, HostId, Result, Time,
+    Error, ErrorCode, HostId, Result, Secret, Time,
     fleet::{AGENT_PORT, Host},
 };
 use mainstay_rpc::{
@@ -72,6 +72,14 @@ impl Network for Hosts {
             &self.1,
             up::now(),
         )
+    }
+
+    /// Clients reach an endpoint that listens on all addresses at the one that this machine has towards others.
+    fn sign_node(&self, names: &[String]) -> Result<(Secret, Time)> {
+        let is_everywhere = names.iter().any(|name| name.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()));
+        let outward = is_everywhere.then(tls::outward).flatten().map(|address| address.to_string());
+        let all: Vec<String> = names.iter().cloned().chain(outward).collect();
+        self.authority()?.sign_node(&all, up::now())
     }
 }
 

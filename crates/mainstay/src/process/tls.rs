@@ -127,7 +127,7 @@ fn names(config: &Config, host_name: &str) -> Vec<String> {
 }
 
 /// The address this machine has towards others. Nothing is sent.
-fn outward() -> Option<IpAddr> {
+pub(super) fn outward() -> Option<IpAddr> {
     let socket = UdpSocket::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))).ok()?;
     socket.connect(SocketAddr::from((Ipv4Addr::new(192, 0, 2, 1), 9))).ok()?;
     socket.local_addr().ok().map(|a| a.ip())

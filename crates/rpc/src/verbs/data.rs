@@ -198,6 +198,9 @@ pub struct EngineFacts {
     /// As the engine has it; empty where an older agent does not say.
     #[serde(default)]
     pub tls_url: String,
+    /// Whether its nodes speak TLS with clients themselves, and so need certificates.
+    #[serde(default)]
+    pub has_node_certificates: bool,
     #[serde(default)]
     pub login_note: Option<String>,
     /// What follows a URL with several hosts, if the engine's clients accept one.

@@ -3,7 +3,7 @@
 use super::{Disk, Done, Measured, NodeUsageReply, Verb};
 use mainstay_drivers::engine::{Configured, NodePlan, Upstream};
 use mainstay_model::{
-    HostId, NodeId,
+    HostId, NodeId, Secret,
     backup::UnloggedTable,
     node::{Observed, Position},
 };
@@ -52,6 +52,8 @@ verbs! {
     LeaveNode { primary: NodePlan, leaving: Upstream } -> Done where on primary.id;
     /// Settings of the plan take effect, by reload where that is enough.
     ConfigureNode { plan: NodePlan } -> Configured where on plan.id;
+    /// The node shows this chain to new clients, without a restart. `pem` has its key too.
+    SetNodeCertificate { node: NodeId, pem: Secret } -> Done where on node;
     /// The plan's accounts exist with today's passwords.
     EnsureAccounts { plan: NodePlan } -> Done where on plan.id;
     /// The node's own port is closed to clients, also to those that do not come through the endpoint. Undone by

@@ -222,4 +222,8 @@ impl Network for OneAgent {
     fn sign(&self, _: &Host, _: &str) -> Result<(String, Time)> {
         Ok((String::new(), crate::now().plus_days(90)))
     }
+
+    fn sign_node(&self, _: &[String]) -> Result<(Secret, Time)> {
+        Ok((Secret::new(""), crate::now().plus_days(90)))
+    }
 }

@@ -12,7 +12,7 @@ use crate::{
     },
     plan::nodes::slot_map,
     state::{
-        clusters::{routes, topology::Topology},
+        clusters::{certificates, routes, topology::Topology},
         hosts::{self, tunnels},
         monitoring::probe,
     },
@@ -110,10 +110,11 @@ pub(crate) async fn record(tx: &mut Tx, s: &State) -> Result<()> {
 pub(crate) async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     addresses::node_endpoints(cx, cluster).await?;
     tunnels::connect(&cx.world, cluster).await?;
-    for plan in Topology::load(&cx.world, cluster).await?.plans()? {
+    let topology = Topology::load(&cx.world, cluster).await?;
+    for plan in topology.plans()? {
         act(cx, PrepareNode { plan }).await?;
     }
-    Ok(())
+    certificates::install(&cx.world, &topology.cluster, &topology.nodes).await
 }
 
 async fn start_primary(cx: &Cx<App>, s: &State) -> Result<()> {

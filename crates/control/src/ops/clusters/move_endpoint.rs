@@ -4,7 +4,7 @@
 use crate::{
     App,
     ops::clusters::addresses::{self, Placing},
-    state::clusters::{routes, topology::Topology},
+    state::clusters::{certificates, routes, topology::Topology},
 };
 use mainstay_model::{
     ClusterId, Error, Result,
@@ -57,7 +57,9 @@ impl Operation for MoveEndpoint {
             Effect::FindPorts => s.placing.find_ports(cx).await,
             Effect::Apply => {
                 addresses::node_endpoints(cx, &s.cluster).await?;
-                routes::lead_as_wanted(cx, &Topology::load(&cx.world, &s.cluster).await?).await
+                let topology = Topology::load(&cx.world, &s.cluster).await?;
+                certificates::install(&cx.world, &topology.cluster, &topology.nodes).await?;
+                routes::lead_as_wanted(cx, &topology).await
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::{
         nodes::cold_start,
     },
     state::{
-        clusters::{routes, topology::Topology},
+        clusters::{certificates, routes, topology::Topology},
         hosts::{self, engines, tunnels},
         monitoring::probe,
         nodes::shards,
@@ -154,7 +154,8 @@ async fn prepare(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
     tunnels::connect(&cx.world, &s.cluster).await?;
-    act(cx, PrepareNode { plan }).await.map(drop)
+    act(cx, PrepareNode { plan }).await?;
+    certificates::install(&cx.world, &topology.cluster, std::slice::from_ref(topology.node(&s.node)?)).await
 }
 
 async fn unprepare(cx: &Cx<App>, s: &State) -> Result<()> {

@@ -84,6 +84,7 @@ impl Engine for MySql {
             failover: Some(self),
             backups: Some(self),
             accounts: Some(self),
+            certificates: Some(&MariaDb),
             consistency: Some(self),
             assertion_queries: Some(&MariaDb),
             wal_archive: Some(self),

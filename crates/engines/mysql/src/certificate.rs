@@ -1,0 +1,41 @@
+//! Gives a node the certificate that clients verify. It lies in `run`, so no backup and no new replica gets its key.
+
+use crate::{
+    MariaDb,
+    config::certificate,
+    connect::admin_if_running,
+    dialect::{Vendor, dialect},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Certificates, Node},
+    files::{self, unblocked},
+};
+use mainstay_engine_support::private_file;
+use mainstay_model::Secret;
+use std::path::Path;
+
+#[async_trait]
+impl Certificates for MariaDb {
+    async fn install(&self, node: &Node, pem: &Secret) -> Result<()> {
+        let path = certificate(node);
+        if has_content(&path, pem.reveal()).await {
+            return Ok(());
+        }
+        node.put_files(vec![private_file(path, pem.reveal())]).await?;
+        let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
+        // Neither gets into the binary log, where it would set a replica apart from its primary.
+        let reload = match dialect(node).vendor {
+            Vendor::MariaDb => "FLUSH NO_WRITE_TO_BINLOG SSL",
+            Vendor::MySql => "ALTER INSTANCE RELOAD TLS",
+        };
+        session.run("loading its certificate", reload).await
+    }
+}
+
+/// The engine can write the file, so one of another size is not read.
+async fn has_content(path: &Path, text: &str) -> bool {
+    let has_size = files::metadata(path).is_ok_and(|file| file.len() == text.len() as u64);
+    has_size && unblocked::read(path).await.is_ok_and(|bytes| bytes == text.as_bytes())
+}
