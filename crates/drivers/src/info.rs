@@ -29,8 +29,12 @@ pub struct Info {
     /// URL scheme of `cluster credentials`: `postgresql`, `redis`.
     pub url_scheme: &'static str,
     /// The URL of a client that speaks TLS and verifies the server by the CA certificate in `ca.pem`; `{}` stands for
-    /// what follows the scheme.
+    /// what follows the scheme. Where a URL cannot name a file, `{ca}` stands for the certificate as a JSON string.
     pub tls_url: &'static str,
+    /// A short URL that only encrypts, where `tls_url` contains the whole CA certificate.
+    pub unverified_tls_url: &'static str,
+    /// Whether clients cannot rely on a login in plain text, even where the cluster allows that.
+    pub needs_tls: bool,
     /// Extension of `backup download`, `tar.zst` for a data directory.
     pub download_extension: &'static str,
     /// What was and was not tested, in whole sentences, as long as no tests run its real server.
@@ -81,6 +85,8 @@ impl Info {
         chunking: Chunking::ContentDefined,
         url_scheme: "http",
         tls_url: "",
+        unverified_tls_url: "",
+        needs_tls: false,
         download_extension: "tar.zst",
         experimental: None,
         login_note: None,

@@ -192,6 +192,8 @@ fn facts(engine: &dyn Engine) -> EngineFacts {
         chunking: info.chunking,
         url_scheme: info.url_scheme.into(),
         tls_url: info.tls_url.into(),
+        unverified_tls_url: info.unverified_tls_url.into(),
+        needs_tls: info.needs_tls,
         has_node_certificates: engine.abilities().certificates.is_some(),
         login_note: info.login_note.map(Into::into),
         multi_host_options: info.multi_host_options.map(Into::into),

@@ -22,7 +22,7 @@ const UNKNOWN: &str = "unknown";
 
 pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
     let has_replica = v.nodes.len() > 1;
-    let endpoint = |a: &SocketAddress| dto::Endpoint { host: a.host.clone(), port: a.port, url: format!("{}://{a}", v.url_scheme) };
+    let endpoint = |a: &SocketAddress| dto::Endpoint { host: a.host.clone(), port: a.port, url: v.url_form.with(a) };
     let pooling = v.cluster.setup.pooling.as_ref().filter(|_| v.cluster.deleted_at.is_none());
     let pooling = pooling.map(|p| dto::Pooling {
         mode: p.mode,

@@ -38,6 +38,8 @@ fn facts() -> EngineFacts {
         chunking: Chunking::ContentDefined,
         url_scheme: "ledger".into(),
         tls_url: "ledgers://{}".into(),
+        unverified_tls_url: String::new(),
+        needs_tls: false,
         has_node_certificates: false,
         login_note: None,
         multi_host_options: None,

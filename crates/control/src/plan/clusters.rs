@@ -10,4 +10,5 @@ pub mod sizes;
 pub mod slots;
 pub mod status;
 pub mod topology;
+pub mod urls;
 pub mod version_notes;

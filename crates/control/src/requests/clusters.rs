@@ -29,7 +29,11 @@ use crate::{
     },
     plan::{
         backups::recoverability::{self, Drills, Kept, RECENT_DAYS, Recoverability},
-        clusters::{status, version_notes},
+        clusters::{
+            status,
+            urls::{UrlForm, UrlForms},
+            version_notes,
+        },
         monitoring::node_limits,
         nodes::leader::Outlook,
         storages::place,
@@ -65,7 +69,7 @@ pub struct ClusterView {
     pub status: ClusterStatus,
     pub status_reason: Option<String>,
     pub nodes: Vec<NodeView>,
-    pub url_scheme: String,
+    pub url_form: UrlForm,
     pub shared_address: mainstay_model::fleet::SharedAddress,
     pub recoverability: Recoverability,
     /// To which moments it can be restored.
@@ -216,7 +220,7 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     let cluster = shards::as_seen(app, cluster);
     let nodes: Vec<NodeView> = nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();
     let (status, status_reason) = status_of(app, &cluster, &nodes).await?;
-    let (url_scheme, votes) = shared.facts.get(&cluster.engine).map(|facts| (facts.url_scheme.clone(), facts.votes)).unwrap_or_default();
+    let facts = shared.facts.get(&cluster.engine);
     let log = pitr::view(app, &cluster).await?;
     let moment = log.window().map(|w| w.to);
     let recoverability = recoverability::recoverability(good.as_ref(), &recent, &drills, &shared.kept, moment);
@@ -227,7 +231,9 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     let closed = "on rented machines, the provider's firewall lets no client in until the cluster has an allow-list; see `cluster allow`";
     notes.extend((shared.has_machines && cluster.is_open_to_all()).then(|| closed.into()));
     notes.extend(app.limit_problems.get(&cluster.id));
+    notes.extend(clusters::certificates::problem(app, nodes.iter().map(|n| &n.node)));
     Ok(ClusterView {
+        url_form: UrlForms::new(&cluster, facts, None).usual,
         maintenance_at: version_notes::maintenance_at(&cluster, app.now()),
         shared_address: if cluster.setup.attached { Default::default() } else { app.options.shared_address.clone() },
         pooler_problem: crate::state::clusters::pooling::problem(app, &cluster.id),
@@ -237,8 +243,7 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
         status,
         status_reason,
         nodes,
-        url_scheme,
-        votes,
+        votes: facts.is_some_and(|facts| facts.votes),
         recoverability,
         log,
         retention_warnings: retention,

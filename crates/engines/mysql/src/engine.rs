@@ -2,7 +2,7 @@
 
 use crate::{
     MariaDb, binlog, collations, config, defaults,
-    dialect::{OTHER_PARAMETERS, WIRE},
+    dialect::{OTHER_PARAMETERS, TLS_URL, UNVERIFIED_TLS_URL, WIRE},
     discover, galera, login_file, parameters, probe, replicate, sizing, text_settings,
 };
 use async_trait::async_trait;
@@ -44,8 +44,8 @@ impl Engine for MariaDb {
             // A stream in which tables grow and move.
             chunking: Chunking::ContentDefined,
             url_scheme: "mysql",
-            // The server greets first, so the endpoint cannot answer in its place: clients speak TLS with the server itself.
-            tls_url: "",
+            tls_url: TLS_URL,
+            unverified_tls_url: UNVERIFIED_TLS_URL,
             download_extension: "xb",
             other_parameters: OTHER_PARAMETERS,
             series_numbers: 2,

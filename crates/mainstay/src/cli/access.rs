@@ -13,12 +13,16 @@ use mainstay_model::{AllowEntry, allow_list};
 use std::net::IpAddr;
 
 pub async fn credentials(s: &Session, name: &str) -> Outcome {
-    let found = s.get(routes::show_credentials(name)).await?;
-    s.show(&found)?;
-    if found.tls_url.is_some() && s.format() == Format::Table {
-        note("to use the URL with TLS, save the CA certificate: mainstay cluster ca-certificate > ca.pem");
-    }
+    show_credentials(s, &s.get(routes::show_credentials(name)).await?)?;
     Ok(Exit::Done)
+}
+
+pub fn show_credentials(s: &Session, found: &Credentials) -> Outcome<()> {
+    s.show(found)?;
+    if found.tls_url.is_some() && s.format() == Format::Table {
+        note("to verify TLS, save the CA certificate: mainstay cluster ca-certificate > ca.pem");
+    }
+    Ok(())
 }
 
 /// As it is, whatever the output form: it goes into a file.
@@ -99,7 +103,7 @@ fn same(kept: &str, typed: &str) -> bool {
 
 impl Show for Credentials {
     fn people(&self) -> String {
-        let tls_url = self.tls_url.iter().map(|url| ("url with TLS", url.clone()));
+        let tls_url = self.tls_url.iter().filter(|url| **url != self.url).map(|url| ("url with TLS", url.clone()));
         let rows = [
             ("user", self.user.clone()),
             ("password", self.password.clone()),

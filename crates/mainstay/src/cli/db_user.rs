@@ -64,7 +64,7 @@ async fn list(s: &Session, cluster: &str) -> Outcome<()> {
 }
 
 async fn credentials(s: &Session, one: &OneUser) -> Outcome<()> {
-    s.show(&s.get(routes::show_db_user_credentials(&one.cluster, &one.user)).await?)
+    super::access::show_credentials(s, &s.get(routes::show_db_user_credentials(&one.cluster, &one.user)).await?)
 }
 
 async fn create(s: &Session, Create { one, access, databases, keys, restart }: Create) -> Outcome<()> {

@@ -198,6 +198,12 @@ pub struct EngineFacts {
     /// As the engine has it; empty where an older agent does not say.
     #[serde(default)]
     pub tls_url: String,
+    /// As in [`mainstay_drivers::engine::Info`].
+    #[serde(default)]
+    pub unverified_tls_url: String,
+    /// As in [`mainstay_drivers::engine::Info`].
+    #[serde(default)]
+    pub needs_tls: bool,
     /// Whether its nodes speak TLS with clients themselves, and so need certificates.
     #[serde(default)]
     pub has_node_certificates: bool,

@@ -2,8 +2,12 @@
 
 use crate::{
     App,
+    plan::clusters::urls::{UrlForm, UrlForms, encoded},
     requests::clusters::impact,
-    state::{clusters::routes, hosts},
+    state::{
+        clusters::{certificates, routes},
+        hosts,
+    },
 };
 use mainstay_model::{
     Result,
@@ -46,39 +50,29 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
     }
     let facts = app.description().await?.facts;
     let facts = facts.get(&cluster.engine);
-    let scheme = facts.map(|f| f.url_scheme.clone()).unwrap_or_default();
+    let forms = UrlForms::new(cluster, facts, app.options.ca_certificate.as_deref());
     let c = &accounts.user;
     let path = c.database.as_ref().map(|d| format!("/{}", encoded(d))).unwrap_or_default();
-    let endpoint = app.options.shared_address.of(&cluster.read_write);
-    let rest = format!("{}:{}@{endpoint}{path}", encoded(&c.user), c.password.reveal());
-    let with_tls = facts.map(|f| f.tls_url.as_str()).filter(|form| !form.is_empty());
+    let login = format!("{}:{}", encoded(&c.user), c.password.reveal());
+    let url_at = |form: &UrlForm, address: String| form.with(format!("{login}@{address}{path}"));
+    let shared = &app.options.shared_address;
+    let endpoint = shared.of(&cluster.read_write);
+    let pooling = cluster.setup.pooling.as_ref().filter(|_| is_pooled);
     let offers_tls = impact::route(app, &cluster.id).await.is_some_and(|route| route.tls);
+    let offers_tls = offers_tls || facts.is_some_and(|f| f.has_node_certificates);
     let mut all: Vec<_> = hosts::all(app).await?.iter().map(|host| routes::address_on(&cluster.read_write, host)).collect();
     all.dedup();
     let named = all.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let options = facts.and_then(|f| f.multi_host_options.as_ref()).filter(|_| all.len() > 1);
+    let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
     Ok(Login {
-        all_hosts_url: options.map(|options| format!("{scheme}://{}:{}@{named}{path}{options}", encoded(&c.user), c.password.reveal())),
+        all_hosts_url: options.map(|options| url_at(&forms.usual.and(options), named)),
         addresses: if all.len() > 1 { all } else { vec![] },
-        url: format!("{scheme}://{rest}"),
-        pooled_url: cluster.setup.pooling.as_ref().filter(|_| is_pooled).map(|pooling| {
-            format!(
-                "{scheme}://{}:{}@{}{path}",
-                encoded(&c.user),
-                c.password.reveal(),
-                app.options.shared_address.of(&pooling.route.listen)
-            )
-        }),
-        tls_url: with_tls.filter(|_| offers_tls).map(|form| form.replacen("{}", &rest, 1)),
-        note: disabled.or_else(|| facts.and_then(|f| f.login_note.clone())),
+        url: url_at(&forms.usual, endpoint.to_string()),
+        pooled_url: pooling.map(|pooling| url_at(&forms.usual, shared.of(&pooling.route.listen).to_string())),
+        tls_url: forms.verified.as_ref().filter(|_| offers_tls).map(|form| url_at(form, endpoint.to_string())),
+        note: disabled.or_else(|| certificates::problem(app, &nodes)).or_else(|| facts.and_then(|f| f.login_note.clone())),
         endpoint,
         user: accounts.user,
     })
-}
-
-/// For a part of a URL.
-fn encoded(name: &str) -> String {
-    name.bytes()
-        .map(|b| if b.is_ascii_alphanumeric() || b"-._~".contains(&b) { char::from(b).into() } else { format!("%{b:02X}") })
-        .collect()
 }

@@ -57,6 +57,6 @@ fn sign(app: &App, names: &[String]) -> Result<NodeCertificate> {
 }
 
 /// Why one of these nodes did not take its certificate at the last attempt.
-pub(crate) fn problem(app: &App, nodes: &[Node]) -> Option<String> {
-    nodes.iter().find_map(|node| app.node_certificates.get(&node.id)?.err())
+pub(crate) fn problem<'a>(app: &App, nodes: impl IntoIterator<Item = &'a Node>) -> Option<String> {
+    nodes.into_iter().find_map(|node| app.node_certificates.get(&node.id)?.err())
 }

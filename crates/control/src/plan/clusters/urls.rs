@@ -1,0 +1,100 @@
+//! Which form the URLs of a cluster have: plain text only where that works.
+
+use mainstay_model::cluster::Cluster;
+use mainstay_rpc::verbs::EngineFacts;
+use serde_json::Value;
+use std::fmt::Display;
+
+const CA: &str = "{ca}";
+
+/// A URL in which `{}` stands for login, address and database.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UrlForm(String);
+
+impl UrlForm {
+    pub fn with(&self, rest: impl Display) -> String {
+        self.0.replacen("{}", &rest.to_string(), 1)
+    }
+
+    /// The same with further options, which begin with `?`.
+    pub fn and(&self, options: &str) -> UrlForm {
+        let options = if self.0.contains('?') { options.replacen('?', "&", 1) } else { options.into() };
+        UrlForm(format!("{}{options}", self.0))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UrlForms {
+    pub usual: UrlForm,
+    /// With TLS, and verified by the CA, if the engine has such a form.
+    pub verified: Option<UrlForm>,
+}
+
+impl UrlForms {
+    /// `facts` are `None` for an unknown engine. Without `ca`, no form contains the CA certificate.
+    pub fn new(cluster: &Cluster, facts: Option<&EngineFacts>, ca: Option<&str>) -> UrlForms {
+        let unknown = || UrlForms { usual: UrlForm("://{}".into()), verified: None };
+        facts.map_or_else(unknown, |facts| choose(facts, cluster.setup.require_tls, ca))
+    }
+}
+
+fn choose(facts: &EngineFacts, is_required: bool, ca: Option<&str>) -> UrlForms {
+    let plain = UrlForm(format!("{}://{{}}", facts.url_scheme));
+    let unverified = Some(UrlForm(facts.unverified_tls_url.clone())).filter(|form| !form.0.is_empty());
+    let verified = verified(&facts.tls_url, ca);
+    let with_tls = if is_required { verified.clone().or(unverified) } else { unverified.filter(|_| facts.needs_tls) };
+    UrlForms { usual: with_tls.unwrap_or(plain), verified }
+}
+
+fn verified(form: &str, ca: Option<&str>) -> Option<UrlForm> {
+    if form.contains(CA) {
+        let json = Value::from(ca?).to_string();
+        return Some(UrlForm(form.replace(CA, &encoded(&json))));
+    }
+    (!form.is_empty()).then(|| UrlForm(form.into()))
+}
+
+/// For a part of a URL.
+pub fn encoded(name: &str) -> String {
+    name.bytes()
+        .map(|b| if b.is_ascii_alphanumeric() || b"-._~".contains(&b) { char::from(b).into() } else { format!("%{b:02X}") })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn facts(tls_url: &str, unverified_tls_url: &str, needs_tls: bool) -> EngineFacts {
+        let facts = json!({
+            "chunking": "ContentDefined", "url_scheme": "db", "download_extension": "", "consistent": false,
+            "tls_url": tls_url, "unverified_tls_url": unverified_tls_url, "needs_tls": needs_tls,
+        });
+        serde_json::from_value(facts).unwrap()
+    }
+
+    #[test]
+    fn a_url_is_plain_only_where_that_works() {
+        let by_file = facts("dbs://{}", "", false);
+        let inline = facts("db://{}?ca={ca}", "db://{}?tls", false);
+        let needs_tls = facts("db://{}?ca={ca}", "db://{}?tls", true);
+        for (facts, is_required, ca, expected) in [
+            (&by_file, false, None, "db://h"),
+            (&by_file, true, None, "dbs://h"),
+            (&inline, false, Some("a"), "db://h"),
+            (&inline, true, Some("a+\n"), "db://h?ca=%22a%2B%5Cn%22"),
+            (&inline, true, None, "db://h?tls"),
+            (&needs_tls, false, Some("a"), "db://h?tls"),
+        ] {
+            assert_eq!(choose(facts, is_required, ca).usual.with("h"), expected);
+        }
+        assert_eq!(choose(&facts("", "", false), false, Some("a")).verified, None);
+    }
+
+    #[test]
+    fn options_are_joined() {
+        assert_eq!(UrlForm("db://{}".into()).and("?a=1&b=2").with("h"), "db://h?a=1&b=2");
+        assert_eq!(UrlForm("db://{}?tls".into()).and("?a=1&b=2").with("h"), "db://h?tls&a=1&b=2");
+    }
+}
