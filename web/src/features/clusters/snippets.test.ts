@@ -24,3 +24,19 @@ it('connects to ClickHouse, Kafka and Keycloak', () => {
   expect(of('kafka', 'java', { user: 'app' })).toContain('ScramLoginModule required username="app" password="a/b@c";');
   expect(of('keycloak', 'discovery', { port: 8080 })).toBe('http://127.64.0.4:8080/realms/master/.well-known/openid-configuration');
 });
+
+it.each(['postgres', 'redis', 'mysql', 'rabbitmq', 'opensearch', 'etcd', 'clickhouse', 'kafka', 'keycloak'])('leaves no snippet of %s in plain text', (family) => {
+  for (const sharded of [false, true]) {
+    for (const { label, text } of snippets({ name: family, client_family: family }, login, { sharded, tls: true })) {
+      if (label === 'Address') continue;
+      expect(text, label).toMatch(/ca\.pem|(rediss|amqps|https):\/\/|\?ssl=/);
+      expect(text, label).not.toMatch(/(redis|amqp|http):\/\/|PLAINTEXT/);
+    }
+  }
+});
+
+it('lets mysql2 compare a name with the certificate, which it cannot do for an address', () => {
+  const node = (host: string) => snippets({ name: 'mysql', client_family: 'mysql' }, { ...login, host }, { tls: true }).find((s) => s.kind === 'node')?.text;
+  expect(node('db.example')).toContain('verifyIdentity: true');
+  expect(node('10.0.0.5')).not.toContain('verifyIdentity');
+});

@@ -1,5 +1,5 @@
 import { useCallback, useState } from 'react';
-import { Anchor, Button, Group, SegmentedControl, Stack, Text } from '@mantine/core';
+import { Button, Checkbox, Group, SegmentedControl, Stack, Text } from '@mantine/core';
 import type { Cluster, Credentials } from '~/api/schema';
 import { isSharded } from '~/shared/lib/nodes';
 import { CopyField } from '~/shared/ui/CopyField';
@@ -10,6 +10,7 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { loadCredentials } from '../queries';
 import { isLocal, reachOf } from '../reach';
 import { guessed, HIDDEN, snippets, type Kind } from '../snippets';
+import { CaCertificateLink } from './CaCertificateLink';
 import { useDialog } from './dialogContext';
 import { Section } from './Section';
 import classes from './Overview.module.css';
@@ -46,10 +47,14 @@ function Reach({ project, cluster: c }: { project: string; cluster: Cluster }) {
 export function ConnectCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const [kind, setKind] = useState<Kind>('url');
   const [login, setLogin] = useState<Credentials>();
+  const [wantsTls, setWantsTls] = useState<boolean>();
   const open = useDialog();
   const { read_write: rw, read_only: ro, nodes = [] } = c.endpoints;
   const engine = useEngine(project, c);
-  const all = engine ? snippets(engine, login ?? guessed(engine, c.name, rw.host, rw.port), isSharded(c)) : [];
+  // MySQL accepts a password in plain text only while it remembers a login with TLS.
+  const needsTls = Boolean(c.require_tls) || c.engine === 'mysql';
+  const tls = needsTls || (wantsTls ?? !isLocal(rw.host));
+  const all = engine ? snippets(engine, login ?? guessed(engine, c.name, rw.host, rw.port), { sharded: isSharded(c), tls }) : [];
   const snippet = all.find((s) => s.kind === kind) ?? all[0];
   const load = useCallback(async () => {
     const found = await loadCredentials(project, c.name);
@@ -98,6 +103,15 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
           <SegmentedControl size="xs" aria-label="Connection method" data={all.map((s) => ({ value: s.kind, label: s.label }))} value={kind} onChange={(v) => setKind(v as Kind)} />
         </div>
         {snippet ? <CopyField value={snippet.text} what={`${snippet.label} snippet`} multiline={snippet.text.includes('\n')} /> : null}
+        <Group gap="md" justify="space-between">
+          <Checkbox label={needsTls ? 'Verified TLS (plain text does not work)' : 'Verified TLS'} checked={tls} disabled={needsTls} onChange={(event) => setWantsTls(event.currentTarget.checked)} />
+          <CaCertificateLink />
+        </Group>
+        {tls && engine?.client_family === 'mysql' && (kind === 'url' || kind === 'env') ? (
+          <Text size="xs" c="dimmed">
+            The URL contains the CA certificate, as mysql2 and Knex read it. Other clients need their own options for TLS.
+          </Text>
+        ) : null}
         {login?.all_hosts_url ? (
           <div>
             <div className={classes.endpoint}>
@@ -118,21 +132,6 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
           <div className={classes.endpoint}>
             <span>Pooled</span>
             <CopyField value={login.pooled_url} what="the pooled URL" />
-          </div>
-        ) : null}
-        {login?.tls_url ? (
-          <div>
-            <div className={classes.endpoint}>
-              <span>With TLS</span>
-              <CopyField value={login.tls_url} what="the URL with TLS" />
-            </div>
-            <Text size="xs" c="dimmed">
-              Needs the{' '}
-              <Anchor size="xs" href="/api/v1/ca-certificate" download="ca.pem">
-                CA certificate
-              </Anchor>{' '}
-              as ca.pem.
-            </Text>
           </div>
         ) : null}
         {snippet?.text.includes(HIDDEN) ? (

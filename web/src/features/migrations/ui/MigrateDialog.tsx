@@ -28,7 +28,7 @@ export function MigrateDialog({ project, cluster, dump = false, onClose }: { pro
   if (operation !== begun) setBegun(operation);
   const check = useCheckMigration(project);
   const start = useStartMigration(project);
-  const named = !cluster.endpoints.read_write.url.startsWith('redis:');
+  const named = !/^rediss?:/.test(cluster.endpoints.read_write.url);
   // Without a source, the server loads the uploaded dump.
   const request = (d: Draft) => (isDump ? { cluster: cluster.name } : requestOf(cluster.name, d));
   const toDump = () => {

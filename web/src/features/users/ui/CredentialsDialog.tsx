@@ -1,6 +1,6 @@
 import { Button, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { useDialog } from '~/features/clusters';
+import { CaCertificateLink, useDialog } from '~/features/clusters';
 import { operationQuery } from '~/features/operations';
 import { asSentence } from '~/shared/lib/localTimes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -59,7 +59,7 @@ function Credentials({ project, cluster, user }: Place & { user: string }) {
     <Loaded query={query} things="the credentials">
       {(login) => (
         <>
-          {Object.entries({ URL: login.url, 'Pooled URL': login.pooled_url, 'URL with TLS': login.tls_url, 'URL with all hosts': login.all_hosts_url, Password: login.password }).map(([label, value]) =>
+          {Object.entries({ URL: login.url, 'Pooled URL': login.pooled_url, 'URL with TLS': login.tls_url === login.url ? undefined : login.tls_url, 'URL with all hosts': login.all_hosts_url, Password: login.password }).map(([label, value]) =>
             value ? (
               <div key={label}>
                 <Text size="sm" fw={500} mb={4}>
@@ -69,6 +69,8 @@ function Credentials({ project, cluster, user }: Place & { user: string }) {
               </div>
             ) : null,
           )}
+          {login.note ? <Sentence tone="idle">{asSentence(login.note)}</Sentence> : null}
+          {login.tls_url ? <CaCertificateLink /> : null}
           <Text size="xs" c="dimmed">
             You can show these credentials again later. Viewing them is logged.
           </Text>
