@@ -26,6 +26,7 @@ fetch() {
   debezium) debezium 3.3.2.Final ;;
   clickhouse) chdb 26.11.1 ;;
   cluster-clients) cluster_clients 8.2.1 6.2.0 ;;
+  app-clients) app_clients ;;
   released) released 23d561c ;;
   last-release) released 8d7ff56 ;;
   linters) python linter-requirements.txt ;;
@@ -102,6 +103,15 @@ cluster_clients() {
   finish "$work/clients"
 }
 
+# The libraries of the dashboard's snippets, and Knex.
+app_clients() {
+  begin opt/clients python3 npm
+  library psycopg==3.3.11 "$work/clients/python" psycopg-binary==3.3.11 typing-extensions==4.16.0 PyMySQL==1.2.4 redis==8.2.1 async-timeout==5.0.1
+  npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$work/clients" \
+    pg@8.23.1 pg-connection-string@2.14.1 mysql2@3.27.0 knex@3.3.0 redis@6.4.0
+  finish "$work/clients"
+}
+
 # Mainstay itself as it was released, without its dashboard. It needs a clone with that commit.
 released() {
   begin usr/lib/mainstay git cargo
@@ -124,9 +134,10 @@ begin() {
   rm -rf "$work"
 }
 
+# The Python package $1 into the directory $2, and any that follow.
 library() {
   python3 -m venv "$work/pip"
-  "$work/pip/bin/pip" install -q --disable-pip-version-check --no-deps --target "$2" "$1"
+  "$work/pip/bin/pip" install -q --disable-pip-version-check --no-deps --target "$2" "$1" "${@:3}"
 }
 
 finish() {

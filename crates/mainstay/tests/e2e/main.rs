@@ -39,6 +39,7 @@ mod main_job;
 mod many;
 mod migrations;
 mod minio;
+mod node_certificates;
 mod nodes;
 mod notices;
 mod object_lock;
