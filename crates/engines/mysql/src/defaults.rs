@@ -1,5 +1,5 @@
 //! What applications expect of a server, and the cluster's user cannot set up: named time zones, the right to see all
-//! sessions, and `MD5()` in MySQL.
+//! sessions and routines, read-only sessions for read-only users, and `MD5()` in MySQL.
 //!
 //! Each node gets them by itself, outside of the binary log, so replicas have no transaction of their own.
 
@@ -8,7 +8,7 @@ use crate::{
     connect::{Session, admin, literal},
     dialect::{Vendor, dialect},
     mysql::discover::plugins,
-    time_zones,
+    read_only_sessions, time_zones,
     tools::base_dir,
     zone_setting,
 };
@@ -44,6 +44,7 @@ async fn ensure(node: &Node) -> Result<()> {
     let mut session = admin(node).await?;
     session.run("leaving its binary log", "SET SESSION sql_log_bin = 0 /*M! , wsrep_on = OFF */").await?;
     if node.exposure == Exposure::Served {
+        read_only_sessions::ensure(node, &mut session).await?;
         set_up_monitoring(node, &mut session).await?;
     }
     time_zones::load(&mut session).await?;
@@ -62,6 +63,9 @@ async fn ensure(node: &Node) -> Result<()> {
     if node.exposure == Exposure::Served && dialect(node).vendor == Vendor::MySql {
         allow_xa_recover(node, &mut session).await?;
     }
+    if node.exposure == Exposure::Served {
+        allow_reading_routines(node, &mut session).await?;
+    }
     Ok(())
 }
 
@@ -75,6 +79,24 @@ async fn allow_xa_recover(node: &Node, session: &mut Session) -> Result<()> {
     );
     if session.one(DOING, &lacking).await? == "1" {
         session.run(DOING, &format!("GRANT XA_RECOVER_ADMIN ON *.* TO {user}@'%'")).await?;
+    }
+    Ok(())
+}
+
+/// The cluster's user of an older cluster cannot dump the routines of other definers.
+async fn allow_reading_routines(node: &Node, session: &mut Session) -> Result<()> {
+    const DOING: &str = "allowing dumps of routines";
+    let user = literal(&node.plan.accounts.user.user);
+    let (right, granted) = match dialect(node).vendor {
+        Vendor::MariaDb => ("SELECT ON mysql.proc", "mysql.tables_priv g WHERE g.Db = 'mysql' AND g.Table_name = 'proc'"),
+        Vendor::MySql => ("SHOW_ROUTINE ON *.*", "mysql.global_grants g WHERE g.PRIV = 'SHOW_ROUTINE'"),
+    };
+    let lacking = format!(
+        "SELECT COUNT(*) FROM mysql.user u WHERE u.User = {user} AND u.Host = '%' AND NOT EXISTS
+            (SELECT 1 FROM {granted} AND g.User = {user} AND g.Host = '%')"
+    );
+    if session.one(DOING, &lacking).await? == "1" {
+        session.run(DOING, &format!("GRANT {right} TO {user}@'%'")).await?;
     }
     Ok(())
 }

@@ -44,6 +44,7 @@ mod observe;
 mod parameters;
 mod probe;
 mod prove;
+mod read_only_sessions;
 mod renamed;
 mod replicate;
 mod restore;
