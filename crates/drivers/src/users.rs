@@ -14,6 +14,12 @@ pub trait Users: Send + Sync {
     }
     /// An error unless the running primary can get this new user.
     async fn check_new(&self, node: &Node, user: &DbUser) -> Result<()>;
+    /// An error unless the running primary can change the user in place. Otherwise what changes besides, a sentence each.
+    async fn check_change(&self, node: &Node, before: &DbUser, after: &DbUser) -> Result<Vec<String>>;
+    /// The other login that the user needs to have two passwords. `None` if one login can have both.
+    async fn second_login(&self, _node: &Node, _name: &str) -> Result<Option<String>> {
+        Ok(None)
+    }
     /// An error if deleting the user would break something. Otherwise what changes besides, a sentence each.
     async fn check_removal(&self, _node: &Node, _name: &str) -> Result<Vec<String>> {
         Ok(vec![])
@@ -27,6 +33,8 @@ pub trait Users: Send + Sync {
     }
     /// On every node, running or not: what does not come with the data. Ends the sessions of a user that is disabled.
     async fn enforce(&self, node: &Node, name: &str) -> Result<()>;
+    /// On every node, running or not: ends the user's sessions, which may keep the rights that they began with.
+    async fn disconnect(&self, node: &Node, name: &str) -> Result<()>;
 }
 
 /// On the running primary.

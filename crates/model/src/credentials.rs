@@ -27,6 +27,11 @@ impl Accounts {
         self.users.iter().find(|account| account.user.name == name)
     }
 
+    /// Whether a user has this name, or logs in with it.
+    pub fn has_login(&self, name: &str) -> bool {
+        self.users.iter().any(|account| account.logins().contains(&name))
+    }
+
     /// `None` removes the user of that name.
     pub fn set(&mut self, name: &str, account: Option<Account>) {
         self.users.retain(|other| other.user.name != name);

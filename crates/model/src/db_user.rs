@@ -2,6 +2,7 @@
 
 use crate::{Error, Result, Secret, Time, error::shown};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use utoipa::ToSchema;
 
 /// The most users of a cluster. Every request to a node carries all of them.
@@ -9,6 +10,9 @@ pub const MAX_USERS: usize = 200;
 /// The most databases, and the most key patterns, that one user is limited to.
 const MAX_SCOPES: usize = 50;
 const MAX_NAME_BYTES: usize = 255;
+const MAX_CONNECTION_LIMIT: u32 = 100_000;
+const MAX_STATEMENT_TIMEOUT_MS: u32 = 86_400_000;
+const MAX_OVERLAP_SECONDS: u32 = 30 * 86_400;
 
 /// What a database user may do: `read-only` (read all data), `read-write` (also change rows or keys), `owner` (also create and drop
 /// tables) or `replication` (read all data, and follow its changes).
@@ -50,9 +54,39 @@ pub struct DbUser {
     /// When the user was created.
     #[schema(value_type = String, format = DateTime)]
     pub created_at: Time,
+    /// The most connections that the user may have to each node. `null` means no limit.
+    #[serde(default)]
+    pub connection_limit: Option<u32>,
+    /// Statements that run longer than this many milliseconds are cancelled. `null` if no timeout was ever set, 0 if it was removed.
+    #[serde(default)]
+    pub statement_timeout_ms: Option<u32>,
+    /// The name that clients log in with, if a rotation with an overlap has changed it. `null` means `name`.
+    #[serde(default)]
+    pub login: Option<String>,
+    /// When the password from before the last rotation ends. `null` if the user has only one password. A time in the past means that
+    /// Mainstay has not been able to remove the old password yet.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub old_password_until: Option<Time>,
 }
 
 impl DbUser {
+    /// An enabled user without limits.
+    pub fn new(name: String, access: DbAccess, created_at: Time) -> DbUser {
+        DbUser {
+            name,
+            access,
+            databases: vec![],
+            keys: vec![],
+            disabled: false,
+            created_at,
+            connection_limit: None,
+            statement_timeout_ms: None,
+            login: None,
+            old_password_until: None,
+        }
+    }
+
     /// The rules that hold for every engine.
     pub fn check(&self) -> Result<()> {
         check_name("name", &self.name)?;
@@ -64,7 +98,40 @@ impl DbUser {
                 return Err(Error::invalid(field, format!("a replication user can read all data, and cannot be limited to some {field}")));
             }
         }
+        if self.connection_limit > Some(MAX_CONNECTION_LIMIT) {
+            return Err(Error::invalid("connection_limit", format!("the connection limit can be at most {MAX_CONNECTION_LIMIT}")));
+        }
+        if self.statement_timeout_ms > Some(MAX_STATEMENT_TIMEOUT_MS) {
+            return Err(Error::invalid("statement_timeout_ms", "the statement timeout can be at most one day"));
+        }
         self.databases.iter().try_for_each(|name| check_name("databases", name))
+    }
+
+    /// `None` keeps a limit as it is, and 0 removes it. A removed timeout stays as 0: engines then reset it in restored data too, but
+    /// keep a timeout that was only ever set with SQL.
+    pub fn with_limits(mut self, connection_limit: Option<u32>, statement_timeout_ms: Option<u32>) -> DbUser {
+        self.connection_limit = connection_limit.or(self.connection_limit).filter(|limit| *limit > 0);
+        let had_timeout = self.statement_timeout_ms.is_some();
+        self.statement_timeout_ms = statement_timeout_ms.or(self.statement_timeout_ms).filter(|timeout| *timeout > 0 || had_timeout);
+        self
+    }
+
+    pub fn has_limits(&self) -> bool {
+        self.connection_limit.is_some() || self.has_statement_timeout()
+    }
+
+    pub fn has_statement_timeout(&self) -> bool {
+        self.statement_timeout_ms > Some(0)
+    }
+
+    pub fn has_same_rights(&self, other: &DbUser) -> bool {
+        let same = |a: &[String], b: &[String]| BTreeSet::from_iter(a) == BTreeSet::from_iter(b);
+        self.access == other.access && same(&self.databases, &other.databases) && same(&self.keys, &other.keys)
+    }
+
+    /// The name that the current password belongs to.
+    pub fn login_name(&self) -> &str {
+        self.login.as_deref().unwrap_or(&self.name)
     }
 
     /// Whether it may follow the changes of the data.
@@ -91,6 +158,59 @@ pub fn check_name(field: &str, name: &str) -> Result<()> {
 pub struct Account {
     pub user: DbUser,
     pub password: Secret,
+    /// It works until the user's `old_password_until`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_password: Option<Secret>,
+    /// For engines with one password a login: the user's other login, from its first overlap on. The old password belongs to the one
+    /// of the two logins that is not the current one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub second_login: Option<String>,
+}
+
+impl Account {
+    /// The user has one login and one password, whatever it had in another cluster or at an earlier time.
+    pub fn new(user: DbUser, password: Secret) -> Account {
+        let user = DbUser { login: None, old_password_until: None, ..user };
+        Account { user, password, old_password: None, second_login: None }
+    }
+
+    /// The password of now becomes the old one. With a `second_login`, the new password goes to the login that is not in use.
+    pub fn with_overlap(self, password: Secret, until: Time, second_login: Option<String>) -> Account {
+        let login = second_login.clone().filter(|_| self.user.login.is_none());
+        let user = DbUser { login, old_password_until: Some(until), ..self.user };
+        Account { user, password, old_password: Some(self.password), second_login }
+    }
+
+    pub fn without_old_password(mut self) -> Account {
+        self.old_password = None;
+        self.user.old_password_until = None;
+        self
+    }
+
+    /// The user's name, and its second login if it has one.
+    pub fn logins(&self) -> Vec<&str> {
+        std::iter::once(self.user.name.as_str()).chain(self.second_login.as_deref()).collect()
+    }
+
+    /// For engines with one password a login. `None` for a login that is not in use.
+    pub fn password_of(&self, login: &str) -> Option<&Secret> {
+        if login == self.user.login_name() {
+            return Some(&self.password);
+        }
+        self.old_password.as_ref().filter(|_| self.logins().contains(&login))
+    }
+
+    /// Whether it has more than access rights and one password.
+    pub fn has_options(&self) -> bool {
+        self.user.has_limits() || self.old_password.is_some() || self.second_login.is_some()
+    }
+}
+
+pub fn check_overlap(seconds: u32) -> Result<()> {
+    if (1..=MAX_OVERLAP_SECONDS).contains(&seconds) {
+        return Ok(());
+    }
+    Err(Error::invalid("overlap_seconds", "the overlap must be between 1 second and 30 days"))
 }
 
 /// A database of a cluster.
@@ -141,5 +261,40 @@ mod tests {
         for name in ["", ".", "..", " a", "a ", "a\nb", "a\0", "/a.*", &"x".repeat(256)] {
             assert!(check_name("name", name).is_err(), "{name:?}");
         }
+    }
+
+    fn web() -> DbUser {
+        DbUser::new("web".into(), DbAccess::ReadWrite, Time(0))
+    }
+
+    #[test]
+    fn two_logins_take_turns() {
+        let passwords = |account: &Account| ["web", "web_alt"].map(|login| account.password_of(login).map(|p| p.reveal().to_string()));
+        let rotate = |account: Account, password: &str| account.with_overlap(Secret::new(password), Time(9), Some("web_alt".into()));
+        let first = rotate(Account::new(web(), Secret::new("a")), "b");
+        assert_eq!(first.user.login_name(), "web_alt");
+        assert_eq!(passwords(&first), [Some("a".into()), Some("b".into())]);
+        let ended = first.without_old_password();
+        assert_eq!(passwords(&ended), [None, Some("b".into())]);
+        let second = rotate(ended, "c");
+        assert_eq!(second.user.login_name(), "web");
+        assert_eq!(passwords(&second), [Some("c".into()), Some("b".into())]);
+        assert_eq!(Account::new(second.user, Secret::new("d")).user, web());
+    }
+
+    #[test]
+    fn zero_removes_a_limit() {
+        let limits = |user: DbUser| (user.connection_limit, user.statement_timeout_ms);
+        let limited = web().with_limits(Some(5), Some(100));
+        assert_eq!(limits(web().with_limits(Some(0), Some(0))), (None, None));
+        assert_eq!(limits(limited.clone().with_limits(None, None)), (Some(5), Some(100)));
+        assert_eq!(limits(limited.with_limits(Some(0), Some(0))), (None, Some(0)));
+    }
+
+    #[test]
+    fn an_account_of_an_earlier_version_is_read() {
+        let stored = r#"{"password": "a", "user": {"name": "web", "access": "read-write", "databases": [], "keys": [],
+                         "disabled": false, "created_at": "1970-01-01T00:00:00Z"}}"#;
+        assert_eq!(serde_json::from_str::<Account>(stored).unwrap(), Account::new(web(), Secret::new("a")));
     }
 }

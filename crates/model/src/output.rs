@@ -198,7 +198,9 @@ pub fn stopped_applying(error: &str) -> String {
 #[serde(rename_all = "snake_case")]
 pub enum DbUserChange {
     Create,
+    Set,
     Rotate,
+    EndOverlap,
     Disable,
     Enable,
     Delete,

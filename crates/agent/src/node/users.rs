@@ -13,8 +13,8 @@ use mainstay_model::{
     db_user::{Database, ReplicationSlot},
 };
 use mainstay_rpc::verbs::{
-    ApplyUser, CheckDatabase, CheckUser, CheckUserRemoval, Done, EnforceUser, KeepSlots, ListDatabases, ListSlots, RemoveSlot, SetDatabase,
-    SyncedSlots, UpdateReplicationRights,
+    ApplyUser, CheckDatabase, CheckUser, CheckUserChange, CheckUserRemoval, DisconnectUser, Done, EnforceUser, KeepSlots, ListDatabases,
+    ListSlots, NameSecondLogin, RemoveSlot, SetDatabase, SyncedSlots, UpdateReplicationRights,
 };
 
 impl Agent {
@@ -34,6 +34,14 @@ impl Agent {
         self.users(&plan)?.check_new(&self.running_node(&plan).await?, &user).await.map(|()| Done {})
     }
 
+    pub(crate) async fn check_user_change(&self, CheckUserChange { plan, before, after }: CheckUserChange, _: &Act) -> Result<Vec<String>> {
+        self.users(&plan)?.check_change(&self.running_node(&plan).await?, &before, &after).await
+    }
+
+    pub(crate) async fn name_second_login(&self, NameSecondLogin { plan, name }: NameSecondLogin, _: &Act) -> Result<Option<String>> {
+        self.users(&plan)?.second_login(&self.running_node(&plan).await?, &name).await
+    }
+
     pub(crate) async fn check_user_removal(&self, CheckUserRemoval { plan, name }: CheckUserRemoval, _: &Act) -> Result<Vec<String>> {
         self.users(&plan)?.check_removal(&self.running_node(&plan).await?, &name).await
     }
@@ -46,6 +54,11 @@ impl Agent {
     pub(crate) async fn enforce_user(&self, EnforceUser { plan, name }: EnforceUser, act: &Act) -> Result<Done> {
         let _held = self.enter(&plan, act, Entry::Known).await?;
         self.users(&plan)?.enforce(&self.complete(&plan).await?, &name).await.map(|()| Done {})
+    }
+
+    pub(crate) async fn disconnect_user(&self, DisconnectUser { plan, name }: DisconnectUser, act: &Act) -> Result<Done> {
+        let _held = self.enter(&plan, act, Entry::Known).await?;
+        self.users(&plan)?.disconnect(&self.complete(&plan).await?, &name).await.map(|()| Done {})
     }
 
     /// The lock keeps the node from becoming a replica meanwhile.

@@ -204,8 +204,12 @@ macro_rules! with_routes { ($callback:ident) => { $callback! {
             "Create a database user", ADMIN dry guarded => create;
         show_db_user_credentials(id, user) -> reply<Credentials>: Get "/clusters/{id}/users/{user}/credentials",
             "Show credentials of a database user", ADMIN audited => show_credentials;
-        rotate_db_user(id, user) -> operation(DbUserSet): Post "/clusters/{id}/users/{user}/rotate",
+        set_db_user(id, user) with PatchDbUser -> operation(DbUserSet): Patch "/clusters/{id}/users/{user}",
+            "Change the access or limits of a database user", ADMIN dry guarded => set;
+        rotate_db_user(id, user) with RotateDbUser -> operation(DbUserSet): Post "/clusters/{id}/users/{user}/rotate",
             "Change the password of a database user", ADMIN dry guarded => rotate;
+        end_db_user_overlap(id, user) -> operation(DbUserSet): Post "/clusters/{id}/users/{user}/end-overlap",
+            "End the old password of a database user now", ADMIN dry guarded => end_overlap;
         disable_db_user(id, user) -> operation(DbUserSet): Post "/clusters/{id}/users/{user}/disable",
             "Disable a database user", ADMIN dry guarded => disable;
         enable_db_user(id, user) -> operation(DbUserSet): Post "/clusters/{id}/users/{user}/enable",

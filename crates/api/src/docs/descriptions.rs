@@ -11,6 +11,8 @@ const ROWS: &[(&str, &str)] = &[
     ("cutOverMigration", "The source database becomes read-only. After the cutover, applications must connect to the cluster."),
     ("uploadDump", "The dump is deleted when its migration ends."),
     ("createDbUser", "When the operation has succeeded, the user's `credentials` have the password and the connection URL."),
+    ("setDbUser", "A change of access, databases or keys closes the user's connections. Limits apply to new connections."),
+    ("rotateDbUser", "In PostgreSQL, a rotation with an overlap also changes the name to log in with. The user's `credentials` have it."),
     ("deleteDbUser", "In PostgreSQL, the cluster's user becomes the owner of the user's tables."),
     (
         "deleteDatabase",

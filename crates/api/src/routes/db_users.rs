@@ -20,7 +20,7 @@ use mainstay_control::{
     ops::clusters::set_db_user::{self, Change, SetDbUser},
     requests::clusters::{self, db_users},
 };
-use mainstay_model::{cluster::Cluster, error::shown};
+use mainstay_model::{amount::write_duration, cluster::Cluster, error::shown};
 
 type Named = Path<(String, String)>;
 
@@ -33,17 +33,42 @@ pub async fn show_credentials(State(s): State<Shared>, Extension(c): Extension<C
     Ok(Json(super::clusters::shown_credentials(login)).into_response())
 }
 
-pub async fn create(on: OnCluster, Body(dto::CreateDbUser { name, access, databases, keys }): Body<dto::CreateDbUser>) -> Answer {
+pub async fn create(on: OnCluster, Body(b): Body<dto::CreateDbUser>) -> Answer {
     let cluster = on.cluster().await?;
-    let user = dto::DbUser { name, access, databases, keys, disabled: false, created_at: on.shared.app.now() };
-    let state = db_users::plan_create(&on.shared.app, &cluster, user).await?;
-    let is_first = state.configure.as_ref().is_some_and(|configure| configure.settings != cluster.settings);
-    let notes = is_first.then(|| "the settings for replication are turned on; they take effect after a restart".into());
-    answer(&on, &cluster, (state, notes.into_iter().collect()), None).await
+    let user = dto::DbUser { databases: b.databases, keys: b.keys, ..dto::DbUser::new(b.name, b.access, on.shared.app.now()) };
+    let state = db_users::plan_create(&on.shared.app, &cluster, user.with_limits(b.connection_limit, b.statement_timeout_ms)).await?;
+    answer(&on, &cluster, (state, vec![]), None).await
 }
 
-pub async fn rotate(on: OnCluster, Path((_, name)): Named) -> Answer {
-    change(&on, &name, Change::Rotate, None).await
+pub async fn set(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::PatchDbUser>) -> Answer {
+    let cluster = on.cluster().await?;
+    let patch = move |mut user: dto::DbUser| {
+        user.access = b.access.unwrap_or(user.access);
+        user.databases = b.databases.unwrap_or(user.databases);
+        user.keys = b.keys.unwrap_or(user.keys);
+        user.with_limits(b.connection_limit, b.statement_timeout_ms)
+    };
+    answer(&on, &cluster, db_users::plan_set(&on.shared.app, &cluster, &name, patch).await?, None).await
+}
+
+/// The body may be `null`, as for every route without one.
+pub async fn rotate(on: OnCluster, Path((_, name)): Named, Body(b): Body<Option<dto::RotateDbUser>>) -> Answer {
+    let Some(seconds) = b.and_then(|b| b.overlap_seconds) else { return change(&on, &name, Change::Rotate, None).await };
+    let cluster = on.cluster().await?;
+    let state = db_users::plan_overlap(&on.shared.app, &cluster, &name, seconds).await?;
+    let notes = Vec::from_iter(state.overlap.as_ref().and_then(|overlap| overlap.second_login.as_ref()).map(|second| {
+        let next = if state.user.login.is_some() { &state.user.name } else { second };
+        let current = shown(state.user.login_name());
+        format!(
+            "the new password is for the login {}, not {current}: applications need both the new name and the new password",
+            shown(next)
+        )
+    }));
+    answer(&on, &cluster, (state, notes), None).await
+}
+
+pub async fn end_overlap(on: OnCluster, Path((_, name)): Named) -> Answer {
+    change(&on, &name, Change::EndOverlap, None).await
 }
 
 pub async fn disable(on: OnCluster, Path((_, name)): Named) -> Answer {
@@ -67,13 +92,29 @@ async fn answer(on: &OnCluster, cluster: &Cluster, (state, notes): (set_db_user:
     if !on.is_dry_run() {
         return accepted(&on.shared, &db_users::set(&on.shared.app, &on.caller.actor, cluster, &state, confirm).await?, None).await;
     }
-    let what = match state.change {
-        Change::Create => format!("is created with {} access", state.user.access.as_str()),
-        Change::Rotate => "gets a new password; open connections are kept".into(),
-        Change::Disable => "can no longer log in; open connections are closed".into(),
-        Change::Enable => "can log in again".into(),
-        Change::Delete => "is deleted; open connections are closed".into(),
-    };
-    let would = Would::of::<SetDbUser>(format!("user {} of {} {what}", shown(&state.user.name), cluster.name));
-    would.without(&state.idle_steps()).warning(notes).locking(cluster.id.as_str()).planned(&on.shared).await
+    let mut warnings = notes;
+    if state.configure.as_ref().is_some_and(|configure| configure.settings != cluster.settings) {
+        warnings.push("the settings for replication are turned on; they take effect after a restart".into());
+    }
+    let would = Would::of::<SetDbUser>(format!("user {} of {} {}", shown(&state.user.name), cluster.name, outcome(&state)));
+    would.without(&state.idle_steps()).warning(warnings).locking(cluster.id.as_str()).planned(&on.shared).await
+}
+
+/// What happens to the user, as the end of a sentence.
+fn outcome(state: &set_db_user::State) -> String {
+    let access = state.user.access.as_str();
+    match (state.change, &state.overlap) {
+        (Change::Create, _) => format!("is created with {access} access"),
+        (Change::Set, _) if state.disconnects => format!("gets new rights, with {access} access; open connections are closed"),
+        (Change::Set, _) => "keeps its rights; its limits apply to new connections".into(),
+        (Change::Rotate, None) => "gets a new password; open connections are kept".into(),
+        (Change::Rotate, Some(overlap)) => {
+            let time = write_duration(u64::from(overlap.seconds) * 1000);
+            format!("gets a new password; the old one works for {time} more, and open connections are kept")
+        }
+        (Change::EndOverlap, _) => "can log in with its current password only; open connections are kept".into(),
+        (Change::Disable, _) => "can no longer log in; open connections are closed".into(),
+        (Change::Enable, _) => "can log in again".into(),
+        (Change::Delete, _) => "is deleted; open connections are closed".into(),
+    }
 }

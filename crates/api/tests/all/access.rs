@@ -144,6 +144,7 @@ fn the_table_says_what_was_agreed() {
         (Need::Open, "showSsoOffer startSsoSignIn signInWithSso"),
         (Need::Known, "showSsoLink startSsoLink"),
         (Need::Administrator, "showSso setSso removeSso requireSso mapSsoGroup unmapSsoGroup listSsoAccounts"),
+        (Need::Role(Role::Admin), "setDbUser endDbUserOverlap"),
         (Need::Open, "signIn lookAtLink acceptLink"),
         (Need::Open, "setUpRequiredSecondFactor startCliLogin pollCliLogin"),
         (

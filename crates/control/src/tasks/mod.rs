@@ -92,6 +92,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("node_certificates", Duration::from_secs(10), |app| async move { clusters::certificates::all(&app).await });
     tasks.every("slots", Duration::from_secs(10), |app| async move { clusters::slots::all(&app).await });
     tasks.every("replication_rights", Duration::from_secs(60), |app| async move { clusters::replication_rights::all(&app).await });
+    tasks.with_state("old_passwords", Duration::from_secs(3), |app, attempts| Box::pin(clusters::old_passwords::all(app, attempts)));
     tasks.every("maintenance", Duration::from_secs(15), |app| async move { clusters::maintenance::all(&app).await });
     tasks.every("lock_newest", Duration::from_secs(15), |app| async move { backups::object_lock::newest(&app).await });
     tasks.every("unused_machines", Duration::from_secs(60), |app| async move { hosts::providers::unused_machines(&app).await });

@@ -28,10 +28,10 @@ pub struct User(pub Shop, pub Change);
 
 async fn set_user(app: &App, change: Change) -> Result<OperationId> {
     let shop = cluster(app, "shop").await?;
-    let created_at = shop.created_at;
-    let user = DbUser { name: NAME.into(), access: DbAccess::ReadOnly, databases: vec![], keys: vec![], disabled: false, created_at };
+    let user = DbUser::new(NAME.into(), DbAccess::ReadOnly, shop.created_at);
     let state = match change {
         Change::Create => db_users::plan_create(app, &shop, user).await?,
+        Change::Set => db_users::plan_set(app, &shop, NAME, |user| DbUser { access: DbAccess::Owner, ..user }).await?.0,
         _ => db_users::plan_change(app, &shop, NAME, change).await?.0,
     };
     db_users::set(app, &somebody(), &shop, &state, Some(NAME)).await
@@ -56,6 +56,9 @@ impl Story for User {
             return wrong(format!("the user is {account:?}"));
         }
         let Some(account) = account else { return Ok(()) };
+        if (account.user.access == DbAccess::Owner) != (self.1 == Change::Set && succeeded) {
+            return wrong(format!("the user is {account:?}"));
+        }
         for node in &shop.nodes {
             if !world.outside.engine(self.0.engine).log_in(&node.id, NAME, account.password.reveal())? {
                 return wrong(format!("the password that is shown does not open {}", node.name));

@@ -167,6 +167,7 @@ loops! {
     set_tls: settings::RequireTls(MEMO);
     db_user_create_in_data: db_users::User(LEDGERS, Change::Create);
     db_user_create_on_nodes: db_users::User(MEMOS, Change::Create);
+    db_user_set: db_users::User(LEDGER, Change::Set);
     db_user_rotate: db_users::User(MEMOS, Change::Rotate);
     db_user_delete: db_users::User(LEDGER, Change::Delete);
     database_create: db_users::Database(LEDGER, true);

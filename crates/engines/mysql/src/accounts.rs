@@ -7,6 +7,7 @@
 use crate::{
     MariaDb,
     connect::{Session, admin, ident, literal},
+    grants::Login,
     names::{ADMIN, REPLICATION, USER},
     role::{self, Role},
 };
@@ -15,7 +16,7 @@ use mainstay_drivers::{
     Result,
     engine::{AccountKeeper, Exposure, Node},
 };
-use mainstay_model::{ClusterName, Secret, credentials::Credentials};
+use mainstay_model::{ClusterName, Secret, credentials::Credentials, db_user::Account};
 use sha1::{Digest, Sha1};
 use std::{net::IpAddr, time::Duration};
 use tokio::time::sleep;
@@ -75,10 +76,29 @@ fn hashed(password: &Secret) -> String {
     format!("'*{}'", hex::encode_upper(Sha1::digest(Sha1::digest(password.reveal()))))
 }
 
-pub(super) fn account(name: &str, host: &str, password: &Secret, is_locked: bool) -> [String; 2] {
+/// The end of an `ALTER USER`. `limits` follow the limit on connections, of which 0 means none.
+pub(super) fn login_options(connections: u32, limits: &str, is_locked: bool) -> String {
+    let lock = if is_locked { "LOCK" } else { "UNLOCK" };
+    format!("REQUIRE NONE WITH MAX_USER_CONNECTIONS {connections}{limits} PASSWORD EXPIRE NEVER ACCOUNT {lock}")
+}
+
+/// The old password comes first. The server asks a client once more for the second one, so clients that have not changed yet log in
+/// exactly as before.
+pub(super) fn user_login(Account { user, password, old_password, .. }: &Account) -> Login {
+    let who = format!("{}@'%'", literal(&user.name));
+    let method = |password: &Secret| format!("mysql_native_password USING {}", hashed(password));
+    let methods = Vec::from_iter(old_password.iter().chain([password]).map(method)).join(" OR ");
+    let seconds = f64::from(user.statement_timeout_ms.unwrap_or(0)) / 1000.0;
+    let options = login_options(user.connection_limit.unwrap_or(0), &format!(" MAX_STATEMENT_TIME {seconds:.3}"), user.disabled);
+    Login {
+        create: format!("CREATE USER IF NOT EXISTS {who} ACCOUNT LOCK"),
+        set: vec![format!("ALTER USER {who} IDENTIFIED VIA {methods} {options}")],
+    }
+}
+
+fn account(name: &str, host: &str, password: &Secret) -> [String; 2] {
     let who = format!("{}@{}", literal(name), literal(host));
-    let open =
-        format!("REQUIRE NONE WITH MAX_USER_CONNECTIONS 0 PASSWORD EXPIRE NEVER ACCOUNT {}", if is_locked { "LOCK" } else { "UNLOCK" });
+    let open = login_options(0, "", false);
     [
         format!("CREATE USER IF NOT EXISTS {who} ACCOUNT LOCK"),
         format!("ALTER USER {who} IDENTIFIED VIA mysql_native_password USING {} {open}", hashed(password)),
@@ -87,7 +107,7 @@ pub(super) fn account(name: &str, host: &str, password: &Secret, is_locked: bool
 
 /// What makes the administrator able to log in, whatever was before.
 pub(super) fn administrator(node: &Node) -> Vec<String> {
-    let mut statements = account(ADMIN, "localhost", &node.plan.accounts.admin, false).to_vec();
+    let mut statements = account(ADMIN, "localhost", &node.plan.accounts.admin).to_vec();
     statements.push(format!("GRANT ALL PRIVILEGES ON *.* TO {}@localhost WITH GRANT OPTION", literal(ADMIN)));
     statements
 }
@@ -95,14 +115,16 @@ pub(super) fn administrator(node: &Node) -> Vec<String> {
 fn others(node: &Node) -> Vec<String> {
     let accounts = &node.plan.accounts;
     let (user, replication) = (literal(&accounts.user.user), literal(REPLICATION));
-    let mut statements = account(REPLICATION, "%", &accounts.replication, false).to_vec();
+    let mut statements = account(REPLICATION, "%", &accounts.replication).to_vec();
     statements.push(format!("GRANT {REPLICATION_RIGHTS} ON *.* TO {replication}@'%'"));
-    statements.extend(account(&accounts.user.user, "%", &accounts.user.password, false));
+    statements.extend(account(&accounts.user.user, "%", &accounts.user.password));
     // First what keeps it out.
     statements.push(format!("GRANT REFERENCES ON mysql.* TO {user}@'%'"));
     statements.push(format!("GRANT SELECT, EXECUTE, SHOW VIEW ON sys.* TO {user}@'%'"));
     statements.push(format!("GRANT ALL PRIVILEGES ON `%`.* TO {user}@'%'"));
     statements.push(format!("GRANT PROCESS ON *.* TO {user}@'%'"));
+    // For a dump with the routines of other definers.
+    statements.push(format!("GRANT SELECT ON mysql.proc TO {user}@'%'"));
     statements
 }
 
@@ -120,7 +142,7 @@ pub(super) fn first_statements(node: &Node) -> Vec<String> {
 async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
     session.run_all("setting up its accounts", &others(node)).await?;
     ensure_database(node, session).await?;
-    crate::grants::ensure_all(node, session, &|one| account(&one.user.name, "%", &one.password, one.user.disabled)).await?;
+    crate::grants::ensure_all(node, session, &user_login).await?;
     // Last: a failure before this leaves Mainstay's own login as it was.
     session.run_all("setting up its accounts", &administrator(node)).await
 }

@@ -16,24 +16,29 @@ use mainstay_model::{
 
 const SHIELDS: [(&str, &str); 3] = [("mysql", "REFERENCES"), ("sys", "REFERENCES"), ("performance_schema", "LOCK TABLES")];
 
-/// The statements that create an account and set its login, which differ between the vendors.
-pub(super) type Login<'a> = &'a (dyn Fn(&Account) -> [String; 2] + Sync);
+/// The statements for a user's account, which differ between the vendors.
+pub(super) struct Login {
+    /// Creates it locked, unless it exists.
+    pub create: String,
+    /// They set its passwords and limits, and unlock it unless the user is disabled.
+    pub set: Vec<String>,
+}
 
-pub(super) async fn ensure_all(node: &Node, session: &mut Session, login: Login<'_>) -> Result<()> {
+pub(super) async fn ensure_all(node: &Node, session: &mut Session, login: &(dyn Fn(&Account) -> Login + Sync)) -> Result<()> {
     for account in node.plan.accounts.users.iter().filter(|_| node.exposure == Exposure::Served) {
         ensure(node, session, &account.user, login(account)).await?;
     }
     Ok(())
 }
 
-pub(super) async fn ensure(node: &Node, session: &mut Session, user: &DbUser, [create, set_login]: [String; 2]) -> Result<()> {
+pub(super) async fn ensure(node: &Node, session: &mut Session, user: &DbUser, login: Login) -> Result<()> {
     let (doing, who) = (format!("setting up user {}", shown(&user.name)), format!("{}@'%'", literal(&user.name)));
     let log_rights = match dialect(node).vendor {
         Vendor::MariaDb => "REPLICATION SLAVE, BINLOG MONITOR",
         // Debezium locks the tables for its snapshot. In MariaDB that takes RELOAD, which can also delete the binary log.
         Vendor::MySql => "REPLICATION SLAVE, REPLICATION CLIENT, FLUSH_TABLES",
     };
-    session.run(&doing, &create).await?;
+    session.run(&doing, &login.create).await?;
     let mut statements = vec![];
     if has_other_rights(session, user).await? {
         statements.push(format!("REVOKE ALL PRIVILEGES, GRANT OPTION FROM {who}"));
@@ -47,7 +52,7 @@ pub(super) async fn ensure(node: &Node, session: &mut Session, user: &DbUser, [c
     };
     statements.extend(patterns(user).iter().map(|pattern| format!("GRANT {rights} ON {}.* TO {who}", ident(pattern))));
     statements.extend(user.replicates().then(|| format!("GRANT {log_rights} ON *.* TO {who}")));
-    statements.push(set_login);
+    statements.extend(login.set);
     session.run_all(&doing, &statements).await
 }
 

@@ -4,7 +4,7 @@ use crate::{
     MariaDb, accounts,
     connect::{admin, admin_if_running, literal},
     dialect::{Vendor, dialect},
-    grants, mysql,
+    grants, mysql, read_only_sessions,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -12,12 +12,8 @@ use mainstay_drivers::{
     engine::Node,
     users::{Databases, Users},
 };
-use mainstay_engine_support::users::{check_scope, is_mainstays, made_by_hand, reserved, too_long};
-use mainstay_model::{
-    Error, ErrorCode,
-    db_user::{Account, DbUser},
-    error::shown,
-};
+use mainstay_engine_support::users::{check_changed_scope, check_scope, is_mainstays, made_by_hand, reserved, too_long};
+use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::shown};
 
 /// Names of the server's own accounts, and what its list of sessions shows for threads of its own.
 const RESERVED: [&str; 7] = ["root", "mysql", "public", "mariadb.sys", "system user", "event_scheduler", "unauthenticated user"];
@@ -30,34 +26,25 @@ impl Users for MariaDb {
             return Err(reserved(name));
         }
         check_characters(name, 32)?;
+        check_limits(node, user)?;
         check_scope(user, &self.list(node).await?)?;
         let known = format!("SELECT COUNT(*) FROM mysql.user WHERE User = {}", literal(name));
         if admin(node).await?.one("looking for the user", &known).await? == "0" { Ok(()) } else { Err(made_by_hand(name)) }
     }
 
-    /// Views and routines stop working without their definer, and so do writes to a table with such a trigger.
-    async fn check_removal(&self, node: &Node, name: &str) -> Result<Vec<String>> {
-        let kinds = [
-            ("view", "VIEWS", "TABLE"),
-            ("routine", "ROUTINES", "ROUTINE"),
-            ("trigger", "TRIGGERS", "TRIGGER"),
-            ("event", "EVENTS", "EVENT"),
-        ];
-        let defined = kinds.map(|(kind, table, column)| {
-            let definer = literal(&format!("{name}@%"));
-            format!(
-                "SELECT CONCAT('{kind} ', {column}_SCHEMA, '.', {column}_NAME) FROM information_schema.{table} WHERE DEFINER = {definer}"
-            )
-        });
-        let mut session = admin(node).await?;
-        let mut objects = vec![];
-        for listing in defined {
-            objects.extend(session.rows("looking for what the user defined", &listing).await?.into_iter().flatten().flatten());
-        }
-        if objects.is_empty() {
+    async fn check_change(&self, node: &Node, before: &DbUser, after: &DbUser) -> Result<Vec<String>> {
+        check_limits(node, after)?;
+        check_changed_scope(before, after, &self.list(node).await?)?;
+        if before.has_same_rights(after) {
             return Ok(vec![]);
         }
-        let some = Vec::from_iter(objects.iter().take(5).map(|object| shown(object))).join(", ");
+        let warning = |some: String| format!("user {} is the definer of {some}, which will run with its new rights", shown(&after.name));
+        Ok(Vec::from_iter(defined_by(node, &after.name).await?.map(warning)))
+    }
+
+    /// Views and routines stop working without their definer, and so do writes to a table with such a trigger.
+    async fn check_removal(&self, node: &Node, name: &str) -> Result<Vec<String>> {
+        let Some(some) = defined_by(node, name).await? else { return Ok(vec![]) };
         let sentence = format!("user {} is the definer of {some}, which would stop working", shown(name));
         Err(Error::conflict(ErrorCode::UserInUse, sentence).with_hint("create them again as another user, or disable the user instead"))
     }
@@ -65,12 +52,12 @@ impl Users for MariaDb {
     async fn apply(&self, node: &Node, name: &str) -> Result<()> {
         let mut session = admin(node).await?;
         match node.plan.accounts.find(name) {
-            Some(Account { user, password }) => {
+            Some(account) => {
                 let login = match dialect(node).vendor {
-                    Vendor::MariaDb => accounts::account(name, "%", password, user.disabled),
-                    Vendor::MySql => mysql::accounts::account(node, name, "%", password, user.disabled),
+                    Vendor::MariaDb => accounts::user_login(account),
+                    Vendor::MySql => mysql::accounts::user_login(node, account),
                 };
-                grants::ensure(node, &mut session, user, login).await
+                grants::ensure(node, &mut session, &account.user, login).await
             }
             None => session.run("deleting the user", &format!("DROP USER IF EXISTS {}@'%'", literal(name))).await,
         }
@@ -81,11 +68,42 @@ impl Users for MariaDb {
     }
 
     async fn enforce(&self, node: &Node, name: &str) -> Result<()> {
+        let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
+        read_only_sessions::ensure(node, &mut session).await?;
         let is_admitted = node.plan.accounts.find(name).is_some_and(|account| !account.user.disabled);
-        let Some(mut session) = admin_if_running(node).await?.filter(|_| !is_admitted) else { return Ok(()) };
+        if is_admitted { Ok(()) } else { self.disconnect(node, name).await }
+    }
+
+    async fn disconnect(&self, node: &Node, name: &str) -> Result<()> {
+        let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
         let sessions = format!("SELECT ID FROM information_schema.PROCESSLIST WHERE CAST(USER AS BINARY) = {}", literal(name));
         session.end_sessions(&sessions).await.map(drop)
     }
+}
+
+/// Names some of the views, routines, triggers and events whose definer is the user. `None` if there are none.
+async fn defined_by(node: &Node, name: &str) -> Result<Option<String>> {
+    let kinds =
+        [("view", "VIEWS", "TABLE"), ("routine", "ROUTINES", "ROUTINE"), ("trigger", "TRIGGERS", "TRIGGER"), ("event", "EVENTS", "EVENT")];
+    let defined = kinds.map(|(kind, table, column)| {
+        let definer = literal(&format!("{name}@%"));
+        format!("SELECT CONCAT('{kind} ', {column}_SCHEMA, '.', {column}_NAME) FROM information_schema.{table} WHERE DEFINER = {definer}")
+    });
+    let mut session = admin(node).await?;
+    let mut objects = vec![];
+    for listing in defined {
+        objects.extend(session.rows("looking for what the user defined", &listing).await?.into_iter().flatten().flatten());
+    }
+    let some = Vec::from_iter(objects.iter().take(5).map(|object| shown(object))).join(", ");
+    Ok((!objects.is_empty()).then_some(some))
+}
+
+fn check_limits(node: &Node, user: &DbUser) -> Result<()> {
+    if user.has_statement_timeout() && dialect(node).vendor == Vendor::MySql {
+        let sentence = "MySQL has no statement timeout for one user; a client can use SET SESSION max_execution_time";
+        return Err(Error::invalid("statement_timeout_ms", sentence));
+    }
+    Ok(())
 }
 
 /// The server stores names in three bytes a character.

@@ -7,9 +7,8 @@ use crate::{
     cells::Cells,
     config::{RESERVED_SINCE, access_spec, pass_file_spec},
     connect::{Session, admin, ident, sql},
-    grants,
     login_role::{ensure_role, role_statement},
-    monitoring,
+    monitoring, user_logins,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -134,7 +133,7 @@ async fn ensure_all(session: &Session, node: &Node) -> Result<()> {
     if node.exposure == Exposure::Served {
         monitoring::ensure(session, node).await?;
         for account in &accounts.users {
-            grants::ensure(session, node, account).await?;
+            user_logins::ensure(session, node, account).await?;
         }
     }
     // Last: a failure before this leaves Mainstay's own login as it was.

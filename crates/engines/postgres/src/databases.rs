@@ -5,8 +5,8 @@ use crate::{
     accounts::{RESERVED_DATABASES, create_database},
     cells::Cells,
     connect::{admin, ident, sql},
-    grants,
     names::{self, Name},
+    user_logins,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::Databases};
@@ -40,7 +40,7 @@ impl Databases for Postgres {
         }
         // They had a database of this name before.
         for account in node.plan.accounts.users.iter().filter(|account| account.user.databases.iter().any(|own| own == name)) {
-            grants::ensure(&session, node, account).await?;
+            user_logins::ensure(&session, node, account).await?;
         }
         Ok(())
     }

@@ -18,8 +18,10 @@ const WRITES: &str = "pg_write_all_data";
 
 /// Lines of `pg_hba.conf`, for before the one that admits all others. In quotes, no name is a keyword, a group or a file.
 pub(super) fn access_rules(node: &Node) -> String {
-    let rules = |Account { user, .. }: &Account| {
-        let (name, databases) = (ident(&user.name), user.databases.iter().map(|name| ident(name)).collect::<Vec<_>>().join(","));
+    let rules = |account: &Account| {
+        let user = &account.user;
+        let name = account.logins().into_iter().map(ident).collect::<Vec<_>>().join(",");
+        let databases = user.databases.iter().map(|name| ident(name)).collect::<Vec<_>>().join(",");
         match (user.disabled, databases.is_empty()) {
             (true, _) => format!("host all {name} all reject\n"),
             (false, false) => format!("host {databases} {name} all scram-sha-256\nhost all {name} all reject\n"),
@@ -34,7 +36,7 @@ fn owns_all(user: &DbUser) -> bool {
     user.access == DbAccess::Owner && user.databases.is_empty()
 }
 
-pub(super) async fn ensure(session: &Session, node: &Node, Account { user, password }: &Account) -> Result<()> {
+pub(super) async fn ensure(session: &Session, node: &Node, Account { user, password, .. }: &Account) -> Result<()> {
     let no = |is_allowed: bool| if is_allowed { "" } else { "NO" };
     // A consumer takes its snapshot with SELECT, which silently skips the rows that a policy hides.
     let rights =

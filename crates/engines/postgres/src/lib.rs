@@ -65,6 +65,8 @@ mod trouble;
 mod unlogged;
 mod upgrade;
 mod upkeep;
+mod user_changes;
+mod user_logins;
 mod users;
 mod views;
 mod wal_archive;

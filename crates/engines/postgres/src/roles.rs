@@ -89,6 +89,6 @@ pub(super) async fn lost_by_upgrade(node: &Node, to: &Node) -> Result<Vec<String
         )
     };
     let names: Vec<&[u8]> = first_column(&rows)?;
-    let roles = names.into_iter().map(|name| Name::new(name).to_string()).filter(|role| node.plan.accounts.find(role).is_none());
+    let roles = names.into_iter().map(|name| Name::new(name).to_string()).filter(|role| !node.plan.accounts.has_login(role));
     Ok(roles.map(|role| warning(shown(&role))).collect())
 }

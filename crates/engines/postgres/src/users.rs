@@ -5,7 +5,7 @@ use crate::{
     accounts::reload_rules,
     config::access_spec,
     connect::{Session, admin, admin_in, databases, ident, sql},
-    grants, names, slots,
+    grants, names, slots, user_changes, user_logins,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -15,7 +15,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{
     unless_stopped,
-    users::{check_scope, is_mainstays, made_by_hand, reserved},
+    users::{check_changed_scope, check_scope, is_mainstays, made_by_hand, reserved},
 };
 use mainstay_model::{db_user::DbUser, error::shown, text::count};
 
@@ -34,6 +34,19 @@ impl Users for Postgres {
         }
     }
 
+    async fn check_change(&self, node: &Node, before: &DbUser, after: &DbUser) -> Result<Vec<String>> {
+        check_changed_scope(before, after, &Databases::list(self, node).await?)?;
+        let session = admin(node).await?;
+        if !after.replicates() && is_last_replicating(&session, node, &after.name).await? {
+            user_changes::check_no_slots(&after.name, &Slots::list(self, node).await?)?;
+        }
+        Ok(Vec::from_iter(user_changes::ownership_note(node, before, after)))
+    }
+
+    async fn second_login(&self, node: &Node, name: &str) -> Result<Option<String>> {
+        user_logins::name_second(&admin(node).await?, node, name).await.map(Some)
+    }
+
     async fn check_removal(&self, node: &Node, name: &str) -> Result<Vec<String>> {
         const OWNED: &str =
             "SELECT count(*) FROM pg_shdepend d JOIN pg_roles r ON r.oid = d.refobjid WHERE d.deptype = 'o' AND r.rolname = $1";
@@ -44,14 +57,20 @@ impl Users for Postgres {
         if is_last_replicating(&session, node, name).await? {
             notes.extend(Slots::list(self, node).await?.iter().map(|slot| format!("the replication slot {} is deleted", slot.name)));
         }
+        notes.extend(user_changes::lost_policies(&session, node, name).await?);
         Ok(notes)
     }
 
     async fn apply(&self, node: &Node, name: &str) -> Result<()> {
         let session = admin(node).await?;
         match node.plan.accounts.find(name) {
-            Some(account) => grants::ensure(&session, node, account).await,
-            None => remove(&session, node, name).await,
+            Some(account) => user_logins::ensure(&session, node, account).await,
+            None => {
+                if let Some(second) = user_logins::existing_second(&session, node, name).await? {
+                    remove(&session, node, &second).await?;
+                }
+                remove(&session, node, name).await
+            }
         }
     }
 
@@ -61,12 +80,22 @@ impl Users for Postgres {
 
     async fn enforce(&self, node: &Node, name: &str) -> Result<()> {
         node.put_files(vec![access_spec(node, true)]).await?;
-        let Some(session) = unless_stopped(node, admin(node).await).await? else { return Ok(()) };
+        if unless_stopped(node, admin(node).await).await?.is_none() {
+            return Ok(());
+        }
         reload_rules(node).await?;
         match node.plan.accounts.find(name) {
-            Some(account) if account.user.disabled => end_sessions(&session, name).await,
+            Some(account) if account.user.disabled => self.disconnect(node, name).await,
             _ => Ok(()),
         }
+    }
+
+    async fn disconnect(&self, node: &Node, name: &str) -> Result<()> {
+        let Some(session) = unless_stopped(node, admin(node).await).await? else { return Ok(()) };
+        for login in node.plan.accounts.find(name).map(|account| account.logins()).unwrap_or_default() {
+            end_sessions(&session, login).await?;
+        }
+        Ok(())
     }
 }
 

@@ -41,8 +41,9 @@ pub(super) fn users(node: &Node) -> Vec<(&str, String)> {
         (ADMIN, &accounts.admin, ADMIN_RIGHTS),
         (REPLICATION, &accounts.replication, REPLICATION_RIGHTS),
     ];
-    let others = accounts.users.iter().map(|Account { user, password }| {
-        (user.name.as_str(), format!("{} {} {}{routing}", if user.disabled { "off" } else { "on" }, hashed(password), rights(user)))
+    let others = accounts.users.iter().map(|Account { user, password, old_password, .. }| {
+        let passwords = Vec::from_iter(std::iter::once(password).chain(old_password).map(hashed)).join(" ");
+        (user.name.as_str(), format!("{} {passwords} {}{routing}", if user.disabled { "off" } else { "on" }, rights(user)))
     });
     own.map(|(name, password, rights)| (name, format!("on {} {rights}", hashed(password)))).into_iter().chain(others).collect()
 }

@@ -26,6 +26,15 @@ impl Users for RedisFamily {
             let sentence = format!("a {} user cannot be limited to databases; limit it to key patterns instead", self.flavour.title);
             return Err(Error::invalid("databases", sentence));
         }
+        if user.connection_limit.is_some() {
+            let sentence =
+                format!("{} has no connection limit for one user; the setting maxclients limits all clients together", self.flavour.title);
+            return Err(Error::invalid("connection_limit", sentence));
+        }
+        if user.has_statement_timeout() {
+            let sentence = format!("{} cannot cancel a running command, so its users have no statement timeout", self.flavour.title);
+            return Err(Error::invalid("statement_timeout_ms", sentence));
+        }
         match user.keys.iter().find(|pattern| !is_one_word(pattern)) {
             Some(pattern) => {
                 let sentence =
@@ -34,6 +43,10 @@ impl Users for RedisFamily {
             }
             None => Ok(()),
         }
+    }
+
+    async fn check_change(&self, node: &Node, _before: &DbUser, after: &DbUser) -> Result<Vec<String>> {
+        self.check_new(node, after).await.map(|()| vec![])
     }
 
     async fn apply(&self, _node: &Node, _name: &str) -> Result<()> {
@@ -47,10 +60,13 @@ impl Users for RedisFamily {
         tell(&mut session, node).await?;
         match node.plan.accounts.find(name) {
             None => session.ask("deleting the user", cmd("ACL").arg("DELUSER").arg(name)).await,
-            Some(account) if account.user.disabled => {
-                session.ask("ending the user's sessions", cmd("CLIENT").arg("KILL").arg("USER").arg(name)).await
-            }
+            Some(account) if account.user.disabled => self.disconnect(node, name).await,
             Some(_) => Ok(()),
         }
+    }
+
+    async fn disconnect(&self, node: &Node, name: &str) -> Result<()> {
+        let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
+        session.ask("ending the user's sessions", cmd("CLIENT").arg("KILL").arg("USER").arg(name)).await
     }
 }

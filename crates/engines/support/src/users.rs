@@ -26,6 +26,13 @@ pub fn made_by_hand(name: &str) -> Error {
     Error::conflict(ErrorCode::UserTaken, sentence).with_field("name")
 }
 
+/// [`check_scope`] for a change. A database that the user was limited to before may have been deleted since.
+pub fn check_changed_scope(before: &DbUser, after: &DbUser, all: &[Database]) -> Result<()> {
+    let mut added = after.clone();
+    added.databases.retain(|name| !before.databases.contains(name));
+    check_scope(&added, all)
+}
+
 /// For engines with databases and without keys.
 pub fn check_scope(user: &DbUser, all: &[Database]) -> Result<()> {
     if !user.keys.is_empty() {

@@ -2,10 +2,11 @@
 
 use super::node::Of;
 use clap::{
-    Args, Subcommand,
+    ArgGroup, Args, Subcommand,
     builder::{PossibleValuesParser, TypedValueParser},
 };
 use mainstay_api_types::DbAccess;
+use mainstay_model::amount;
 
 #[derive(Debug, Args)]
 pub struct Database {
@@ -67,6 +68,16 @@ Examples:
   mainstay db-user create shop billing --access owner --database billing
   mainstay db-user create cache web --access read-write --keys 'session:*'")]
     Create(Create),
+    /// Change the access or limits of a database user; its password and policies stay
+    #[command(after_help = "\
+What you do not name stays as it is. A change of access, databases or keys closes the user's connections. Limits apply
+to new connections.
+
+Examples:
+  mainstay db-user set shop analyst --access read-write
+  mainstay db-user set shop analyst --connection-limit 5 --statement-timeout 30s
+  mainstay db-user set shop billing --all-databases --connection-limit none")]
+    Set(Set),
     /// List the database users of a cluster
     #[command(after_help = "Example:\n  mainstay db-user list shop")]
     List(Of),
@@ -74,8 +85,17 @@ Examples:
     #[command(after_help = "Example:\n  mainstay db-user credentials shop analyst")]
     Credentials(OneUser),
     /// Generate a new password for a database user and show it; open connections are kept
-    #[command(after_help = "Example:\n  mainstay db-user rotate shop analyst")]
-    Rotate(OneUser),
+    #[command(after_help = "\
+In PostgreSQL, --overlap also changes the name to log in with: NAME and NAME_alt take turns. Give your applications
+both the user name and the password that are shown.
+
+Examples:
+  mainstay db-user rotate shop analyst
+  mainstay db-user rotate shop analyst --overlap 1h")]
+    Rotate(Rotate),
+    /// End the old password of a rotation with --overlap now; open connections are kept
+    #[command(after_help = "Example:\n  mainstay db-user end-overlap shop analyst")]
+    EndOverlap(OneUser),
     /// Refuse logins of a database user, and close its connections
     #[command(after_help = "Example:\n  mainstay db-user disable shop analyst")]
     Disable(OneUser),
@@ -108,9 +128,84 @@ pub struct Create {
     /// For Redis and Valkey: limit the user to keys and channels that match this pattern; may be repeated [default: all keys]
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     pub keys: Vec<String>,
+    #[command(flatten)]
+    pub limits: UserLimits,
     /// Restart the cluster if the user needs that to work
     #[arg(long)]
     pub restart: bool,
+}
+
+// 0 stands for none.
+#[derive(Debug, Args)]
+pub struct UserLimits {
+    /// For SQL engines: the most connections that the user may have to each node, or `none`
+    #[arg(long, value_name = "NUMBER", value_parser = connection_limit)]
+    pub connection_limit: Option<u32>,
+    /// For PostgreSQL and MariaDB: cancel statements that run longer than this, such as 30s or 500ms, or `none`
+    #[arg(long, value_name = "TIME", value_parser = statement_timeout)]
+    pub statement_timeout: Option<u32>,
+}
+
+const CHANGES: [&str; 7] = ["access", "databases", "all_databases", "keys", "all_keys", "connection_limit", "statement_timeout"];
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("change").args(CHANGES).required(true).multiple(true)))]
+pub struct Set {
+    #[command(flatten)]
+    pub one: OneUser,
+    /// What the user may do
+    #[arg(long, value_parser = PossibleValuesParser::new(DbAccess::ALL.map(DbAccess::as_str)).try_map(access))]
+    pub access: Option<DbAccess>,
+    /// Limit the user to this database, in place of those that it has; may be repeated
+    #[arg(long = "database", value_name = "NAME")]
+    pub databases: Vec<String>,
+    /// Let the user use all databases, including later ones
+    #[arg(long, conflicts_with = "databases")]
+    pub all_databases: bool,
+    /// For Redis and Valkey: limit the user to this pattern of keys and channels, in place of those that it has; may be repeated
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
+    pub keys: Vec<String>,
+    /// For Redis and Valkey: let the user use all keys and channels
+    #[arg(long, conflicts_with = "keys")]
+    pub all_keys: bool,
+    #[command(flatten)]
+    pub limits: UserLimits,
+    /// Restart the cluster if the user needs that to work
+    #[arg(long)]
+    pub restart: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct Rotate {
+    #[command(flatten)]
+    pub one: OneUser,
+    /// Let the old password work for this long, such as 1h, at most 30d [default: it ends at once]
+    #[arg(long, value_name = "TIME", value_parser = overlap_seconds)]
+    pub overlap: Option<u32>,
+}
+
+/// The number 0 is refused: it means no connections in PostgreSQL, and no limit in MySQL.
+fn connection_limit(text: &str) -> Result<u32, String> {
+    if text == "none" {
+        return Ok(0);
+    }
+    let limit = text.parse::<u32>().ok().filter(|limit| *limit > 0);
+    limit.ok_or_else(|| "expected a number from 1, or none; `db-user disable` refuses all connections".into())
+}
+
+/// In milliseconds. A number needs a unit: it means milliseconds in PostgreSQL, and seconds in MariaDB.
+fn statement_timeout(text: &str) -> Result<u32, String> {
+    if ["none", "0"].contains(&text) {
+        return Ok(0);
+    }
+    let milliseconds = amount::duration(text).filter(|_| text.contains(char::is_alphabetic));
+    milliseconds
+        .and_then(|ms| u32::try_from(ms).ok())
+        .ok_or_else(|| "expected a duration with a unit, such as 30s or 500ms, or none".into())
+}
+
+fn overlap_seconds(text: &str) -> Result<u32, String> {
+    u32::try_from(super::duration(text)?.as_secs()).map_err(|e| e.to_string())
 }
 
 fn access(name: String) -> Result<DbAccess, serde_json::Error> {

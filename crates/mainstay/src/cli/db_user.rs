@@ -1,12 +1,13 @@
 //! `mainstay database …`, `mainstay db-user …` and `mainstay cluster slots`
 
 use crate::{
-    args::db_user::{Create, DatabaseVerb, DeleteDatabase, OneDatabase, OneUser, Slots, UserVerb},
+    args::db_user::{Create, DatabaseVerb, DeleteDatabase, OneDatabase, OneUser, Rotate, Set, Slots, UserVerb},
     exit::{Exit, Outcome},
     output::{Row, bytes, local, note, or_dash, yes_no},
     session::Session,
 };
-use mainstay_api_types::{Confirm, CreateDatabase, CreateDbUser, Database, DbUser, ReplicationSlot, routes};
+use mainstay_api_types::{Confirm, CreateDatabase, CreateDbUser, Database, DbUser, PatchDbUser, ReplicationSlot, RotateDbUser, routes};
+use mainstay_model::{Time, amount::write_duration};
 
 pub async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
     let shown = match verb {
@@ -35,10 +36,12 @@ pub async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
 pub async fn user(s: &Session, verb: UserVerb) -> Outcome {
     match verb {
         UserVerb::Create(a) => create(s, a).await?,
+        UserVerb::Set(a) => set(s, a).await?,
         UserVerb::List(of) => list(s, &of.cluster).await?,
         UserVerb::Credentials(one) => credentials(s, &one).await?,
-        UserVerb::Rotate(one) if s.perform(routes::rotate_db_user(&one.cluster, &one.user)).await?.is_some() => {
-            credentials(s, &one).await?
+        UserVerb::Rotate(a) => rotate(s, a).await?,
+        UserVerb::EndOverlap(one) if s.perform(routes::end_db_user_overlap(&one.cluster, &one.user)).await?.is_some() => {
+            list(s, &one.cluster).await?
         }
         UserVerb::Disable(one) if s.perform(routes::disable_db_user(&one.cluster, &one.user)).await?.is_some() => {
             list(s, &one.cluster).await?
@@ -46,7 +49,7 @@ pub async fn user(s: &Session, verb: UserVerb) -> Outcome {
         UserVerb::Enable(one) if s.perform(routes::enable_db_user(&one.cluster, &one.user)).await?.is_some() => {
             list(s, &one.cluster).await?
         }
-        UserVerb::Rotate(_) | UserVerb::Disable(_) | UserVerb::Enable(_) => {}
+        UserVerb::EndOverlap(_) | UserVerb::Disable(_) | UserVerb::Enable(_) => {}
         UserVerb::Delete(one) => {
             let ask = routes::delete_db_user(&one.cluster, &one.user, &Confirm { confirm: Some(one.user.clone()) });
             s.confirm_warned(&ask, &one.user).await?;
@@ -67,8 +70,15 @@ async fn credentials(s: &Session, one: &OneUser) -> Outcome<()> {
     super::access::show_credentials(s, &s.get(routes::show_db_user_credentials(&one.cluster, &one.user)).await?)
 }
 
-async fn create(s: &Session, Create { one, access, databases, keys, restart }: Create) -> Outcome<()> {
-    let body = CreateDbUser { name: one.user.clone(), access, databases, keys };
+async fn create(s: &Session, Create { one, access, databases, keys, limits, restart }: Create) -> Outcome<()> {
+    let body = CreateDbUser {
+        name: one.user.clone(),
+        access,
+        databases,
+        keys,
+        connection_limit: limits.connection_limit,
+        statement_timeout_ms: limits.statement_timeout,
+    };
     let Some(done) = s.result(routes::create_db_user(&one.cluster, &body)).await? else { return Ok(()) };
     let needs_restart = done.restart_needed;
     if needs_restart && restart {
@@ -77,6 +87,40 @@ async fn create(s: &Session, Create { one, access, databases, keys, restart }: C
     credentials(s, &one).await?;
     if needs_restart && !restart {
         note(format!("replication works only after a restart: mainstay cluster restart {}", one.cluster));
+    }
+    Ok(())
+}
+
+async fn set(s: &Session, a: Set) -> Outcome<()> {
+    let body = PatchDbUser {
+        access: a.access,
+        databases: (a.all_databases || !a.databases.is_empty()).then_some(a.databases),
+        keys: (a.all_keys || !a.keys.is_empty()).then_some(a.keys),
+        connection_limit: a.limits.connection_limit,
+        statement_timeout_ms: a.limits.statement_timeout,
+    };
+    let cluster = &a.one.cluster;
+    let ask = routes::set_db_user(cluster, &a.one.user, &body);
+    s.warn(&ask).await?;
+    let Some(done) = s.result(ask).await? else { return Ok(()) };
+    if done.restart_needed && a.restart {
+        s.perform(routes::restart_cluster(cluster)).await?;
+    } else if done.restart_needed {
+        note(format!("replication works only after a restart: mainstay cluster restart {cluster}"));
+    }
+    list(s, cluster).await
+}
+
+async fn rotate(s: &Session, Rotate { one, overlap }: Rotate) -> Outcome<()> {
+    let ask = routes::rotate_db_user(&one.cluster, &one.user, &RotateDbUser { overlap_seconds: overlap });
+    if overlap.is_some() {
+        s.warn(&ask).await?;
+    }
+    let Some(_) = s.perform(ask).await? else { return Ok(()) };
+    credentials(s, &one).await?;
+    if let Some(seconds) = overlap {
+        let time = write_duration(u64::from(seconds) * 1000);
+        note(format!("the old password works for {time}; `mainstay db-user end-overlap` ends it earlier"));
     }
     Ok(())
 }
@@ -102,12 +146,28 @@ impl Row for Database {
 
 impl Row for DbUser {
     const NONE: &'static str = "no users besides the cluster's own; create one with `mainstay db-user create`";
-    const HEADER: &'static [&'static str] = &["user", "access", "limited to", "status", "created"];
+    const HEADER: &'static [&'static str] = &["user", "access", "limited to", "status", "created", "notes"];
     fn cells(&self) -> Vec<String> {
         let limits = Some([self.databases.as_slice(), &self.keys].concat().join(", ")).filter(|limits| !limits.is_empty());
         let status = if self.disabled { "disabled" } else { "enabled" };
-        vec![self.name.clone(), self.access.as_str().into(), or_dash(limits, String::from), status.into(), local(self.created_at)]
+        let notes = or_dash(user_notes(self, jiff::Timestamp::now().into()), String::from);
+        vec![self.name.clone(), self.access.as_str().into(), or_dash(limits, String::from), status.into(), local(self.created_at), notes]
     }
+}
+
+/// Its login, old password and limits, as far as it has such.
+fn user_notes(user: &DbUser, now: Time) -> Option<String> {
+    let old_password = |until: Time| match until > now {
+        true => format!("old password until {}", local(until)),
+        false => format!("old password not removed yet (due {})", local(until)),
+    };
+    let notes = [
+        user.login.as_ref().map(|login| format!("logs in as {login}")),
+        user.old_password_until.map(old_password),
+        user.connection_limit.map(|limit| format!("connection limit {limit}")),
+        user.statement_timeout_ms.filter(|ms| *ms > 0).map(|ms| format!("statement timeout {}", write_duration(ms.into()))),
+    ];
+    Some(Vec::from_iter(notes.into_iter().flatten()).join("; ")).filter(|notes| !notes.is_empty())
 }
 
 impl Row for ReplicationSlot {

@@ -11,12 +11,18 @@ use serde::{Deserialize, Serialize};
 verbs! {
     /// An error unless the running primary can get this new user.
     CheckUser { plan: NodePlan, user: DbUser } -> Done where on plan.id;
+    /// An error unless the running primary can change the user in place. Otherwise what changes besides.
+    CheckUserChange { plan: NodePlan, before: DbUser, after: DbUser } -> Vec<String> where on plan.id;
+    /// The other login that the user needs to have two passwords, if it needs one.
+    NameSecondLogin { plan: NodePlan, name: String } -> Option<String> where on plan.id;
     /// An error if deleting the user would break something. Otherwise what changes besides.
     CheckUserRemoval { plan: NodePlan, name: String } -> Vec<String> where on plan.id;
     /// The running primary has the user as the plan has it, or has none of that name.
     ApplyUser { plan: NodePlan, name: String } -> Done where on plan.id;
     /// The same for what each node has by itself, running or not.
     EnforceUser { plan: NodePlan, name: String } -> Done where on plan.id;
+    /// Ends the user's sessions on a node, running or not.
+    DisconnectUser { plan: NodePlan, name: String } -> Done where on plan.id;
     /// The replication users of the running primary get the rights that an earlier version of Mainstay did not grant.
     UpdateReplicationRights { plan: NodePlan } -> Done where on plan.id;
     ListDatabases { plan: NodePlan } -> Vec<Database> where on plan.id;

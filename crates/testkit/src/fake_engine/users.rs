@@ -36,6 +36,14 @@ impl Users for FakeEngine {
         Ok(())
     }
 
+    async fn check_change(&self, _node: &Node, _before: &DbUser, _after: &DbUser) -> Result<Vec<String>> {
+        Ok(vec![])
+    }
+
+    async fn disconnect(&self, _node: &Node, _name: &str) -> Result<()> {
+        Ok(())
+    }
+
     async fn apply(&self, node: &Node, name: &str) -> Result<()> {
         if self.are_in_data() { self.set_user(node, name).await } else { Ok(()) }
     }

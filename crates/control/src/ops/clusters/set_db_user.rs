@@ -12,12 +12,13 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, Result, Secret,
+    ClusterId, Error, ErrorCode, Result, Secret, Time,
     db_user::{Account, DbUser},
+    error::shown,
     output,
 };
 use mainstay_operations::{Cx, End, GivesWay, Lock, Operation, Tx, steps};
-use mainstay_rpc::verbs::{ApplyUser, EnforceUser};
+use mainstay_rpc::verbs::{ApplyUser, DisconnectUser, EnforceUser};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -26,11 +27,24 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
-    /// As it is before the change, or as it is created.
+    /// As it is before the change, or as it is created or set.
     pub user: DbUser,
     pub change: Change,
     /// The settings that the new user needs, if the cluster lacks them.
     pub configure: Option<configure::State>,
+    /// For a rotation after which the old password goes on working.
+    #[serde(default)]
+    pub overlap: Option<Overlap>,
+    /// Whether the user's rights change, which its open sessions might not notice.
+    #[serde(default)]
+    pub disconnects: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Overlap {
+    pub seconds: u32,
+    /// For engines with one password a login.
+    pub second_login: Option<String>,
 }
 
 steps! {
@@ -38,6 +52,7 @@ steps! {
     Apply = effect("apply", "Apply it to every node", undo),
     RecordSettings = db("record_settings", "Save the settings that replication needs", undo),
     Configure = effect("configure", "Apply them to every node", undo),
+    Disconnect = effect("disconnect", "Close the user's connections", no_undo("clients connect again")),
     Remove = effect("remove", "Remove the user from every node", no_undo("the undo of `apply` creates it again")),
     Forget = db("forget", "Delete the user from the list", no_undo("last step")),
 }
@@ -60,6 +75,7 @@ impl Operation for SetDbUser {
         match (step, &mut s.configure) {
             (Effect::Apply, _) => apply(cx, &topology, &s.user.name).await,
             (Effect::Configure, Some(state)) => configure::Configure.effect(configure::Effect::Apply, cx, state).await,
+            (Effect::Disconnect, _) => disconnect(cx, &topology, &s.user.name).await,
             (Effect::Remove, _) => apply_as(cx, topology, &s.user.name, None).await,
             (Effect::Configure, None) => Ok(()),
         }
@@ -106,6 +122,7 @@ impl Operation for SetDbUser {
     fn needs(&self, step: Steps, s: &State) -> bool {
         match step {
             Steps::RecordSettings | Steps::Configure => s.configure.is_some(),
+            Steps::Disconnect => s.disconnects,
             Steps::Remove | Steps::Forget => s.change == Change::Delete,
             _ => true,
         }
@@ -118,6 +135,10 @@ impl Operation for SetDbUser {
 }
 
 impl State {
+    pub(crate) fn new(cluster: &ClusterId, user: DbUser, change: Change) -> State {
+        State { cluster: cluster.clone(), user, change, configure: None, overlap: None, disconnects: false }
+    }
+
     /// For a plan: the steps that have nothing to do.
     pub fn idle_steps(&self) -> Vec<&'static str> {
         SetDbUser.idle_steps(self)
@@ -136,18 +157,46 @@ async fn record(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
     let kept = Secret::new(serde_json::to_string(&before).map_err(Error::internal)?);
     store::secrets::put(tx, app.store.sealer(), s.cluster.as_str(), BEFORE, &kept).await?;
     let account = match (s.change, before) {
-        (Change::Create, None) => Account { user: s.user.clone(), password: app::new_password() },
+        (Change::Create, None) => Account::new(s.user.clone(), app::new_password()),
         (Change::Create, Some(_)) => return Err(exists(&s.user.name)),
         (_, None) => return Err(Error::not_found("user", &s.user.name)),
-        (Change::Rotate, Some(before)) => Account { password: app::new_password(), ..before },
+        (Change::Set, Some(before)) => with_rights_and_limits(before, s.user.clone()),
+        (Change::Rotate, Some(before)) => rotated(before, s.overlap.as_ref(), app.now())?,
+        (Change::EndOverlap, Some(before)) => {
+            // An overlap that began after this request was planned is not the one that it means.
+            if before.user.old_password_until > s.user.old_password_until {
+                check_no_overlap(&before.user)?;
+            }
+            before.without_old_password()
+        }
         (change, Some(before)) => Account { user: DbUser { disabled: change != Change::Enable, ..before.user }, ..before },
     };
     db_users::change(app, tx, &s.cluster, |accounts| accounts.set(&s.user.name, Some(account))).await
 }
 
+fn with_rights_and_limits(before: Account, wanted: DbUser) -> Account {
+    let DbUser { access, databases, keys, connection_limit, statement_timeout_ms, .. } = wanted;
+    Account { user: DbUser { access, databases, keys, connection_limit, statement_timeout_ms, ..before.user }, ..before }
+}
+
+/// Without an overlap every earlier password ends at once.
+fn rotated(before: Account, overlap: Option<&Overlap>, now: Time) -> Result<Account> {
+    let password = app::new_password();
+    let Some(overlap) = overlap else { return Ok(Account { password, ..before.without_old_password() }) };
+    check_no_overlap(&before.user)?;
+    Ok(before.with_overlap(password, now.plus_seconds(overlap.seconds.into()), overlap.second_login.clone()))
+}
+
+/// A user has at most two passwords, and clients may still use the old one.
+pub(crate) fn check_no_overlap(user: &DbUser) -> Result<()> {
+    let Some(until) = user.old_password_until else { return Ok(()) };
+    let sentence = format!("user {} still has the old password of its last rotation, until {until}", shown(&user.name));
+    Err(Error::conflict(ErrorCode::OverlapRunning, sentence).with_hint("wait until then, or end it with `mainstay db-user end-overlap`"))
+}
+
 pub(crate) fn exists(name: &str) -> Error {
-    let sentence = format!("the cluster has a user \"{}\" already", mainstay_model::error::shown(name));
-    Error::conflict(mainstay_model::ErrorCode::NameTaken, sentence).with_field("name")
+    let sentence = format!("the cluster has a user \"{}\" already", shown(name));
+    Error::conflict(ErrorCode::NameTaken, sentence).with_field("name")
 }
 
 async fn before(app: &App, conn: &mut sqlx::AnyConnection, cluster: &ClusterId) -> Result<Option<Account>> {
@@ -169,6 +218,13 @@ async fn apply(cx: &Cx<App>, topology: &Topology, name: &str) -> Result<()> {
     enforce(cx, topology, name).await?;
     // A pooler that does not take it now is shown with the cluster, and gets it later.
     let _ = pooling::keep(&cx.world, topology).await;
+    Ok(())
+}
+
+async fn disconnect(cx: &Cx<App>, topology: &Topology, name: &str) -> Result<()> {
+    for node in topology.primary_first() {
+        act(cx, DisconnectUser { plan: topology.plan(node)?, name: name.into() }).await?;
+    }
     Ok(())
 }
 

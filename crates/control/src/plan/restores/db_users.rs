@@ -45,14 +45,7 @@ mod tests {
     use mainstay_model::db_user::DbAccess;
 
     fn user(name: &str, created: i64) -> DbUser {
-        DbUser {
-            name: name.into(),
-            access: DbAccess::ReadOnly,
-            databases: vec![],
-            keys: vec![],
-            disabled: false,
-            created_at: Time(created),
-        }
+        DbUser::new(name.into(), DbAccess::ReadOnly, Time(created))
     }
 
     #[test]

@@ -4,22 +4,22 @@ use crate::{
     Actor, App, app,
     ops::clusters::{
         set_database::{self, SetDatabase},
-        set_db_user::{self, Change, SetDbUser},
+        set_db_user::{self, Change, Overlap, SetDbUser},
     },
     requests::submit::submit,
     state::{
         clusters::{managed, serving, slots, topology::Topology},
-        hosts::engines,
+        hosts::{engines, placement::KNOWS_USER_OPTIONS},
     },
 };
 use mainstay_model::{
     Error, ErrorCode, OperationId, Result,
     cluster::Cluster,
     credentials::Accounts,
-    db_user::{Account, Database, DbUser, MAX_USERS, ReplicationSlot, check_name},
+    db_user::{Account, Database, DbUser, MAX_USERS, ReplicationSlot, check_name, check_overlap},
     error::{nearest, shown},
 };
-use mainstay_rpc::verbs::{CheckDatabase, CheckUser, CheckUserRemoval, ListDatabases, RemoveSlot};
+use mainstay_rpc::verbs::{CheckDatabase, CheckUser, CheckUserChange, CheckUserRemoval, ListDatabases, NameSecondLogin, RemoveSlot};
 
 pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<DbUser>> {
     managed(cluster)?;
@@ -54,33 +54,85 @@ async fn with_all_hosts(app: &App, cluster: &Cluster) -> Result<Topology> {
     Ok(topology)
 }
 
+fn require_user_options(app: &App, topology: &Topology) -> Result<()> {
+    topology.nodes.iter().try_for_each(|node| app.agent.require(node.host.as_ref(), KNOWS_USER_OPTIONS))
+}
+
 pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<set_db_user::State> {
     user.check()?;
     let topology = with_all_hosts(app, cluster).await?;
-    if user.name == topology.accounts.user.user || topology.accounts.find(&user.name).is_some() {
+    if user.name == topology.accounts.user.user || topology.accounts.has_login(&user.name) {
         return Err(set_db_user::exists(&user.name));
     }
     if topology.accounts.users.len() >= MAX_USERS {
         return Err(Error::conflict(ErrorCode::TooManyUsers, format!("a cluster can have at most {MAX_USERS} users; delete one first")));
     }
+    if user.has_limits() {
+        require_user_options(app, &topology)?;
+    }
     app.agent.look(&CheckUser { plan: topology.primary_plan()?, user: user.clone() }).await?;
-    let needed = engines::facts(app, &cluster.engine).await?.map(|facts| facts.replication_settings).filter(|_| user.replicates());
-    let state = set_db_user::State { cluster: cluster.id.clone(), user, change: Change::Create, configure: None };
+    with_replication_settings(app, cluster, set_db_user::State::new(&cluster.id, user, Change::Create)).await
+}
+
+async fn with_replication_settings(app: &App, cluster: &Cluster, state: set_db_user::State) -> Result<set_db_user::State> {
+    let needed = engines::facts(app, &cluster.engine).await?.map(|facts| facts.replication_settings).filter(|_| state.user.replicates());
     Ok(match needed.filter(|needed| !needed.is_empty()) {
         Some(needed) => state.with_settings(cluster, needed),
         None => state,
     })
 }
 
+/// `change` gives the user its new rights and limits. With what changes besides the user.
+pub async fn plan_set(
+    app: &App,
+    cluster: &Cluster,
+    name: &str,
+    change: impl FnOnce(DbUser) -> DbUser,
+) -> Result<(set_db_user::State, Vec<String>)> {
+    let topology = with_all_hosts(app, cluster).await?;
+    require_user_options(app, &topology)?;
+    let before = find(cluster, &topology.accounts, name)?.user.clone();
+    let after = change(before.clone());
+    after.check()?;
+    let disconnects = !before.has_same_rights(&after);
+    let did_replicate = before.replicates();
+    let notes = app.agent.look(&CheckUserChange { plan: topology.primary_plan()?, before, after: after.clone() }).await?;
+    let state = set_db_user::State { disconnects, ..set_db_user::State::new(&cluster.id, after, Change::Set) };
+    Ok((if did_replicate { state } else { with_replication_settings(app, cluster, state).await? }, notes))
+}
+
+/// A rotation after which the old password works for so many seconds.
+pub async fn plan_overlap(app: &App, cluster: &Cluster, name: &str, seconds: u32) -> Result<set_db_user::State> {
+    check_overlap(seconds)?;
+    let topology = with_all_hosts(app, cluster).await?;
+    require_user_options(app, &topology)?;
+    let user = find(cluster, &topology.accounts, name)?.user.clone();
+    set_db_user::check_no_overlap(&user)?;
+    let second_login = app.agent.look(&NameSecondLogin { plan: topology.primary_plan()?, name: name.into() }).await?;
+    Ok(set_db_user::State {
+        overlap: Some(Overlap { seconds, second_login }),
+        ..set_db_user::State::new(&cluster.id, user, Change::Rotate)
+    })
+}
+
 /// With what changes besides the user.
 pub async fn plan_change(app: &App, cluster: &Cluster, name: &str, change: Change) -> Result<(set_db_user::State, Vec<String>)> {
     let topology = with_all_hosts(app, cluster).await?;
-    let user = find(cluster, &topology.accounts, name)?.user.clone();
+    let account = find(cluster, &topology.accounts, name)?;
+    if account.has_options() {
+        require_user_options(app, &topology)?;
+    }
+    let user = account.user.clone();
     let notes = match change {
+        Change::Rotate if account.old_password.is_some() => vec!["the old password of the last rotation ends too".into()],
+        // Nothing is to be checked but that the primary answers.
+        Change::EndOverlap => {
+            app.agent.look(&CheckUserChange { plan: topology.primary_plan()?, before: user.clone(), after: user.clone() }).await?
+        }
         Change::Delete => app.agent.look(&CheckUserRemoval { plan: topology.primary_plan()?, name: name.into() }).await?,
         _ => vec![],
     };
-    Ok((set_db_user::State { cluster: cluster.id.clone(), user, change, configure: None }, notes))
+    Ok((set_db_user::State::new(&cluster.id, user, change), notes))
 }
 
 pub async fn set(app: &App, by: &Actor, cluster: &Cluster, state: &set_db_user::State, confirm: Option<&str>) -> Result<OperationId> {

@@ -43,10 +43,11 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
     let mut accounts = store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &cluster.id).await?;
     let (mut disabled, mut is_pooled) = (None, true);
     if let Some(name) = name {
-        let Account { user, password } = crate::requests::clusters::db_users::find(cluster, &accounts, name)?.clone();
+        let Account { user, password, .. } = crate::requests::clusters::db_users::find(cluster, &accounts, name)?.clone();
         is_pooled = !user.replicates();
         disabled = user.disabled.then(|| format!("this user is disabled; to enable it: mainstay db-user enable {} {name}", cluster.name));
-        accounts.user = Credentials { user: user.name, password, database: user.databases.into_iter().next().or(accounts.user.database) };
+        let login = user.login_name().to_string();
+        accounts.user = Credentials { user: login, password, database: user.databases.into_iter().next().or(accounts.user.database) };
     }
     let facts = app.description().await?.facts;
     let facts = facts.get(&cluster.engine);

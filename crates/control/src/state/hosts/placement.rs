@@ -23,6 +23,8 @@ use std::collections::BTreeSet;
 
 /// Hosts of an earlier protocol carry only a node's port for clients.
 const KNOWS_PEER_PORTS: u32 = 2;
+/// Hosts of an earlier protocol ignore the limits, old passwords and second logins of database users.
+pub(crate) const KNOWS_USER_OPTIONS: u32 = 4;
 
 /// Hosts for `count` more nodes of the cluster. `leaving` is a node that they replace: its host is not chosen.
 pub(crate) async fn choose(app: &App, cluster: &Cluster, count: usize, named: &[String], leaving: Option<&Node>) -> Result<Placement> {
@@ -121,6 +123,11 @@ async fn rooms(app: &App, cluster: &Cluster, homeless: &BTreeSet<NodeId>) -> Res
         nodes.iter().try_for_each(|node| app.agent.require(node.host.as_ref(), KNOWS_PEER_PORTS))?;
         for room in &mut rooms {
             room.unfit = room.unfit.take().or(app.agent.require(room.key.as_ref(), KNOWS_PEER_PORTS).err().map(|e| e.message));
+        }
+    }
+    if census.get(&cluster.id).is_some_and(|topology| topology.accounts.users.iter().any(|account| account.has_options())) {
+        for room in &mut rooms {
+            room.unfit = room.unfit.take().or(app.agent.require(room.key.as_ref(), KNOWS_USER_OPTIONS).err().map(|e| e.message));
         }
     }
     Ok((rooms, nodes))

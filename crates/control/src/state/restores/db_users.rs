@@ -81,7 +81,7 @@ pub(crate) fn disabled(users: Vec<DbUser>) -> Vec<DbUser> {
 pub(crate) async fn add(app: &App, tx: &mut Tx, cluster: &ClusterId, users: &mut Vec<DbUser>) -> Result<()> {
     change(app, tx, cluster, |accounts| {
         users.retain(|user| accounts.find(&user.name).is_none() && user.name != accounts.user.user);
-        users.iter().for_each(|user| accounts.set(&user.name, Some(Account { user: user.clone(), password: app::new_password() })));
+        users.iter().for_each(|user| accounts.set(&user.name, Some(Account::new(user.clone(), app::new_password()))));
     })
     .await
 }

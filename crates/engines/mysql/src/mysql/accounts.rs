@@ -2,12 +2,13 @@
 
 use super::password::hashed;
 use crate::{
-    accounts::ensure_database,
+    accounts::{ensure_database, login_options},
     connect::{Session, ident, literal},
+    grants::Login,
     names::{ADMIN, REPLICATION},
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::Secret;
+use mainstay_model::{Secret, db_user::Account};
 
 /// `BACKUP_ADMIN` clones, `REFERENCES` sees the names of all tables and `PROCESS` their sizes.
 const REPLICATION_RIGHTS: &str = "REPLICATION SLAVE, PROCESS, REFERENCES, BACKUP_ADMIN";
@@ -15,17 +16,35 @@ const REPLICATION_RIGHTS: &str = "REPLICATION SLAVE, PROCESS, REFERENCES, BACKUP
 pub(crate) async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
     session.run_all("setting up its accounts", &others(node)).await?;
     ensure_database(node, session).await?;
-    crate::grants::ensure_all(node, session, &|one| account(node, &one.user.name, "%", &one.password, one.user.disabled)).await?;
+    crate::grants::ensure_all(node, session, &|account| user_login(node, account)).await?;
     // Last: a failure before this leaves Mainstay's own login as it was.
     session.run_all("setting up its accounts", &administrator(node)).await
 }
 
+/// `RETAIN CURRENT PASSWORD` makes the first password the second one. Setting the old and then the new one that way leaves these two,
+/// whatever the account had, and a password that worked before and is among them never fails in between.
+pub(crate) fn user_login(node: &Node, Account { user, password, old_password, .. }: &Account) -> Login {
+    let who = format!("{}@'%'", literal(&user.name));
+    let of = format!("{}/{}", node.plan.cluster, user.name);
+    let identified = |password: &Secret| format!("{who} IDENTIFIED WITH caching_sha2_password AS {}", hashed(password, &of));
+    let options = login_options(user.connection_limit.unwrap_or(0), "", user.disabled);
+    let current = identified(password);
+    let set = match old_password {
+        Some(old) => vec![
+            format!("ALTER USER {} RETAIN CURRENT PASSWORD", identified(old)),
+            format!("ALTER USER {current} RETAIN CURRENT PASSWORD {options}"),
+        ],
+        None => vec![format!("ALTER USER {current} {options}"), format!("ALTER USER {who} DISCARD OLD PASSWORD")],
+    };
+    // An empty password cannot be retained.
+    Login { create: format!("CREATE USER IF NOT EXISTS {current} ACCOUNT LOCK"), set }
+}
+
 /// Locked until it has its password.
-pub(crate) fn account(node: &Node, name: &str, host: &str, password: &Secret, is_locked: bool) -> [String; 2] {
+fn account(node: &Node, name: &str, host: &str, password: &Secret) -> [String; 2] {
     let who = format!("{}@{}", literal(name), literal(host));
     let of = format!("{}/{name}", node.plan.cluster);
-    let open =
-        format!("REQUIRE NONE WITH MAX_USER_CONNECTIONS 0 PASSWORD EXPIRE NEVER ACCOUNT {}", if is_locked { "LOCK" } else { "UNLOCK" });
+    let open = login_options(0, "", false);
     [
         format!("CREATE USER IF NOT EXISTS {who} ACCOUNT LOCK"),
         format!("ALTER USER {who} IDENTIFIED WITH caching_sha2_password AS {} {open}", hashed(password, &of)),
@@ -34,7 +53,7 @@ pub(crate) fn account(node: &Node, name: &str, host: &str, password: &Secret, is
 
 /// What makes the administrator able to log in, whatever was before.
 pub(super) fn administrator(node: &Node) -> Vec<String> {
-    let mut statements = account(node, ADMIN, "localhost", &node.plan.accounts.admin, false).to_vec();
+    let mut statements = account(node, ADMIN, "localhost", &node.plan.accounts.admin).to_vec();
     statements.push(format!("GRANT ALL PRIVILEGES ON *.* TO {}@localhost WITH GRANT OPTION", literal(ADMIN)));
     statements
 }
@@ -42,15 +61,15 @@ pub(super) fn administrator(node: &Node) -> Vec<String> {
 fn others(node: &Node) -> Vec<String> {
     let accounts = &node.plan.accounts;
     let (user, replication) = (literal(&accounts.user.user), literal(REPLICATION));
-    let mut statements = account(node, REPLICATION, "%", &accounts.replication, false).to_vec();
+    let mut statements = account(node, REPLICATION, "%", &accounts.replication).to_vec();
     statements.push(format!("GRANT {REPLICATION_RIGHTS} ON *.* TO {replication}@'%'"));
-    statements.extend(account(node, &accounts.user.user, "%", &accounts.user.password, false));
+    statements.extend(account(node, &accounts.user.user, "%", &accounts.user.password));
     // First what keeps it out, as in MariaDB.
     statements.push(format!("GRANT REFERENCES ON mysql.* TO {user}@'%'"));
     statements.push(format!("GRANT SELECT, EXECUTE, SHOW VIEW ON sys.* TO {user}@'%'"));
     statements.push(format!("GRANT SELECT ON performance_schema.* TO {user}@'%'"));
     statements.push(format!("GRANT ALL PRIVILEGES ON `%`.* TO {user}@'%'"));
-    statements.push(format!("GRANT PROCESS, XA_RECOVER_ADMIN ON *.* TO {user}@'%'"));
+    statements.push(format!("GRANT PROCESS, XA_RECOVER_ADMIN, SHOW_ROUTINE ON *.* TO {user}@'%'"));
     statements
 }
 

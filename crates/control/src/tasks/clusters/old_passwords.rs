@@ -1,0 +1,54 @@
+//! Removes the old password of a database user when the overlap of its rotation is over.
+
+use crate::{
+    Actor, App,
+    ops::clusters::set_db_user::{Change, SetDbUser},
+    requests::{clusters::db_users, submit::submit_with},
+    state::clusters::topology::census,
+};
+use mainstay_model::{ClusterId, ErrorCode, Result, Time, cluster::Cluster, db_user::DbUser, error::shown};
+use mainstay_operations::Operation;
+use std::collections::HashMap;
+
+/// After a refusal, as while a host does not answer.
+const RETRY_SECONDS: i64 = 30;
+/// After an operation that did not remove the password, so that such operations do not fill the history.
+const REPEAT_SECONDS: i64 = 600;
+
+/// For a cluster, a user and the end of its overlap: when the next attempt is due.
+#[derive(Default)]
+pub struct Attempts(HashMap<(ClusterId, String, Time), Time>);
+
+pub async fn all(app: &App, attempts: &mut Attempts) -> Result<()> {
+    let now = app.now();
+    attempts.0.retain(|_, due| *due > now);
+    for topology in census(app).await?.serving() {
+        let cluster = &topology.cluster;
+        for account in &topology.accounts.users {
+            let user = &account.user;
+            let Some(until) = user.old_password_until.filter(|until| *until <= now) else { continue };
+            let key = (cluster.id.clone(), user.name.clone(), until);
+            if attempts.0.contains_key(&key) {
+                continue;
+            }
+            let pause = match end_overlap(app, cluster, user).await {
+                Ok(()) => REPEAT_SECONDS,
+                Err(e) if e.code == ErrorCode::OperationInProgress => 0,
+                Err(e) => {
+                    tracing::warn!("the old password of user {} of {} is removed later: {e}", shown(&user.name), cluster.name);
+                    RETRY_SECONDS
+                }
+            };
+            attempts.0.insert(key, now.plus_seconds(pause));
+        }
+    }
+    Ok(())
+}
+
+async fn end_overlap(app: &App, cluster: &Cluster, user: &DbUser) -> Result<()> {
+    let (state, _) = db_users::plan_change(app, cluster, &user.name, Change::EndOverlap).await?;
+    if state.user.old_password_until != user.old_password_until {
+        return Ok(());
+    }
+    submit_with::<SetDbUser>(app, &Actor::mainstay(), cluster, &state, SetDbUser::LOCK).await.map(drop)
+}
