@@ -1,4 +1,4 @@
-import type { DbAccess, DbUser, ReplicationSlot } from '~/api/schema';
+import type { DbAccess, DbUser, PatchDbUser, ReplicationSlot } from '~/api/schema';
 import { engineBytes } from '~/shared/lib/bytes';
 
 /** What each level allows, with tables and with keys. */
@@ -10,6 +10,57 @@ export const accesses: Record<DbAccess, { title: string; tables: string; keys: s
 };
 
 export const scopeText = (user: DbUser, hasKeys: boolean): string => (hasKeys ? user.keys.join(' ') || 'All keys' : user.databases.join(', ') || 'All databases');
+
+export function limitsText({ connection_limit: connections, statement_timeout_ms: timeout }: DbUser): string {
+  const limits = [connections ? `${connections} ${connections === 1 ? 'connection' : 'connections'}` : '', timeout ? `${timeout / 1000} s per statement` : ''];
+  return limits.filter(Boolean).join(', ') || 'None';
+}
+
+/** A user's rights and limits as the form has them. An empty limit is none. */
+export interface UserForm {
+  access: DbAccess;
+  databases: string[];
+  patterns: string;
+  connections: number | string;
+  timeoutSeconds: number | string;
+}
+
+export const emptyForm: UserForm = { access: 'read-only', databases: [], patterns: '', connections: '', timeoutSeconds: '' };
+
+export const formOf = (user: DbUser): UserForm => ({
+  access: user.access,
+  databases: user.databases,
+  patterns: user.keys.join(' '),
+  connections: user.connection_limit ?? '',
+  timeoutSeconds: user.statement_timeout_ms ? user.statement_timeout_ms / 1000 : '',
+});
+
+/** The fields of a request, in which 0 means no limit. A replication user cannot be limited to databases or keys. */
+export function requestOf(form: UserForm) {
+  const replicates = form.access === 'replication';
+  return {
+    access: form.access,
+    databases: replicates ? [] : form.databases,
+    keys: replicates ? [] : form.patterns.split(/\s+/).filter(Boolean),
+    connection_limit: Number(form.connections),
+    statement_timeout_ms: Math.round(Number(form.timeoutSeconds) * 1000),
+  };
+}
+
+/** Only what was edited, so that a change that somebody else made meanwhile stays. */
+export function patchOf(user: DbUser, form: UserForm): PatchDbUser {
+  const before: Record<string, unknown> = requestOf(formOf(user));
+  return Object.fromEntries(Object.entries(requestOf(form)).filter(([field, value]) => JSON.stringify(value) !== JSON.stringify(before[field]))) as PatchDbUser;
+}
+
+/** How long the old password may work after a rotation, in seconds. */
+export const overlaps = [
+  { value: '0', label: 'Ends at once' },
+  { value: '900', label: 'Works for 15 minutes' },
+  { value: '3600', label: 'Works for 1 hour' },
+  { value: '86400', label: 'Works for 1 day' },
+  { value: '604800', label: 'Works for 7 days' },
+];
 
 export const slotDatabase = (slot: ReplicationSlot): string => slot.database || 'None (physical slot)';
 

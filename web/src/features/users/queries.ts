@@ -2,7 +2,7 @@ import { useEffect } from 'react';
 import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
 import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
-import type { CreateDbUser, Operation, Plan } from '~/api/schema';
+import type { CreateDbUser, Operation, PatchDbUser, Plan } from '~/api/schema';
 import { began, clusterOperationsQuery } from '~/features/operations';
 import { active } from '~/shared/ui/OperationBar';
 
@@ -84,24 +84,31 @@ export function useCreateDatabase(project: string, id: string, key: string) {
 }
 
 export interface Change {
-  verb: 'rotate' | 'disable' | 'enable' | 'delete' | 'delete-database';
+  verb: 'set' | 'rotate' | 'end-overlap' | 'disable' | 'enable' | 'delete' | 'delete-database';
   /** Of the user or the database. */
   name: string;
+  /** For `set`. */
+  patch?: PatchDbUser;
+  /** For `rotate`: how long the old password works, in seconds. */
+  overlap?: number;
 }
 
 /** Without a key it is a dry run. */
-function send(project: string, id: string, { verb, name }: Change, key?: string): Promise<Plan | Operation> {
+function send(project: string, id: string, { verb, name, patch = {}, overlap }: Change, key?: string): Promise<Plan | Operation> {
   const query = { project, dry_run: key ? undefined : 'true' };
   const body = { confirm: name };
   if (verb === 'delete-database') return ask(api.DELETE('/api/v1/clusters/{id}/databases/{database}', { params: { path: { id, database: name }, query }, body }));
   const path = { id, user: name };
   if (verb === 'delete') return ask(api.DELETE('/api/v1/clusters/{id}/users/{user}', { params: { path, query }, body }));
-  return ask(api.POST(`/api/v1/clusters/{id}/users/{user}/${verb}`, { params: { path, query, header: { 'Idempotency-Key': key } } }));
+  if (verb === 'set') return ask(api.PATCH('/api/v1/clusters/{id}/users/{user}', { params: { path, query }, body: patch }));
+  const params = { path, query, header: { 'Idempotency-Key': key } };
+  if (verb === 'rotate') return ask(api.POST('/api/v1/clusters/{id}/users/{user}/rotate', { params, body: { overlap_seconds: overlap } }));
+  return ask(api.POST(`/api/v1/clusters/{id}/users/{user}/${verb}`, { params }));
 }
 
 export const changePlanQuery = (project: string, id: string, change: Change) =>
   queryOptions({
-    queryKey: keys.plan(project, NOUN, id, change.verb, { name: change.name }),
+    queryKey: keys.plan(project, NOUN, id, change.verb, { name: change.name, patch: change.patch, overlap: change.overlap }),
     queryFn: () => send(project, id, change) as Promise<Plan>,
     staleTime: 'static',
     gcTime: 0,

@@ -3,17 +3,19 @@ import { Group, Stack, Text, Title } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Database, DbUser, ReplicationSlot } from '~/api/schema';
 import { EngineTab, type TabProps } from '~/features/clusters/ui/EngineTab';
+import { serverNow, useNow } from '~/shared/lib/now';
 import { useMay } from '~/shared/lib/role';
 import { Bytes } from '~/shared/ui/Bytes';
 import { DataTable, type MenuItem } from '~/shared/ui/DataTable';
 import { Loaded } from '~/shared/ui/Loaded';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Time } from '~/shared/ui/Time';
-import { accesses, retainedText, scopeText, slotDatabase, slotState } from '../model';
+import { accesses, limitsText, retainedText, scopeText, slotDatabase, slotState } from '../model';
 import { databasesQuery, slotsQuery, useRefreshAfterOperations, usersQuery, type Change, type Place } from '../queries';
 import { CreateUserDialog } from './CreateUserDialog';
 import { CredentialsDialog } from './CredentialsDialog';
 import { ChangeDialog, CreateDatabaseDialog, DeleteSlotDialog } from './dialogs';
+import { EditUserDialog } from './EditUserDialog';
 
 /** Who can log in, and to which databases. */
 export function UsersPage() {
@@ -62,17 +64,39 @@ const card = (name: string, detail: ReactNode) => (
 const nameOf = ({ name }: { name: string }) => name;
 const status = (user: DbUser) => (user.disabled ? 'Disabled' : 'Enabled');
 
+/** The name to log in with, and whether an old password works too. */
+function Login({ user }: { user: DbUser }) {
+  useNow(10_000);
+  const until = user.old_password_until;
+  return (
+    <>
+      {user.login ?? user.name}
+      {until ? (
+        <>
+          {Date.parse(until) > serverNow() ? ' · Old password until ' : ' · Old password not removed yet, due '}
+          <Time at={until} />
+        </>
+      ) : null}
+    </>
+  );
+}
+
 function Users({ hasKeys, ...place }: Place & { hasKeys: boolean }) {
   const query = useQuery(usersQuery(place.project, place.cluster));
-  const [dialog, setDialog] = useState<Change | { verb: 'create' } | { verb: 'credentials'; name: string }>();
+  const [dialog, setDialog] = useState<Change | { verb: 'create' } | { verb: 'edit'; user: DbUser } | { verb: 'credentials'; name: string }>();
   const admin = useMay('admin');
   const common = { ...place, onClose: () => setDialog(undefined) };
-  const menu = ({ name, disabled }: DbUser): MenuItem[] => [
-    { label: 'Show credentials', onClick: () => setDialog({ verb: 'credentials', name }) },
-    { label: 'Rotate password…', onClick: () => setDialog({ verb: 'rotate', name }) },
-    { label: disabled ? 'Enable…' : 'Disable…', onClick: () => setDialog({ verb: disabled ? 'enable' : 'disable', name }) },
-    { label: 'Delete…', danger: true, divided: true, onClick: () => setDialog({ verb: 'delete', name }) },
-  ];
+  const menu = (user: DbUser): MenuItem[] => {
+    const { name, disabled } = user;
+    return [
+      { label: 'Show credentials', onClick: () => setDialog({ verb: 'credentials', name }) },
+      { label: 'Change access and limits…', onClick: () => setDialog({ verb: 'edit', user }) },
+      { label: 'Rotate password…', onClick: () => setDialog({ verb: 'rotate', name }) },
+      ...(user.old_password_until ? [{ label: 'End old password…', onClick: () => setDialog({ verb: 'end-overlap', name }) }] : []),
+      { label: disabled ? 'Enable…' : 'Disable…', onClick: () => setDialog({ verb: disabled ? 'enable' : 'disable', name }) },
+      { label: 'Delete…', danger: true, divided: true, onClick: () => setDialog({ verb: 'delete', name }) },
+    ];
+  };
   return (
     <Part title="Database users" action="Create user" onAction={() => setDialog({ verb: 'create' })}>
       <Loaded query={query} things="the users">
@@ -89,19 +113,31 @@ function Users({ hasKeys, ...place }: Place & { hasKeys: boolean }) {
                 { id: 'access', head: 'Access', cell: (u) => accesses[u.access].title },
                 { id: 'scope', head: hasKeys ? 'Keys' : 'Databases', cell: (u) => scopeText(u, hasKeys) },
                 { id: 'status', head: 'Status', cell: status },
+                ...(hasKeys ? [] : [{ id: 'limits', head: 'Limits', cell: limitsText }]),
+                { id: 'login', head: 'Login', cell: (u) => <Login user={u} /> },
                 { id: 'created', head: 'Created', cell: (u) => <Time at={u.created_at} as="age" /> },
               ]}
               id={nameOf}
               name={(u) => `user ${u.name}`}
               menu={admin ? menu : undefined}
               flashOn={status}
-              card={(u) => card(u.name, `${accesses[u.access].title} · ${scopeText(u, hasKeys)} · ${status(u)}`)}
+              card={(u) =>
+                card(
+                  u.name,
+                  <>
+                    {`${accesses[u.access].title} · ${scopeText(u, hasKeys)} · ${status(u)} · Login: `}
+                    <Login user={u} />
+                  </>,
+                )
+              }
             />
           )
         }
       </Loaded>
       {dialog?.verb === 'create' ? (
         <CreateUserDialog {...common} hasKeys={hasKeys} />
+      ) : dialog?.verb === 'edit' ? (
+        <EditUserDialog {...common} hasKeys={hasKeys} user={dialog.user} />
       ) : dialog?.verb === 'credentials' ? (
         <CredentialsDialog {...common} user={dialog.name} />
       ) : dialog ? (

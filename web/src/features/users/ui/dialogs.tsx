@@ -1,18 +1,21 @@
 import { useState } from 'react';
-import { Text, TextInput } from '@mantine/core';
+import { NativeSelect, Text, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
+import { overlaps } from '../model';
 import { changePlanQuery, useChange, useCreateDatabase, useDeleteSlot, type Change, type Place } from '../queries';
 import { CredentialsDialog } from './CredentialsDialog';
 
 type Props = Place & { onClose: () => void };
 
 const words: Record<Change['verb'], { title: string; action: string }> = {
+  set: { title: 'Change user', action: 'Change user' },
   rotate: { title: 'Rotate the password of', action: 'Rotate password' },
+  'end-overlap': { title: 'End the old password of', action: 'End old password' },
   disable: { title: 'Disable user', action: 'Disable user' },
   enable: { title: 'Enable user', action: 'Enable user' },
   delete: { title: 'Delete user', action: 'Delete user' },
@@ -20,7 +23,9 @@ const words: Record<Change['verb'], { title: string; action: string }> = {
 };
 
 /** A change of a user or database, with what the server would do. */
-export function ChangeDialog({ project, cluster, change, onClose }: Props & { change: Change }) {
+export function ChangeDialog({ project, cluster, change: asked, onClose }: Props & { change: Change }) {
+  const [overlap, setOverlap] = useState(0);
+  const change = overlap > 0 ? { ...asked, overlap } : asked;
   const { data, error, isPending } = useQuery(changePlanQuery(project, cluster, change));
   const [key] = useState(newKey);
   const act = useChange(project, cluster, change, key);
@@ -40,6 +45,7 @@ export function ChangeDialog({ project, cluster, change, onClose }: Props & { ch
       blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
       onConfirm={() => act.mutate(undefined, { onSuccess: verb === 'rotate' ? undefined : onClose })}
     >
+      {verb === 'rotate' ? <NativeSelect label="Old password" description="While it works, applications can change to the new one with no failed login." data={overlaps} value={String(overlap)} onChange={(event) => setOverlap(Number(event.currentTarget.value))} /> : null}
       {isPending ? <Waiting /> : data ? <PlanText plan={data} /> : <ActError error={error} />}
     </ConfirmDialog>
   );

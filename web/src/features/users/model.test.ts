@@ -1,0 +1,17 @@
+import { expect, it } from 'vitest';
+import type { DbUser } from '~/api/schema';
+import { formOf, limitsText, patchOf } from './model';
+
+const user: DbUser = { name: 'web', access: 'read-write', databases: ['shop'], keys: [], disabled: false, created_at: '2026-01-01T00:00:00Z', connection_limit: 5, statement_timeout_ms: 1500 };
+
+it('sends only what was edited, and 0 for a limit that was removed', () => {
+  const form = formOf(user);
+  expect(patchOf(user, form)).toEqual({});
+  expect(patchOf(user, { ...form, connections: '', timeoutSeconds: 0.25 })).toEqual({ connection_limit: 0, statement_timeout_ms: 250 });
+  expect(patchOf(user, { ...form, access: 'replication' })).toEqual({ access: 'replication', databases: [] });
+});
+
+it('names the limits that a user has', () => {
+  expect(limitsText(user)).toBe('5 connections, 1.5 s per statement');
+  expect(limitsText({ ...user, connection_limit: null, statement_timeout_ms: 0 })).toBe('None');
+});
