@@ -4,10 +4,13 @@ mod activity;
 mod change_capture;
 mod debezium;
 mod disk_space;
+mod dumps;
 mod health;
 mod keys;
 mod myisam;
+mod overlap;
 mod resize;
+mod user_changes;
 mod users;
 
 use crate::{
@@ -63,7 +66,8 @@ impl Shop {
     #[track_caller]
     fn may_not(&self, login: &Credentials, sql: &str) {
         let said = self.say(login, sql);
-        let is_refused = ["denied", "must be owner", "rejects", "authentication failed", "locked"].iter().any(|why| said.err.contains(why));
+        let is_refused =
+            ["denied", "must be owner", "rejects", "authentication failed", "locked", "READ ONLY"].iter().any(|why| said.err.contains(why));
         assert!(said.code != 0 && is_refused, "{} in {}: {sql}: {said:?}", login.user, login.database);
     }
 

@@ -117,7 +117,12 @@ impl Walk<'_> {
         listed.sort();
         let expected: Vec<_> = self.model.users.iter().map(|(name, user)| (name.clone(), user.access.into(), user.disabled)).collect();
         assert_eq!(listed, expected, "the users");
-        self.model.users.values().for_each(|user| self.check_rights(user));
+        for user in self.model.users.values() {
+            self.check_rights(user);
+            if let Some(old) = &user.old_client {
+                self.check_rights(&User { client: old.clone(), ..user.clone() });
+            }
+        }
         for old in self.model.old_logins.iter().rev().take(OLD_LOGINS) {
             assert!(old.try_read().is_err(), "an old password of {} works", old.login.user);
         }

@@ -47,6 +47,8 @@ impl Data {
 #[derive(Clone)]
 pub struct User {
     pub client: Client,
+    /// The login from before a rotation with an overlap, while that lasts.
+    pub old_client: Option<Client>,
     pub access: &'static str,
     /// The only database that the user may use.
     pub database: Option<String>,

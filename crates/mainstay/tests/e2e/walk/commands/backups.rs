@@ -77,7 +77,7 @@ fn note_returning_users(walk: &mut Walk) {
     for name in items(&listed).map(|user| text(&user["name"])).filter(|_| walk.client.engine != Engine::Valkey) {
         if let Some(user) = walk.model.deleted_users.remove(&name) {
             let client = user.client.as_user(&walk.m.cli(&["db-user", "credentials", "shop", &name]));
-            walk.model.users.insert(name, User { client, disabled: true, ..user });
+            walk.model.users.insert(name, User { client, old_client: None, disabled: true, ..user });
         }
     }
 }
