@@ -208,8 +208,7 @@ const tree = root.addChildren([
   signIn,
   ssoCallback,
   welcome,
-  shell.addChildren([home, profile, people, cliLogin, projectRoute.addChildren([projectHome, clusters, create, clusterRoute.addChildren(tabs), ...pages])]),
-  shell.addChildren([home, sso, profile, projectRoute.addChildren([projectHome, clusters, create, clusterRoute.addChildren(tabs), ...pages])]),
+  shell.addChildren([home, profile, people, sso, cliLogin, projectRoute.addChildren([projectHome, clusters, create, clusterRoute.addChildren(tabs), ...pages])]),
 ]);
 
 export const router = createRouter({

@@ -29,8 +29,7 @@ const INDEX: &str = "index.html";
 const NOT_BUILT: &str = include_str!("dashboard/not-built.html");
 
 /// Paths of the dashboard's pages. The dashboard handles the paths below a project itself.
-const PAGES: [&str; 6] = ["/", "/sign-in", "/welcome", "/me", "/users", "/cli-login"];
-const PAGES: [&str; 6] = ["/", "/sign-in", "/sign-in/sso", "/welcome", "/me", "/sso"];
+const PAGES: [&str; 8] = ["/", "/sign-in", "/sign-in/sso", "/welcome", "/me", "/users", "/sso", "/cli-login"];
 const BELOW: &str = "/p/";
 
 /// Serves all paths outside the API: a file of the dashboard, or its page. For an unknown path, browsers get the page

@@ -157,7 +157,6 @@ async fn guarded(shared: &Shared, endpoint: &Endpoint, request: Request, next: N
     let response = standing::while_allowed(&shared.app, &act, response);
     let planned = act.is_dry_run && response.status().is_success();
     // Unauthenticated clients cannot fill the audit log: only the first requests of a flood are recorded.
-    let unheard = endpoint.audited && act.actor.is_none() && shared.strangers.note(counted(peer)).is_some();
     let is_stranger = act.actor.is_none() && act.became.get().is_none();
     let unheard = endpoint.audited && is_stranger && shared.strangers.note(counted(peer)).is_some();
     if !endpoint.audited || planned || unheard {

@@ -17,8 +17,10 @@ pub mod task_results;
 pub mod terminals;
 pub mod write_queue;
 
-use crate::plan::monitoring::{certificate, public_certificate::PublicCertificate};
-use crate::plan::{clusters::certificates::NodeCertificate, monitoring::certificate};
+use crate::plan::{
+    clusters::certificates::NodeCertificate,
+    monitoring::{certificate, public_certificate::PublicCertificate},
+};
 use dry_run_guard::Guarded;
 use latest::Latest;
 use mainstay_drivers::{

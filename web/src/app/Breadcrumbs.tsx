@@ -14,15 +14,14 @@ interface Crumb {
 const outsideProjects = new Map([
   ['me', 'Profile'],
   ['users', 'Users'],
+  ['sso', 'Single sign-on'],
   ['cli-login', 'Command line'],
 ]);
-const TOP_PAGES: Record<string, string> = { me: 'Profile', sso: 'Single sign-on' };
 
 /** project / noun / object / tab, from the address. */
 function crumbs(pathname: string, project: string): Crumb[] {
   const [first, , noun, object, tab] = pathname.split('/').filter(Boolean).map(decodeURIComponent);
   if (first !== 'p') return first ? [{ text: outsideProjects.get(first) ?? first, to: pathname }] : [];
-  if (first !== 'p') return first ? [{ text: TOP_PAGES[first] ?? first, to: pathname }] : [];
   const base = `/p/${encodeURIComponent(project)}`;
   const out: Crumb[] = [{ text: project, to: `${base}/clusters` }];
   if (!noun) return out;

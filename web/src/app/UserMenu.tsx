@@ -1,6 +1,5 @@
 import { ActionIcon, Menu, Text, useMantineColorScheme } from '@mantine/core';
-import { IconKeyboard, IconLayoutRows, IconLogout, IconUser, IconUserCircle, IconUsers } from '@tabler/icons-react';
-import { IconKeyboard, IconLayoutRows, IconLogin2, IconLogout, IconUser, IconUserCircle } from '@tabler/icons-react';
+import { IconKeyboard, IconLayoutRows, IconLogin2, IconLogout, IconUser, IconUserCircle, IconUsers } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { meQuery, useSignOut } from '~/features/auth';

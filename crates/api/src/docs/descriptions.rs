@@ -178,7 +178,6 @@ const ROWS: &[(&str, &str)] = &[
     ("listSchedules", "Oldest first."),
     ("removeSchedule", "Backups made by the schedule are kept."),
     ("resumeSchedule", "Runs that were missed during the pause are not run later."),
-    ("signIn", "Sets the session cookie."),
     ("setSso", "The provider's configuration is read first. Another issuer or client ID signs out all linked users."),
     ("removeSso", "Confirm with the name of the provider. Linked users are signed out, and their API tokens stop working."),
     ("requireSso", "Single sign-on can be required only after an administrator has signed in with it."),

@@ -14,17 +14,12 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::people::{self, Change, second_factors};
-use mainstay_model::{Error, ErrorCode, Result, Secret, Time, user::User};
-
-async fn view(s: &Shared, user: User) -> Result<dto::User> {
-    let roles = people::roles(&s.app, &user.id).await?;
-    let second_factor = second_factors::status(&s.app, &user.id).await?.enabled;
-use mainstay_control::requests::people::{self, Change, sso_accounts};
+use mainstay_control::requests::people::{self, Change, second_factors, sso_accounts};
 use mainstay_model::{Error, ErrorCode, Result, Secret, Time, user::User};
 
 async fn view(s: &Shared, user: User) -> Result<dto::User> {
     let (administrator, roles) = sso_accounts::all_rights(&s.app, &user).await?;
+    let second_factor = second_factors::status(&s.app, &user.id).await?.enabled;
     let role = |(project, role): (mainstay_model::Project, _)| dto::ProjectRole {
         project_id: project.id.to_string(),
         project: project.name.to_string(),
@@ -34,9 +29,8 @@ async fn view(s: &Shared, user: User) -> Result<dto::User> {
         id: user.id.to_string(),
         name: user.name,
         email: user.email,
-        administrator: user.administrator,
-        second_factor,
         administrator,
+        second_factor,
         created_at: user.created_at,
         disabled_at: user.disabled_at,
         last_seen_at: user.last_seen_at,

@@ -1,7 +1,7 @@
 //! Rows of clusters and nodes, and checks that most requests share.
 
-pub mod gateways;
 pub mod certificates;
+pub mod gateways;
 pub mod plans;
 pub mod pooling;
 pub mod routes;

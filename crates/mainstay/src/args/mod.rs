@@ -250,8 +250,7 @@ impl OfCluster {
 }
 
 /// The nouns whose verbs talk to a server.
-const NOUNS: [&str; 29] = [
-const NOUNS: [&str; 27] = [
+const NOUNS: [&str; 30] = [
     "status",
     "engine",
     "plan",

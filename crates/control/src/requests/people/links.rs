@@ -3,8 +3,6 @@
 use crate::{
     Actor, App,
     requests::people::{passwords, second_factors, sessions, tokens, wrong},
-    state::people::projects,
-    requests::people::{passwords, sessions, tokens, wrong},
     state::people::{projects, sso},
 };
 use mainstay_model::{

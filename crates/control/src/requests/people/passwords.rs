@@ -27,6 +27,9 @@ pub async fn check_new(password: &str, name: &str, email: &str) -> Result<()> {
     in_turn(move || refuse_common(&password, &about_user)).await?
 }
 
+/// What the store holds for a user without a password.
+pub(super) const NO_PASSWORD: &str = "";
+
 /// Whether what the store holds for a user is the hash of a password. A user may have none.
 pub fn is_set(hash: &str) -> bool {
     hash.starts_with('$')

@@ -7,6 +7,7 @@ use crate::{
     App,
     app::Person,
     requests::people::{passwords, users, wrong},
+    state::people::sso,
 };
 use mainstay_identity::{
     second_factor::{SecondFactor, Setup},
@@ -76,6 +77,7 @@ pub(super) async fn admit(app: &App, tx: &mut Tx, user: &UserId, code: Option<&s
 
 /// For a user who gets no session without a second factor. The next sign-in with a code confirms it.
 pub async fn set_up_at_sign_in(app: &App, name: &str, password: &str) -> Result<Enrolment> {
+    sso::refuse_if_sso_required(app).await?;
     let found = store::users::named(&mut *app.store.read().await?, name).await?;
     let right = passwords::verify(password, found.as_ref().map(|(_, hash)| hash.as_str())).await?;
     let (user, _) = found.filter(|(user, _)| right && user.disabled_at.is_none()).ok_or_else(wrong)?;

@@ -8,7 +8,6 @@ use crate::{
         second_factors::{self, Proof},
         tokens, wrong,
     },
-    requests::people::{passwords, tokens, wrong},
     state::people::sso,
 };
 use mainstay_model::{
@@ -35,8 +34,6 @@ pub async fn sign_in(
     from: IpAddr,
     agent: &str,
 ) -> Result<((User, Session, Secret), Option<Proof>)> {
-/// Returns the session and its secret, which is not stored.
-pub async fn sign_in(app: &App, name: &str, password: &str, from: IpAddr, agent: &str) -> Result<(User, Session, Secret)> {
     sso::refuse_if_sso_required(app).await?;
     let found = store::users::named(&mut *app.store.read().await?, name).await?;
     let right = passwords::verify(password, found.as_ref().map(|(_, hash)| hash.as_str())).await?;

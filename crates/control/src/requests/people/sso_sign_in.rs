@@ -6,7 +6,11 @@
 use crate::{
     App,
     app::Person,
-    requests::people::{links, passwords, sessions, tokens},
+    requests::people::{
+        links,
+        passwords::{self, NO_PASSWORD},
+        sessions, tokens,
+    },
     state::people::sso,
 };
 use mainstay_identity::oidc::{self, Authorization, Identity};
@@ -25,8 +29,6 @@ use std::net::IpAddr;
 pub const PENDING_SECONDS: i64 = 600;
 const SEAL_OWNER: &str = "sso";
 const SEAL_KIND: &str = "pending sign-in";
-/// The hash of linked accounts. No password has it, and checking one takes as long as for any other user.
-const NO_PASSWORD: &str = "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
 /// What happens in addition to the sign-in.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -268,14 +270,4 @@ fn no_role(identity: &Identity, settings: &SsoSettings) -> Error {
         format!("none of the groups is mapped to a role ({})", groups.join(", "))
     };
     Error::forbidden(format!("{name} has no role in Mainstay: {why}; ask an administrator")).with_code(ErrorCode::NoProject)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_linked_account_has_a_readable_hash_and_no_password() {
-        assert_eq!(passwords::verify("", Some(NO_PASSWORD)).await, Ok(false));
-    }
 }
