@@ -1,6 +1,7 @@
 //! The directory of installed builds. Each has a folder `NAME-VERSION-ID`, which counts only once its marker was written.
 
 use crate::{
+    amendments,
     cache::{Cache, at},
     catalogue::ARCH,
     conda, manifest,
@@ -38,6 +39,8 @@ impl Installs {
             let _ = remove_tree(&beside(&installs.home(&build)));
             if !installs.home(&build).join(MARKER).exists() {
                 let _ = installs.discard(&build);
+            } else if let Err(e) = manifest::amend(&installs.home(&build)) {
+                tracing::warn!("{} could not be brought up to date: {e}", build.label());
             }
         }
         installs
@@ -148,6 +151,9 @@ pub fn unpack_to(build: &Build, archive: Option<&Archive>, cache: &Cache, home: 
             }
         }
         tree.finish()?;
+        for (path, content) in amendments::missing(&new)? {
+            amendments::replace(&new, path, content.as_bytes())?;
+        }
         // Servers that run keep the files that they have open.
         let flags = if home.exists() { rustix::fs::RenameFlags::EXCHANGE } else { rustix::fs::RenameFlags::empty() };
         Ok(rustix::fs::renameat_with(rustix::fs::CWD, &new, rustix::fs::CWD, home, flags).map_err(std::io::Error::from)?)

@@ -2,6 +2,7 @@
 //!
 //! Nothing here runs a program, and callers do not work on one directory at the same time.
 
+mod amendments;
 mod bundle;
 mod cache;
 mod catalogue;

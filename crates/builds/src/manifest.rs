@@ -1,6 +1,9 @@
 //! The list of a build's files as they were installed, to compare them with later.
 
-use crate::cache::{at, sha256};
+use crate::{
+    amendments,
+    cache::{at, sha256},
+};
 use mainstay_model::{Error, Result};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,6 +35,21 @@ pub(crate) fn differences(dir: &Path) -> Result<Vec<String>> {
         (was, is) => (was != is).then(|| format!("{path} was changed")),
     };
     Ok(BTreeSet::from_iter(listed.keys().chain(found.keys())).into_iter().filter_map(differs).collect())
+}
+
+/// For a build that an earlier version has installed. A file that somebody has changed stays as it is, and is still reported.
+pub(crate) fn amend(dir: &Path) -> Result<()> {
+    for (name, content) in amendments::missing(dir)? {
+        let path = dir.join(name);
+        let described = || path.symlink_metadata().and_then(|found| describe(&path, &found)).map_err(|e| at(&path, e));
+        let mut listed: Manifest = serde_json::from_slice(&fs::read(dir.join(FILE))?).map_err(Error::internal)?;
+        if listed.get(name) == Some(&described()?) {
+            amendments::replace(dir, name, content.as_bytes())?;
+            listed.insert(name.into(), described()?);
+            amendments::replace(dir, FILE, &serde_json::to_vec(&listed).map_err(Error::internal)?)?;
+        }
+    }
+    Ok(())
 }
 
 /// Names with a dot at the top are Mainstay's own.
