@@ -78,6 +78,8 @@ table! {
     TrySettings => try_settings,
     ListExtensions => list_extensions,
     SetExtension => set_extension,
+    ListExtensionsIn => list_extensions_in,
+    SetExtensionIn => set_extension_in,
     Reindex => reindex,
     FindPort => find_port,
     LastActs => last_acts,

@@ -346,12 +346,15 @@ pub struct PatchSettings {
     pub recommended: bool,
 }
 
-/// An extension to create in the cluster's database.
+/// An extension to create in a database of the cluster.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateExtension {
-    /// Name of the extension, as listed by `GET /clusters/{id}/extensions`.
+    /// Name of the extension, as listed by `GET /clusters/{id}/extensions`. `pgvector` is read as `vector`.
     pub name: String,
+    /// Name of the database. Default: the cluster's database.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<String>,
 }
 
 /// Engine parameters of a cluster.

@@ -11,15 +11,15 @@ use async_trait::async_trait;
 use mainstay_model::{ClusterName, ErrorCode, Secret, backup::Facts, credentials::Credentials, engine::Extension};
 use std::{sync::Arc, time::Duration};
 
-/// What can be added to an engine, in the cluster's own database of a running primary.
+/// What can be added to an engine, in a database of a running primary: the cluster's own, unless `database` names another.
 #[async_trait]
 pub trait Extensions: Send + Sync {
     /// Those that are safe for the cluster's owner, whether this machine has them or not.
-    async fn list(&self, node: &Node) -> Result<Vec<Extension>>;
+    async fn list(&self, node: &Node, database: Option<&str>) -> Result<Vec<Extension>>;
     /// Makes it be there. One that is there already is left alone.
-    async fn create(&self, node: &Node, name: &str) -> Result<()>;
+    async fn create(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()>;
     /// Makes it not be there.
-    async fn remove(&self, node: &Node, name: &str) -> Result<()>;
+    async fn remove(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()>;
 }
 
 /// An engine whose nodes speak TLS with clients themselves: the server greets first, so the endpoint cannot answer in its place.

@@ -9,6 +9,11 @@ pub trait Upkeep: Send + Sync {
     /// the server and of the agent, on primaries and replicas.
     async fn repair(&self, node: &Node) -> Result<()>;
 
+    /// Catches up with what users have changed by themselves. Runs about once a minute, on primaries and replicas.
+    async fn maintain(&self, _node: &Node) -> Result<()> {
+        Ok(())
+    }
+
     /// Collations that sort by another version of their rules on this host than the data was sorted by, for people.
     async fn changed_collations(&self, _node: &Node) -> Result<Vec<String>> {
         Ok(vec![])

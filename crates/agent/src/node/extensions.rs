@@ -4,9 +4,9 @@ use crate::{
     agent::{Act, Agent},
     node::lifecycle::Entry,
 };
-use mainstay_drivers::engine::Extensions;
+use mainstay_drivers::engine::{Extensions, NodePlan};
 use mainstay_model::{Error, ErrorCode, Result, engine::Extension};
-use mainstay_rpc::verbs::{Done, ListExtensions, SetExtension};
+use mainstay_rpc::verbs::{Done, ListExtensions, ListExtensionsIn, SetExtension, SetExtensionIn};
 
 impl Agent {
     fn extensions(&self, engine: &str) -> Result<&dyn Extensions> {
@@ -16,16 +16,33 @@ impl Agent {
     }
 
     pub(crate) async fn list_extensions(&self, verb: ListExtensions, _: &Act) -> Result<Vec<Extension>> {
-        self.registry.get(&verb.plan.id)?;
-        self.extensions(&verb.plan.engine)?.list(&self.node(&verb.plan).await?).await
+        self.read_extensions(&verb.plan, None).await
+    }
+
+    pub(crate) async fn list_extensions_in(&self, verb: ListExtensionsIn, _: &Act) -> Result<Vec<Extension>> {
+        self.read_extensions(&verb.plan, Some(&verb.database)).await
+    }
+
+    async fn read_extensions(&self, plan: &NodePlan, database: Option<&str>) -> Result<Vec<Extension>> {
+        self.registry.get(&plan.id)?;
+        self.extensions(&plan.engine)?.list(&self.node(plan).await?, database).await
     }
 
     pub(crate) async fn set_extension(&self, verb: SetExtension, act: &Act) -> Result<Done> {
+        self.change_extension(verb, None, act).await
+    }
+
+    pub(crate) async fn set_extension_in(&self, verb: SetExtensionIn, act: &Act) -> Result<Done> {
+        let SetExtensionIn { plan, database, name, wanted } = verb;
+        self.change_extension(SetExtension { plan, name, wanted }, Some(&database), act).await
+    }
+
+    async fn change_extension(&self, verb: SetExtension, database: Option<&str>, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let (node, extensions) = (self.complete(&verb.plan).await?, self.extensions(&verb.plan.engine)?);
         match verb.wanted {
-            true => extensions.create(&node, &verb.name).await?,
-            false => extensions.remove(&node, &verb.name).await?,
+            true => extensions.create(&node, database, &verb.name).await?,
+            false => extensions.remove(&node, database, &verb.name).await?,
         }
         Ok(Done {})
     }

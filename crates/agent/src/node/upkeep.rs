@@ -59,7 +59,14 @@ impl Findings {
     async fn check(self, engine: Arc<dyn Engine>, node: Node, mut finding: Finding) {
         let Some(upkeep) = engine.abilities().upkeep else { return };
         let name = &node.plan.name;
-        if !finding.is_repaired {
+        if finding.is_repaired {
+            match timeout(TIMEOUT, upkeep.maintain(&node)).await {
+                Ok(Ok(())) => {}
+                Ok(Err(e)) if e.is_transient() => tracing::debug!("{name} is maintained later: {e}"),
+                Ok(Err(e)) => tracing::warn!("{name} could not be maintained: {e}"),
+                Err(_) => tracing::warn!("{name} could not be maintained in time"),
+            }
+        } else {
             match timeout(TIMEOUT, upkeep.repair(&node)).await {
                 Ok(Err(e)) if e.is_transient() => tracing::debug!("{name} is repaired later: {e}"),
                 Ok(Err(e)) => {

@@ -29,6 +29,7 @@ pub const CONNECTION_FILTERS: Query = &[
     ("refused", "`true`: only connections that were not accepted."),
     ("lines", "Number of entries, 1 to 5000. Default: 100."),
 ];
+pub const EXTENSION_DATABASE: Query = &[("database", "Name of the database. Default: the cluster's database.")];
 pub const REGION: Query = &[("region", "Name of the region. Required.")];
 pub const PROVIDER: Query = &[("provider", "Name or ID of a provider. Default: all providers.")];
 pub const METRICS_PERIOD: Query = &[

@@ -182,11 +182,12 @@ macro_rules! with_routes { ($callback:ident) => { $callback! {
             "Show the log of connections", VIEWER query(CONNECTION_FILTERS) => log;
     }
     "extensions" in extensions {
-        list_extensions(id) -> list<Extension>: Get "/clusters/{id}/extensions", "List database extensions", VIEWER => list;
+        list_extensions(id) -> list<Extension>: Get "/clusters/{id}/extensions",
+            "List database extensions", VIEWER query(EXTENSION_DATABASE) => list;
         create_extension(id) with CreateExtension -> operation(ExtensionSet): Post "/clusters/{id}/extensions",
             "Create a database extension", ADMIN dry guarded => create;
         remove_extension(id, name) -> operation(ExtensionSet): Delete "/clusters/{id}/extensions/{name}",
-            "Remove a database extension", ADMIN dry guarded => remove;
+            "Remove a database extension", ADMIN query(EXTENSION_DATABASE) dry guarded => remove;
     }
     "databases" in databases {
         list_databases(id) -> list<Database>: Get "/clusters/{id}/databases", "List databases", VIEWER => list;

@@ -74,7 +74,7 @@ const ROWS: &[(&str, &str)] = &[
     ("listClusterBackups", "Newest first."),
     ("showCredentials", "Access is recorded in the audit log."),
     ("listDrills", "Newest first."),
-    ("listExtensions", "Lists the extensions that are created in the cluster's database, and the extensions that are available."),
+    ("listExtensions", "Lists the extensions that are created in a database of the cluster, and the extensions that are available."),
     ("removeExtension", "Also removes all database objects that belong to the extension."),
     ("showCurves", "Shows the usage of each node for a period of 15 minutes to 30 days, up to now."),
     (

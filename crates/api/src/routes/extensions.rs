@@ -16,27 +16,33 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::{ops::clusters::set_extension::SetExtension, requests::clusters::extensions};
-use mainstay_model::cluster::Cluster;
+use mainstay_control::{
+    ops::clusters::set_extension::SetExtension,
+    requests::clusters::extensions::{self, Change},
+};
+use mainstay_model::{cluster::Cluster, error::shown};
 
 pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
-    Ok(part(&q, extensions::list(&s.app, &cluster).await?, |e| &e.name)?.into_response())
+    Ok(part(&q, extensions::list(&s.app, &cluster, q.get("database")).await?, |e| &e.name)?.into_response())
 }
 
 pub async fn create(on: OnCluster, Body(b): Body<dto::CreateExtension>) -> Answer {
-    set(on, &b.name, true).await
+    set(on, Change { database: b.database.as_deref(), name: &b.name, wanted: true }).await
 }
 
-pub async fn remove(on: OnCluster, Path((_, name)): Path<(String, String)>) -> Answer {
-    set(on, &name, false).await
+pub async fn remove(on: OnCluster, Path((_, name)): Path<(String, String)>, q: Query) -> Answer {
+    set(on, Change { database: q.get("database"), name: &name, wanted: false }).await
 }
 
-async fn set(on: OnCluster, name: &str, wanted: bool) -> Answer {
+async fn set(on: OnCluster, change: Change<'_>) -> Answer {
     let (app, actor) = (&on.shared.app, &on.caller.actor);
-    let summary =
-        if wanted { format!("extension {name} is created") } else { format!("extension {name} and its database objects are removed") };
-    let check = async |cluster: &Cluster| extensions::check(app, cluster, name, wanted).await.map(drop);
-    let act = async |cluster: &Cluster| extensions::set(app, actor, cluster, name, wanted).await;
+    let place = change.database.map(|database| format!(" in database {}", shown(database))).unwrap_or_default();
+    let summary = match change.wanted {
+        true => format!("extension {} is created{place}", change.name),
+        false => format!("extension {} and its database objects are removed{place}", change.name),
+    };
+    let check = async |cluster: &Cluster| extensions::check(app, cluster, change).await.map(drop);
+    let act = async |cluster: &Cluster| extensions::set(app, actor, cluster, change).await;
     on.run::<SetExtension, _, _>(&summary, check, act).await
 }

@@ -24,6 +24,10 @@ pub struct Extend(pub Shop, pub bool);
 
 const EXTENSION: &str = "statistics";
 
+fn change(wanted: bool) -> extensions::Change<'static> {
+    extensions::Change { database: None, name: EXTENSION, wanted }
+}
+
 #[async_trait(?Send)]
 impl Story for Extend {
     fn kind(&self) -> &'static str {
@@ -32,16 +36,16 @@ impl Story for Extend {
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         let (shop, _) = self.0.open(world, desk).await?;
         if !self.1 {
-            desk.done(&extensions::set(&desk.app, &somebody(), &shop, EXTENSION, true).await?).await?;
+            desk.done(&extensions::set(&desk.app, &somebody(), &shop, change(true)).await?).await?;
         }
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        extensions::set(app, &somebody(), &cluster(app, "shop").await?, EXTENSION, self.1).await
+        extensions::set(app, &somebody(), &cluster(app, "shop").await?, change(self.1)).await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = cluster(app, "shop").await?;
-        let all = extensions::list(app, &shop).await?;
+        let all = extensions::list(app, &shop, None).await?;
         let is_there = all.iter().any(|e| e.name == EXTENSION && e.created.is_some());
         let is_loaded = shop.settings.get(PRELOAD).is_some_and(|names| names == EXTENSION);
         let wanted = self.1 == succeeded;

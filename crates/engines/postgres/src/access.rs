@@ -8,6 +8,9 @@ pub(super) const ADMIN: &str = "mainstay";
 /// What replicas log in as.
 pub(super) const REPLICATION: &str = "mainstay_replication";
 
+/// Databases that are the server's or ours.
+pub(super) const RESERVED_DATABASES: [&str; 4] = ["postgres", "template0", "template1", "mainstay"];
+
 /// The port an isolated instance's socket is named by: never that of a served one, should both
 /// share a directory.
 const ISOLATED_PORT: u16 = 1;

@@ -3,12 +3,13 @@
 
 use crate::{
     Postgres,
-    access::{ADMIN, REPLICATION},
+    access::{ADMIN, REPLICATION, RESERVED_DATABASES},
     cells::Cells,
     config::{RESERVED_SINCE, access_spec, pass_file_spec},
     connect::{Session, admin, ident, sql},
     login_role::{ensure_role, role_statement},
     monitoring, user_logins,
+    monitoring, privileges,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -19,9 +20,6 @@ use mainstay_engine_support::{served_instance, version_key};
 use mainstay_model::{ClusterName, ErrorCode, Secret, credentials::Credentials};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-
-/// Databases that are the server's or ours.
-pub(super) const RESERVED_DATABASES: [&str; 4] = ["postgres", "template0", "template1", "mainstay"];
 
 /// Names the server keeps for its own roles, and ours.
 fn is_reserved_role(name: &str) -> bool {
@@ -135,6 +133,7 @@ async fn ensure_all(session: &Session, node: &Node) -> Result<()> {
         for account in &accounts.users {
             user_logins::ensure(session, node, account).await?;
         }
+        privileges::keep_or_warn(node).await;
     }
     // Last: a failure before this leaves Mainstay's own login as it was.
     ensure_role(session, ADMIN, "LOGIN SUPERUSER", &accounts.admin).await

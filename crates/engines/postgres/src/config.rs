@@ -11,6 +11,7 @@ use crate::{
     extensions::preloaded,
     grants, parameters, slot_sync,
     standby_limits::{PREPARED, SENDERS, wal_senders},
+    trusted,
 };
 use mainstay_drivers::{
     Result,
@@ -170,7 +171,18 @@ fn served_lines(node: &Node) -> Vec<Line> {
     lines.extend(parameters::lines(&node.plan));
     lines.push((PRELOAD, preloaded(node)));
     lines.extend(disk_limit_lines(node));
+    // Last, where `with_trusted_extensions` puts it.
+    lines.extend(trusted::setting(node));
     lines
+}
+
+/// The main file with the place of trusted extensions, if it was written before they were there.
+pub(super) async fn with_trusted_extensions(node: &Node) -> Result<Option<FileSpec>> {
+    let Some(setting) = trusted::setting(node) else { return Ok(None) };
+    let path = Files::of(node).main;
+    let written = unblocked::read_to_string(&path).await?;
+    let is_set = written.lines().any(|line| line.starts_with(setting.0));
+    Ok((!is_set).then(|| private_file(path, appended(written, &[setting]))))
 }
 
 /// Has the limits that follow the disk.

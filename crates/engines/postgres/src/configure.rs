@@ -3,16 +3,17 @@
 
 use crate::{
     cells::Cells,
-    config::config_files,
+    config::{config_files, with_trusted_extensions},
     connect::{Session, admin, as_configured, sql},
     edition,
     in_force::{self, waiting},
     replicate::drop_stale_slots,
     standby_limits::startable,
+    trusted,
 };
 use mainstay_drivers::{
     Result,
-    engine::{Configured, Node},
+    engine::{Configured, Exposure, Node},
     files,
     runtime::FileSpec,
 };
@@ -61,6 +62,14 @@ SELECT coalesce(f.name, f.sourcefile), coalesce(f.setting, f.error) FROM pg_file
     row.map(|row| Ok((row.cell(0)?, row.cell(1)?))).transpose()
 }
 
+/// On a running server. Writes only what is missing.
+pub(super) async fn trust_extensions(node: &Node) -> Result<()> {
+    trusted::copy_files(node).await?;
+    let Some(main) = with_trusted_extensions(node).await? else { return Ok(()) };
+    node.put_files(vec![main]).await?;
+    reload(&admin(node).await?).await
+}
+
 pub(super) fn differs(file: &FileSpec) -> bool {
     files::read(&file.path).ok().as_ref() != Some(&file.content)
 }
@@ -89,6 +98,11 @@ pub(super) async fn settings(node: &Node) -> Result<BTreeMap<String, String>> {
 /// After a start: a node that is a replica now has no replicas of its own, and gets an update of its edition from the
 /// primary.
 pub(super) async fn started(node: &Node) -> Result<()> {
+    if node.exposure == Exposure::Served
+        && let Err(e) = trust_extensions(node).await
+    {
+        tracing::warn!("owners cannot create all extensions on {} yet: {e}", node.plan.name);
+    }
     let session = admin(node).await?;
     let replica: bool = session.query_one_scalar("SELECT pg_is_in_recovery()", &[]).await.map_err(sql("reading the role of the server"))?;
     match edition::of(node) {

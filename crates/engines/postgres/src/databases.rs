@@ -2,7 +2,8 @@
 
 use crate::{
     Postgres,
-    accounts::{RESERVED_DATABASES, create_database},
+    access::RESERVED_DATABASES,
+    accounts::create_database,
     cells::Cells,
     connect::{admin, ident, sql},
     names::{self, Name},

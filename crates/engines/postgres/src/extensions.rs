@@ -1,17 +1,18 @@
 //! Extensions that a cluster's owner may have: those that read no files, reach no other host and run no
 //! code of their users as somebody else.
 //!
-//! PostgreSQL lets owners create some by themselves. For the others Mainstay does it as the superuser, whose
+//! Owners can create them with SQL; see [`trusted`]. Those that need a superuser Mainstay creates as the superuser, whose
 //! script must not meet an object that a user made: they go into a schema of Mainstay's own.
 
 use crate::{
     Postgres,
-    access::ADMIN,
+    access::{ADMIN, RESERVED_DATABASES},
     cells::Cells,
     connect::{Session, admin_in, ident, literal, sql},
     edition::{self, library},
     monitoring::{STATEMENTS, TRACK, allow_reset},
     names::Name,
+    privileges, trusted,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -92,7 +93,7 @@ struct Found {
     version: String,
     created: Option<String>,
     about: String,
-    /// The owner of a database may create it.
+    /// Its makers let the owner of a database create it.
     is_trusted: bool,
 }
 
@@ -104,13 +105,24 @@ SELECT e.name::text, e.default_version, e.installed_version, coalesce(e.comment,
     let rows = session.query(AVAILABLE, &[]).await.map_err(sql("reading the available extensions"))?;
     let one = |row: tokio_postgres::Row| {
         let version = row.cell::<Option<String>>("default_version")?.unwrap_or_default();
-        let (created, about, is_trusted) = (row.cell("installed_version")?, row.cell("about")?, row.cell("trusted")?);
-        Ok((row.cell("name")?, Found { version, created, about, is_trusted }))
+        let (created, about, is_trusted) = (row.cell("installed_version")?, row.cell("about")?, row.cell::<bool>("trusted")?);
+        let name: String = row.cell("name")?;
+        let is_trusted = is_trusted && !trusted::MARKED.contains(&name.as_str());
+        Ok((name, Found { version, created, about, is_trusted }))
     };
     rows.into_iter().map(one).collect()
 }
 
-async fn session(node: &Node) -> Result<Session> {
+/// In the cluster's database, unless another one is named.
+async fn session(node: &Node, named: Option<&str>) -> Result<Session> {
+    if let Some(name) = named {
+        let unknown = || Error::not_found("database", name).with_field("database");
+        // The server would cut a long name, and find another database.
+        if RESERVED_DATABASES.contains(&name) || name.is_empty() || name.len() > 63 || name.contains('\0') {
+            return Err(unknown());
+        }
+        return admin_in(node, &Name::new(name.as_bytes())).await?.ok_or_else(unknown);
+    }
     let database = node.plan.accounts.user.database.as_deref().unwrap_or("postgres");
     let gone = || {
         Error::conflict(ErrorCode::NoDatabase, format!("{} has no database {database}; it was dropped or renamed", node.plan.cluster_name))
@@ -120,8 +132,8 @@ async fn session(node: &Node) -> Result<Session> {
 
 #[async_trait]
 impl Extensions for Postgres {
-    async fn list(&self, node: &Node) -> Result<Vec<Extension>> {
-        let mut found = found(&session(node).await?).await?;
+    async fn list(&self, node: &Node, database: Option<&str>) -> Result<Vec<Extension>> {
+        let mut found = found(&session(node, database).await?).await?;
         let one = |(name, package, preload): (&str, &str, bool)| {
             let there = found.remove(name);
             Extension {
@@ -136,8 +148,8 @@ impl Extensions for Postgres {
         Ok(KNOWN.into_iter().map(one).collect())
     }
 
-    async fn create(&self, node: &Node, name: &str) -> Result<()> {
-        let session = session(node).await?;
+    async fn create(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()> {
+        let session = session(node, database).await?;
         let found = found(&session).await?.remove(name).filter(|_| is_offered(name)).ok_or_else(|| not_installed(name))?;
         if found.created.is_some() {
             return Ok(());
@@ -153,16 +165,17 @@ impl Extensions for Postgres {
         };
         let doing = format!("creating extension {name}");
         session.batch_execute(&statements).await.map_err(sql(&doing))?;
-        if found.is_trusted { Ok(()) } else { on_the_path(&session, node).await }
+        privileges::keep_or_warn(node).await;
+        if found.is_trusted { Ok(()) } else { on_the_path(&session).await }
     }
 
     /// What depends on it stays, and with it the extension: the server says what that is.
-    async fn remove(&self, node: &Node, name: &str) -> Result<()> {
+    async fn remove(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()> {
         if !is_offered(name) {
             return Err(Error::invalid("name", format!("Mainstay does not manage the extension {}", shown(name))));
         }
         let drop = format!("DROP EXTENSION IF EXISTS {}", ident(name));
-        session(node).await?.batch_execute(&drop).await.map_err(sql(&format!("removing extension {name}")))
+        session(node, database).await?.batch_execute(&drop).await.map_err(sql(&format!("removing extension {name}")))
     }
 }
 
@@ -176,7 +189,7 @@ pub(super) fn is_offered(name: &str) -> bool {
 pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<()> {
     const PLACE: &str = "SELECT n.nspname = $2::text, e.extrelocatable FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace
         WHERE e.extname = $1::text";
-    let (session, doing) = (session(node).await?, format!("creating extension {}", shown(name)));
+    let (session, doing) = (session(node, None).await?, format!("creating extension {}", shown(name)));
     let found = found(&session).await?.remove(name).filter(|_| is_offered(name)).ok_or_else(|| not_installed(name))?;
     let (user, extension, place) = (ident(&node.plan.accounts.user.user), ident(name), ident(schema));
     let row = session.query_opt(PLACE, &[&name, &schema]).await.map_err(sql(&doing))?;
@@ -198,7 +211,7 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
     // A name such as `pg_catalog` is refused even with IF NOT EXISTS.
     let own_place =
         if schema == "pg_catalog" { String::new() } else { format!("CREATE SCHEMA IF NOT EXISTS {place} AUTHORIZATION {user}") };
-    session.batch_execute(&format!("{own_place}; {statements}")).await.map_err(sql(&doing))?;
+    session.batch_execute(&format!("{}; {own_place}; {statements}", trusted::NO_CLIENTS)).await.map_err(sql(&doing))?;
     // Dumps have the rows that users added to the tables of an extension, such as PostGIS' `spatial_ref_sys`.
     let grant = format!(
         "DECLARE t regclass; BEGIN FOR t IN SELECT unnest(extconfig) FROM pg_extension WHERE extname = {} LOOP
@@ -255,12 +268,16 @@ async fn own_schema(session: &Session) -> Result<()> {
 }
 
 /// New sessions find what is in the schema, unless the owner has chosen another path.
-async fn on_the_path(session: &Session, node: &Node) -> Result<()> {
+async fn on_the_path(session: &Session) -> Result<()> {
     const CHOSEN: &str = "SELECT EXISTS (SELECT FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase
         WHERE d.datname = current_database() AND s.setrole = 0 AND array_to_string(s.setconfig, ' ') LIKE '%search_path=%')";
     let doing = "adding the extensions schema to the search path";
     let chosen: bool = session.query_one_scalar(CHOSEN, &[]).await.map_err(sql(doing))?;
-    let Some(database) = node.plan.accounts.user.database.as_deref().filter(|_| !chosen) else { return Ok(()) };
-    let statement = format!("ALTER DATABASE {} SET search_path = \"$user\", public, {SCHEMA}", ident(database));
+    if chosen {
+        return Ok(());
+    }
+    let statement = format!(
+        "DO $do$ BEGIN EXECUTE format('ALTER DATABASE %I SET search_path = \"$user\", public, {SCHEMA}', current_database()); END $do$"
+    );
     session.batch_execute(&statement).await.map_err(sql(doing))
 }

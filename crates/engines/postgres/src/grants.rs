@@ -1,10 +1,12 @@
-//! The rights of users besides the cluster's own. The roles `pg_read_all_data` and `pg_write_all_data` cover what is created later, and the
+//! The rights of users besides the cluster's own. Their roles cover [what is created later](crate::privileges), and the
 //! access rules of each node limit a user to its databases.
 
 use crate::{
     connect::{Session, admin_in, ident, literal, sql},
+    former_owner,
     login_role::ensure_role,
     names::Name,
+    privileges::{ALL_READS, READ_ONLY, READS, create_roles},
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
@@ -12,9 +14,11 @@ use mainstay_model::{
     error::shown,
 };
 
-const READS: &str = "pg_read_all_data";
-
 const WRITES: &str = "pg_write_all_data";
+
+/// What is on for the users with one access. No role reads all large objects, which a complete dump needs.
+const ACCESS_SETTINGS: [(DbAccess, &str); 2] =
+    [(DbAccess::ReadOnly, "default_transaction_read_only"), (DbAccess::Replication, "lo_compat_privileges")];
 
 /// Lines of `pg_hba.conf`, for before the one that admits all others. In quotes, no name is a keyword, a group or a file.
 pub(super) fn access_rules(node: &Node) -> String {
@@ -37,32 +41,34 @@ fn owns_all(user: &DbUser) -> bool {
 }
 
 pub(super) async fn ensure(session: &Session, node: &Node, Account { user, password, .. }: &Account) -> Result<()> {
+/// Also takes away what the role had for another access. Its rights in the databases follow with [`crate::privileges::keep`].
+pub(super) async fn ensure(session: &Session, node: &Node, Account { user, password }: &Account) -> Result<()> {
     let no = |is_allowed: bool| if is_allowed { "" } else { "NO" };
     // A consumer takes its snapshot with SELECT, which silently skips the rows that a policy hides.
     let rights =
         format!("{0}LOGIN {1}REPLICATION {1}BYPASSRLS NOSUPERUSER NOCREATEDB NOCREATEROLE", no(!user.disabled), no(user.replicates()));
     ensure_role(session, &user.name, &rights, password).await?;
+    former_owner::hand_over(session, node, user).await?;
     let owner = node.plan.accounts.user.user.as_str();
     let wanted: &[&str] = match user.access {
         _ if owns_all(user) => &[owner],
-        DbAccess::ReadOnly | DbAccess::Replication => &[READS],
+        DbAccess::ReadOnly => &[READS, READ_ONLY],
+        DbAccess::Replication => &[ALL_READS],
         DbAccess::ReadWrite | DbAccess::Owner => &[READS, WRITES],
     };
-    // Restored data may have a role of this name with other rights, of which the cluster's user is a member.
-    const UNWANTED: &str = "
-SELECT format('REVOKE %I FROM %I GRANTED BY %I', r.rolname, m.rolname, coalesce(g.rolname, current_user)) FROM pg_auth_members a
-  JOIN pg_roles r ON r.oid = a.roleid JOIN pg_roles m ON m.oid = a.member LEFT JOIN pg_roles g ON g.oid = a.grantor
- WHERE m.rolname = $1 AND r.rolname IN ($2, 'pg_write_all_data') AND r.rolname <> ALL($3)
-    OR r.rolname = $1 AND m.rolname = $2 AND $2 = ANY($3)";
     let doing = format!("granting the rights of user {}", shown(&user.name));
-    let revokes: Vec<String> = session.query_scalar(UNWANTED, &[&user.name, &owner, &wanted]).await.map_err(sql(&doing))?;
-    let mut statements: Vec<String> = revokes.iter().map(|revoke| format!("{revoke} CASCADE")).collect();
+    let mut statements = vec![create_roles()];
+    statements.extend(revokes(session, user, owner, wanted).await.map_err(sql(&doing))?);
     let role = ident(&user.name);
     statements.extend(wanted.iter().map(|granted| format!("GRANT {} TO {role}", ident(granted))));
     statements.push(match owns_all(user) {
         true => format!("ALTER ROLE {role} SET role = {}", literal(owner)),
         false => format!("ALTER ROLE {role} RESET role"),
     });
+    statements.extend(ACCESS_SETTINGS.iter().map(|(access, setting)| match user.access == *access {
+        true => format!("ALTER ROLE {role} SET {setting} = on"),
+        false => format!("ALTER ROLE {role} RESET {setting}"),
+    }));
     if user.access == DbAccess::Owner && !owns_all(user) {
         // So that the cluster's user can use the tables that this one creates.
         statements.push(format!("GRANT {role} TO {}", ident(owner)));
@@ -70,6 +76,49 @@ SELECT format('REVOKE %I FROM %I GRANTED BY %I', r.rolname, m.rolname, coalesce(
     session.batch_execute(&statements.join("; ")).await.map_err(sql(&doing))?;
     for database in user.databases.iter().filter(|_| user.access == DbAccess::Owner) {
         allow_creating(node, user, database).await?;
+    }
+    Ok(())
+}
+
+/// Restored data may have a role of this name with other rights, of which the cluster's user is a member. As a member of a
+/// replication user, it would read the catalogues. Who reads through [`READS`] keeps [`ALL_READS`] until that has its grants.
+async fn revokes(
+    session: &Session,
+    user: &DbUser,
+    owner: &str,
+    wanted: &[&str],
+) -> std::result::Result<Vec<String>, tokio_postgres::Error> {
+    const UNWANTED: &str = "
+SELECT format('REVOKE %I FROM %I GRANTED BY %I CASCADE', r.rolname, m.rolname, coalesce(g.rolname, current_user)) FROM pg_auth_members a
+  JOIN pg_roles r ON r.oid = a.roleid JOIN pg_roles m ON m.oid = a.member LEFT JOIN pg_roles g ON g.oid = a.grantor
+ WHERE m.rolname = $1 AND r.rolname = ANY($3) OR r.rolname = $1 AND m.rolname = $2 AND $4";
+    let mut unwanted = vec![owner, WRITES, READS, READ_ONLY];
+    unwanted.extend(owns_all(user).then_some(ALL_READS));
+    unwanted.retain(|role| !wanted.contains(role));
+    let excludes_owner = owns_all(user) || user.replicates();
+    session.query_scalar(UNWANTED, &[&user.name, &owner, &unwanted, &excludes_owner]).await
+}
+
+/// Gives the users of an earlier version what [`ensure`] gives them today. It takes nothing away.
+pub(super) async fn update_earlier_users(session: &Session, node: &Node) -> Result<()> {
+    const OUTDATED: &str = "
+SELECT r.rolname::text FROM pg_roles r,
+       LATERAL (SELECT ARRAY(SELECT pg_get_userbyid(roleid)::text FROM pg_auth_members WHERE member = r.oid)) m (roles)
+ WHERE r.rolname = ANY($1) AND NOT pg_is_in_recovery() AND CASE
+       WHEN r.rolreplication THEN NOT coalesce('lo_compat_privileges=on' = ANY (r.rolconfig), false)
+       ELSE 'pg_read_all_data' = ANY (roles)
+            OR 'mainstay_read_all_data' = ANY (roles) AND NOT roles && '{pg_write_all_data, mainstay_read_only_users}' END";
+    let doing = "updating the rights of the users";
+    let names: Vec<&str> = node.plan.accounts.users.iter().map(|account| account.user.name.as_str()).collect();
+    let outdated: Vec<String> = session.query_scalar(OUTDATED, &[&names]).await.map_err(sql(doing))?;
+    for Account { user, .. } in node.plan.accounts.users.iter().filter(|account| outdated.contains(&account.user.name)) {
+        let role = ident(&user.name);
+        let mut statements = vec!["SET LOCAL synchronous_commit = local".to_string(), create_roles()];
+        statements.extend((!user.replicates()).then(|| format!("GRANT {READS} TO {role}")));
+        statements.extend((user.access == DbAccess::ReadOnly).then(|| format!("GRANT {READ_ONLY} TO {role}")));
+        let settings = ACCESS_SETTINGS.iter().filter(|(access, _)| user.access == *access);
+        statements.extend(settings.map(|(_, setting)| format!("ALTER ROLE {role} SET {setting} = on")));
+        session.batch_execute(&statements.join("; ")).await.map_err(sql(doing))?;
     }
     Ok(())
 }

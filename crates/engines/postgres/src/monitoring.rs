@@ -25,7 +25,7 @@ SELECT NOT has_parameter_privilege(oid, 'session_replication_role', 'SET'),
         statements.push(format!("GRANT pg_monitor, pg_signal_backend TO {user} WITH ADMIN OPTION"));
         statements.push(format!("GRANT SET ON PARAMETER session_replication_role TO {user}"));
         if needs_admin_option(node) {
-            statements.push(format!("GRANT pg_read_all_data, pg_write_all_data TO {user} WITH ADMIN TRUE, INHERIT FALSE"));
+            statements.push(format!("GRANT pg_write_all_data TO {user} WITH ADMIN TRUE, INHERIT FALSE"));
         }
     }
     if missing.cell(1)? {

@@ -7,6 +7,7 @@ use crate::{
     cells::first_column,
     connect::{admin, literal, sql},
     names::Name,
+    privileges::{READ_ONLY, READS, WRITES_LARGE_OBJECTS},
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::version_key;
@@ -20,21 +21,22 @@ fn others(node: &Node) -> String {
     format!(
         "WITH owner AS (SELECT oid, rolname FROM pg_roles WHERE rolname = {user}),
               others AS (SELECT oid, rolname FROM pg_roles WHERE oid >= 16384 AND NOT rolsuper AND NOT rolreplication
-                            AND rolname NOT IN ({user}, '{ADMIN}', '{REPLICATION}'))"
+                            AND rolname NOT IN ({user}, '{ADMIN}', '{REPLICATION}', '{READS}', '{READ_ONLY}', '{WRITES_LARGE_OBJECTS}'))"
     )
 }
 
 /// A role that is a member of the cluster's user cannot have that user as a member, and is left as it is.
-/// PostgreSQL's own roles are included where they were granted, except those that reach the host.
+/// PostgreSQL's own roles are included where they were granted, except those that reach the host. What Mainstay has
+/// granted its users stays its own grant: `DROP OWNED` takes away those of the cluster's user.
 const REPAIR: &str = "
-DO $repair$ DECLARE found record; BEGIN
+DECLARE found record; BEGIN
     FOR found IN {others}
         SELECT r.rolname AS role, owner.rolname AS owner,
                EXISTS (SELECT FROM pg_auth_members WHERE roleid = r.oid AND member = owner.oid AND grantor = 10) AS is_member
           FROM pg_roles r, owner
          WHERE NOT pg_has_role(owner.oid, r.oid, 'MEMBER WITH ADMIN OPTION') AND NOT pg_has_role(r.oid, owner.oid, 'MEMBER')
            AND (r.oid IN (SELECT oid FROM others)
-                OR r.rolname IN ('pg_read_all_data', 'pg_write_all_data', 'pg_monitor', 'pg_read_all_settings', 'pg_read_all_stats',
+                OR r.rolname IN ('pg_write_all_data', 'pg_monitor', 'pg_read_all_settings', 'pg_read_all_stats',
                                  'pg_stat_scan_tables', 'pg_signal_backend', 'pg_checkpoint')
                    AND r.oid IN (SELECT roleid FROM pg_auth_members WHERE member = owner.oid OR member IN (SELECT oid FROM others)))
     LOOP
@@ -46,13 +48,14 @@ DO $repair$ DECLARE found record; BEGIN
                m.admin_option::text AS admin, m.inherit_option::text AS inherit
           FROM pg_auth_members m, owner
          WHERE m.grantor = 10 AND m.set_option AND m.member IN (SELECT oid FROM others)
+           AND NOT (pg_get_userbyid(m.roleid) ~ '^mainstay_' AND pg_get_userbyid(m.member) = ANY (ARRAY[{users}]::name[]))
            AND EXISTS (SELECT FROM pg_auth_members a WHERE a.roleid = m.roleid AND a.member = owner.oid AND a.admin_option)
     LOOP
         EXECUTE format('GRANT %s TO %s WITH ADMIN %s, INHERIT %s, SET TRUE GRANTED BY %I',
                        found.role, found.member, found.admin, found.inherit, found.owner);
         EXECUTE format('REVOKE %s FROM %s GRANTED BY %s', found.role, found.member, found.grantor);
     END LOOP;
-END $repair$";
+END";
 
 pub(super) fn needs_admin_option(node: &Node) -> bool {
     version_key(&node.installed.version).first().is_some_and(|major| *major >= ADMIN_OPTION_SINCE)
@@ -67,8 +70,9 @@ pub(super) async fn keep_manageable(node: &Node) -> Result<()> {
     if session.query_one_scalar("SELECT pg_is_in_recovery()", &[]).await.map_err(sql(doing))? {
         return Ok(());
     }
-    let block = REPAIR.replace("{others}", &others(node));
-    session.batch_execute(&block).await.map_err(sql(doing))
+    let users: Vec<String> = node.plan.accounts.users.iter().map(|account| literal(&account.user.name)).collect();
+    let block = REPAIR.replace("{others}", &others(node)).replace("{users}", &users.join(", "));
+    session.batch_execute(&format!("DO {}", literal(&block))).await.map_err(sql(doing))
 }
 
 /// Roles that the cluster's user can manage on `node`, but not with the version of `to`.

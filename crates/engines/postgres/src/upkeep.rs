@@ -1,6 +1,6 @@
 //! What is checked now and then on a running server.
 
-use crate::{Postgres, collations, monitoring, roles};
+use crate::{Postgres, collations, configure, connect::admin, grants, monitoring, privileges, roles};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, progress::Progress, upkeep::Upkeep};
 
@@ -8,7 +8,15 @@ use mainstay_drivers::{Result, engine::Node, progress::Progress, upkeep::Upkeep}
 impl Upkeep for Postgres {
     async fn repair(&self, node: &Node) -> Result<()> {
         monitoring::repair(node).await?;
-        roles::keep_manageable(node).await
+        grants::update_earlier_users(&admin(node).await?, node).await?;
+        privileges::keep_or_warn(node).await;
+        roles::keep_manageable(node).await?;
+        configure::trust_extensions(node).await
+    }
+
+    async fn maintain(&self, node: &Node) -> Result<()> {
+        let kept = privileges::keep(node).await;
+        kept.and(configure::trust_extensions(node).await)
     }
 
     async fn changed_collations(&self, node: &Node) -> Result<Vec<String>> {

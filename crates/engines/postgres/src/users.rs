@@ -6,6 +6,7 @@ use crate::{
     config::access_spec,
     connect::{Session, admin, admin_in, databases, ident, sql},
     grants, names, slots, user_changes, user_logins,
+    grants, names, privileges, slots,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -71,6 +72,11 @@ impl Users for Postgres {
                 }
                 remove(&session, node, name).await
             }
+            Some(account) => {
+                grants::ensure(&session, node, account).await?;
+                privileges::keep(node).await
+            }
+            None => remove(&session, node, name).await,
         }
     }
 

@@ -12,16 +12,20 @@ If an extension must be loaded when the database server starts, run `mainstay cl
 Examples:
   mainstay cluster extensions shop
   mainstay cluster extensions shop --create NAME
+  mainstay cluster extensions shop --create NAME --database reports
   mainstay cluster extensions shop --remove NAME"
 )]
 pub struct Extensions {
     /// Cluster name or ID
     #[arg(value_name = "CLUSTER")]
     pub name: String,
-    /// Create this extension in the cluster's database
+    /// Create this extension
     #[arg(long, value_name = "NAME", group = "extension")]
     pub create: Option<String>,
     /// Remove this extension, with its functions and types
     #[arg(long, value_name = "NAME", group = "extension")]
     pub remove: Option<String>,
+    /// The database to list or change [default: the cluster's database]
+    #[arg(long, value_name = "NAME")]
+    pub database: Option<String>,
 }

@@ -31,6 +31,10 @@ verbs! {
     ListExtensions { plan: NodePlan } -> Vec<Extension> where on plan.id;
     /// The extension is there, or is not.
     SetExtension { plan: NodePlan, name: String, wanted: bool } -> Done where on plan.id;
+    /// [`ListExtensions`] for another database. An older host would ignore such a field of that verb.
+    ListExtensionsIn { plan: NodePlan, database: String } -> Vec<Extension> where on plan.id;
+    /// [`SetExtension`] for another database.
+    SetExtensionIn { plan: NodePlan, database: String, name: String, wanted: bool } -> Done where on plan.id;
     /// Rebuilds the indexes of the running primary that were sorted by other rules than its host has. Returns how many.
     Reindex { plan: NodePlan } -> u64 where on plan.id;
     /// The first port from `port` upward that can be listened on at `address`; names the holder

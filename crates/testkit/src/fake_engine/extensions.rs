@@ -12,7 +12,10 @@ const KNOWN: [(&str, bool); 2] = [("index", false), ("statistics", true)];
 
 #[async_trait]
 impl Extensions for FakeEngine {
-    async fn list(&self, node: &Node) -> Result<Vec<Extension>> {
+    async fn list(&self, node: &Node, database: Option<&str>) -> Result<Vec<Extension>> {
+        if let Some(name) = database {
+            return Err(Error::not_found("database", name));
+        }
         self.faults.before("engine.extensions").await?;
         let db = read_db(&node.paths.data)?;
         let one = |(name, preload): (&str, bool)| Extension {
@@ -26,7 +29,7 @@ impl Extensions for FakeEngine {
         Ok(KNOWN.into_iter().map(one).collect())
     }
 
-    async fn create(&self, node: &Node, name: &str) -> Result<()> {
+    async fn create(&self, node: &Node, _: Option<&str>, name: &str) -> Result<()> {
         self.faults.before("engine.extend").await?;
         if !KNOWN.iter().any(|(known, _)| *known == name) {
             return Err(Error::not_found("extension", name));
@@ -37,7 +40,7 @@ impl Extensions for FakeEngine {
         self.faults.after("engine.extend")
     }
 
-    async fn remove(&self, node: &Node, name: &str) -> Result<()> {
+    async fn remove(&self, node: &Node, _: Option<&str>, name: &str) -> Result<()> {
         self.faults.before("engine.extend").await?;
         self.change(&node.paths.data, |db| {
             db.extensions.remove(name);

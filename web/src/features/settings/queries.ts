@@ -44,19 +44,19 @@ export function usePatchSettings(project: string, cluster: string) {
   });
 }
 
-export const extensionsQuery = (project: string, cluster: string) =>
+export const extensionsQuery = (project: string, cluster: string, database?: string) =>
   queryOptions({
-    queryKey: keys.part(project, 'clusters', cluster, 'extensions'),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/extensions', { params: { path: { id: cluster }, query: { project, limit: '500' } } })),
+    queryKey: keys.part(project, 'clusters', cluster, 'extensions', { database }),
+    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/extensions', { params: { path: { id: cluster }, query: { project, database, limit: '500' } } })),
   });
 
-export function useSetExtension(project: string, cluster: string) {
+export function useSetExtension(project: string, cluster: string, database?: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ name, wanted }: { name: string; wanted: boolean }) =>
       wanted
-        ? ask(api.POST('/api/v1/clusters/{id}/extensions', { params: { path: { id: cluster }, query: { project } }, body: { name } }))
-        : ask(api.DELETE('/api/v1/clusters/{id}/extensions/{name}', { params: { path: { id: cluster, name }, query: { project } } })),
+        ? ask(api.POST('/api/v1/clusters/{id}/extensions', { params: { path: { id: cluster }, query: { project } }, body: { name, database } }))
+        : ask(api.DELETE('/api/v1/clusters/{id}/extensions/{name}', { params: { path: { id: cluster, name }, query: { project, database } } })),
     onSuccess: (operation) => began(client, project, operation as Operation),
   });
 }

@@ -2,9 +2,14 @@
 //! a restart.
 
 use crate::{App, app::act, ops::clusters::configure, state::clusters::topology::Topology};
-use mainstay_model::{ClusterId, Error, Result, engine::PRELOAD, output};
+use mainstay_drivers::engine::NodePlan;
+use mainstay_model::{
+    ClusterId, Error, Result,
+    engine::{Extension, PRELOAD},
+    output,
+};
 use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
-use mainstay_rpc::verbs::{ListExtensions, SetExtension as Set};
+use mainstay_rpc::verbs::{ListExtensions, ListExtensionsIn, SetExtension as Set, SetExtensionIn};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
+    /// `None` for the cluster's own database.
+    #[serde(default)]
+    pub database: Option<String>,
     pub name: String,
     pub wanted: bool,
     /// Whether the extension existed before.
@@ -70,9 +78,17 @@ impl Operation for SetExtension {
     }
 }
 
+/// Asks the primary of `plan`.
+pub async fn list(app: &App, plan: NodePlan, database: Option<&str>) -> Result<Vec<Extension>> {
+    match database {
+        Some(database) => app.agent.look(&ListExtensionsIn { plan, database: database.into() }).await,
+        None => app.agent.look(&ListExtensions { plan }).await,
+    }
+}
+
 async fn read_state(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
-    let all = cx.world.agent.look(&ListExtensions { plan }).await?;
+    let all = list(&cx.world, plan, s.database.as_deref()).await?;
     let missing = || Error::not_found("extension", &s.name);
     let found = all.iter().find(|e| e.name == s.name).ok_or_else(missing)?;
     (s.was, s.preload) = (found.created.is_some(), found.preload);
@@ -80,7 +96,8 @@ async fn read_state(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 async fn record(tx: &mut Tx, s: &mut State) -> Result<()> {
-    if !s.preload {
+    // The cluster's own database may still need the library.
+    if !s.preload || (s.database.is_some() && !s.wanted) {
         return Ok(());
     }
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
@@ -110,5 +127,9 @@ async fn tell_nodes(cx: &Cx<App>, s: &State, others: Option<&BTreeMap<String, St
 
 async fn set(cx: &Cx<App>, s: &State, wanted: bool) -> Result<()> {
     let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
-    act(cx, Set { plan, name: s.name.clone(), wanted }).await.map(drop)
+    let name = s.name.clone();
+    match s.database.clone() {
+        Some(database) => act(cx, SetExtensionIn { plan, database, name, wanted }).await.map(drop),
+        None => act(cx, Set { plan, name, wanted }).await.map(drop),
+    }
 }

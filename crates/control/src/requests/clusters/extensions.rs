@@ -7,33 +7,57 @@ use crate::{
     state::clusters::{running, topology::Topology},
 };
 use mainstay_model::{Error, ErrorCode, OperationId, Result, cluster::Cluster, engine::Extension, error::shown};
-use mainstay_rpc::verbs::ListExtensions;
 
-pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<Extension>> {
+/// An extension to create or to remove.
+#[derive(Debug, Clone, Copy)]
+pub struct Change<'a> {
+    /// `None` for the cluster's own database.
+    pub database: Option<&'a str>,
+    pub name: &'a str,
+    pub wanted: bool,
+}
+
+pub async fn list(app: &App, cluster: &Cluster, database: Option<&str>) -> Result<Vec<Extension>> {
     running(cluster)?;
     let not_yet = |_| Error::conflict(ErrorCode::ClusterCreating, format!("cluster {} is still being created", cluster.name));
     let plan = Topology::load(app, &cluster.id).await?.primary_plan().map_err(not_yet)?;
-    app.agent.look(&ListExtensions { plan }).await
+    set_extension::list(app, plan, database).await
 }
 
 /// An error if the extension is not available; it says how to install it.
-pub async fn check(app: &App, cluster: &Cluster, name: &str, wanted: bool) -> Result<Extension> {
-    let all = list(app, cluster).await?;
-    let known = || all.iter().map(|e| e.name.as_str()).collect::<Vec<_>>().join(", ");
-    let unknown =
-        || Error::invalid("name", format!("extension \"{}\" cannot be installed here; available extensions: {}", shown(name), known()));
-    let found = all.iter().find(|e| e.name == name).ok_or_else(unknown)?;
+pub async fn check(app: &App, cluster: &Cluster, change: Change<'_>) -> Result<Extension> {
+    let all = list(app, cluster, change.database).await?;
+    let available = || all.iter().filter(|e| e.available.is_some()).map(|e| e.name.as_str()).collect::<Vec<_>>().join(", ");
+    let unknown = || {
+        let sentence = format!("extension \"{}\" cannot be installed here; available extensions: {}", shown(change.name), available());
+        Error::invalid("name", sentence)
+    };
+    let found = named(&all, change.name).ok_or_else(unknown)?;
     match &found.install_hint {
-        Some(hint) if wanted => {
-            let sentence = format!("extension {name} is not installed on this host: {hint}, then try again");
+        Some(hint) if change.wanted => {
+            let sentence = format!("extension {} is not installed on this host: {hint}, then try again", found.name);
             Err(Error::conflict(ErrorCode::ExtensionNotInstalled, sentence))
         }
         _ => Ok(found.clone()),
     }
 }
 
-pub async fn set(app: &App, by: &Actor, cluster: &Cluster, name: &str, wanted: bool) -> Result<OperationId> {
-    check(app, cluster, name, wanted).await?;
-    let state = set_extension::State { cluster: cluster.id.clone(), name: name.into(), wanted, was: false, preload: false, before: None };
+/// People know some by the name of their project, such as `pgvector` for `vector`.
+fn named<'a>(all: &'a [Extension], name: &str) -> Option<&'a Extension> {
+    [Some(name), name.strip_prefix("pg")].into_iter().flatten().find_map(|name| all.iter().find(|e| e.name == name))
+}
+
+pub async fn set(app: &App, by: &Actor, cluster: &Cluster, change: Change<'_>) -> Result<OperationId> {
+    let name = check(app, cluster, change).await?.name;
+    let database = change.database.map(String::from);
+    let state = set_extension::State {
+        cluster: cluster.id.clone(),
+        database,
+        name,
+        wanted: change.wanted,
+        was: false,
+        preload: false,
+        before: None,
+    };
     submit::<set_extension::SetExtension>(app, by, cluster, &state).await
 }

@@ -5,7 +5,10 @@ use super::{
     super::connect::{Session, sql},
     TREE,
 };
-use crate::cells::{Cells, first_column};
+use crate::{
+    cells::{Cells, first_column},
+    privileges::READS,
+};
 use mainstay_drivers::Result;
 use mainstay_model::text::count;
 use std::collections::BTreeSet;
@@ -32,7 +35,7 @@ UNION SELECT 'the disabled state of ' || pg_describe_object(tableoid, oid, 0) FR
        WHERE tgrelid IN (TABLE tree) AND tgenabled = 'D' AND NOT tgisinternal
 UNION SELECT format('privilege %s of %s on %s', a.privilege_type, coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC'), o.name)
         FROM (SELECT name, relacl AS acl, relowner FROM relations UNION ALL SELECT name, attacl, relowner FROM columns) o, aclexplode(o.acl) a
-       WHERE a.grantee <> o.relowner";
+       WHERE a.grantee <> o.relowner AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
 
 /// A table with its partitions and all that is dropped with them.
 pub(super) async fn of_table(session: &Session, table: u32) -> Result<BTreeSet<String>> {
@@ -60,10 +63,12 @@ pub(super) async fn of_database(session: &Session) -> Result<BTreeSet<String>> {
     UNION SELECT tableoid, oid FROM pg_namespace WHERE oid >= 16384 AND nspname !~ '^pg_'
     EXCEPT SELECT classid, objid FROM pg_depend WHERE deptype IN ('e', 'i') AND objsubid = 0),
 granted AS (
-    SELECT tableoid, oid FROM pg_class WHERE relacl <> acldefault(CASE relkind WHEN 'S' THEN 's' ELSE 'r' END::\"char\", relowner)
+    SELECT tableoid, oid FROM pg_class
+     WHERE array_remove(relacl, makeaclitem(to_regrole('{READS}'), relowner, 'SELECT', false)) <> acldefault(CASE relkind WHEN 'S' THEN 's' ELSE 'r' END::\"char\", relowner)
     UNION SELECT 'pg_class'::regclass, attrelid FROM pg_attribute WHERE attacl IS NOT NULL
     UNION SELECT tableoid, oid FROM pg_proc WHERE proacl <> acldefault('f', proowner)
-    UNION SELECT tableoid, oid FROM pg_namespace WHERE nspacl <> acldefault('n', nspowner))
+    UNION SELECT tableoid, oid FROM pg_namespace
+     WHERE array_remove(nspacl, makeaclitem(to_regrole('{READS}'), nspowner, 'USAGE', false)) <> acldefault('n', nspowner))
 SELECT what FROM (
     SELECT pg_describe_object(classid, objid, 0) FROM objects
     UNION SELECT 'privileges on ' || pg_describe_object(classid, objid, 0) FROM (TABLE objects INTERSECT TABLE granted) o) x (what)

@@ -188,17 +188,18 @@ async fn same_indexes(there: &Session, here: &Session, stage: &str, left_out: &[
 async fn give(there: &Session, here: &Session, stage: &str, user: &str) -> Result<Vec<String>> {
     const TABLES: &str = "SELECT c.oid::regclass::text, format('ALTER TABLE %s OWNER TO %I', c.oid::regclass, pg_get_userbyid(c.relowner))
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1::text AND c.relkind IN ('r', 'p')";
-    // Default privileges of the cluster are for new tables.
+    // Default privileges of the cluster are for new tables. What Mainstay grants by itself follows the cluster, not the backup.
     const DEFAULTS: &str =
         "SELECT DISTINCT format('REVOKE ALL ON %s FROM %s', c.oid::regclass, coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC'))
-        FROM pg_class c, aclexplode(c.relacl) a WHERE c.relnamespace = $1::text::regnamespace AND a.grantee <> c.relowner";
+        FROM pg_class c, aclexplode(c.relacl) a WHERE c.relnamespace = $1::text::regnamespace AND a.grantee <> c.relowner
+         AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
     const GRANTS: &str =
         "WITH tables AS (SELECT * FROM pg_class WHERE relnamespace = $1::text::regnamespace AND relkind IN ('r', 'p', 'S'))
         SELECT format('GRANT %s %s ON %s TO %s%s', a.privilege_type, o.columns, c.oid::regclass,
                coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC'), CASE WHEN a.is_grantable THEN ' WITH GRANT OPTION' END)
           FROM tables c, LATERAL (SELECT '', c.relacl UNION ALL SELECT format('(%I)', attname), attacl FROM pg_attribute
                                    WHERE attrelid = c.oid AND NOT attisdropped) o (columns, acl), aclexplode(o.acl) a
-         WHERE a.grantee <> c.relowner OR o.columns <> ''";
+         WHERE (a.grantee <> c.relowner OR o.columns <> '') AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
     // An owner may have given up privileges of its own.
     const GIVEN_UP: &str = "SELECT format('REVOKE %s ON %s FROM %s', a.privilege_type, c.oid::regclass, c.relowner::regrole)
         FROM pg_class c, aclexplode(acldefault('r', c.relowner)) a

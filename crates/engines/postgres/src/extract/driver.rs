@@ -1,7 +1,7 @@
 //! Implements `Extract` with the modules beside this one.
 
 use super::{browse, copy, place, transfer, whole};
-use crate::Postgres;
+use crate::{Postgres, privileges};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -34,11 +34,14 @@ impl Extract for Postgres {
     async fn place(&self, target: &Node, part: &Part, placing: Placing) -> Result<()> {
         transfer::forget_login(target, &part.stage).await?;
         match placing {
-            _ if part.name.is_none() => whole::place(target, part, placing).await,
-            Placing::Publish => place::publish(target, part).await,
-            Placing::Withdraw => place::withdraw(target, part).await,
-            Placing::Finish => place::finish(target, part).await,
+            _ if part.name.is_none() => whole::place(target, part, placing).await?,
+            Placing::Publish => place::publish(target, part).await?,
+            Placing::Withdraw => place::withdraw(target, part).await?,
+            Placing::Finish => place::finish(target, part).await?,
         }
+        // The administrator fires no event triggers, and may have created the table's schema.
+        privileges::keep_or_warn(target).await;
+        Ok(())
     }
 
     async fn contents(&self, source: &Node) -> Result<BackupContents> {

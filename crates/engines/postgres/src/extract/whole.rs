@@ -14,6 +14,7 @@ use super::{
 use crate::{
     access::ADMIN,
     cells::{Cells, first_column},
+    privileges::{READS, WRITES_LARGE_OBJECTS},
 };
 use mainstay_drivers::{
     Result,
@@ -106,7 +107,7 @@ async fn refuse_without_roles(there: &Session, here: &Session, database: &str) -
 
 async fn other_owners(there: &Session, database: &str, user: &str) -> Result<Option<String>> {
     let mut others = roles(there, database, &["o", "a"]).await?;
-    others.retain(|role| role != user && role != ADMIN);
+    others.retain(|role| ![user, ADMIN, READS, WRITES_LARGE_OBJECTS].contains(&role.as_str()));
     Ok((!others.is_empty()).then(|| format!("owners and privileges of {}: everything belongs to {user}", others.join(", "))))
 }
 

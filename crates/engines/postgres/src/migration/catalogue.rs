@@ -102,7 +102,7 @@ grants AS (
 grantees AS (SELECT class, identity, owner, grantee FROM grants, aclexplode(CASE WHEN cardinality(acl) > 0 THEN acl END))
 SELECT coalesce(json_agg(json_build_array(kind, name)), '[]') FROM (
     SELECT 'privileges of role ' || pg_get_userbyid(grantee) AS kind, identity AS name FROM grantees
-     WHERE grantee NOT IN (0, owner) AND pg_get_userbyid(grantee) <> current_user
+     WHERE grantee NOT IN (0, owner) AND pg_get_userbyid(grantee) NOT IN (current_user, 'mainstay_read_all_data')
     UNION SELECT 'privileges of PUBLIC', identity FROM grantees WHERE grantee = 0 AND identity <> 'public'
        AND class NOT IN ('pg_proc'::regclass, 'pg_type'::regclass, 'pg_database'::regclass)
     UNION SELECT 'revoked privileges of PUBLIC', identity FROM grants WHERE class IN ('pg_proc'::regclass, 'pg_type'::regclass)

@@ -65,6 +65,11 @@ SELECT json_build_object(
     'standby', pg_is_in_recovery(),
     'tables', (SELECT count(*) FROM mine WHERE relkind = 'r' AND name !~ '^_timescaledb_internal[.]'),
     'unreadable', (SELECT coalesce(json_agg(name), '[]') FROM (SELECT name FROM mine WHERE NOT readable ORDER BY name LIMIT 10) x),
+    'unreadable_large_objects', (
+        SELECT count(*) FROM pg_largeobject_metadata l
+         WHERE NOT pg_has_role(l.lomowner, 'USAGE') AND current_setting('lo_compat_privileges') = 'off' AND NOT EXISTS (
+            SELECT FROM aclexplode(CASE WHEN cardinality(l.lomacl) > 0 THEN l.lomacl END) a
+             WHERE a.privilege_type = 'SELECT' AND CASE a.grantee WHEN 0 THEN true ELSE pg_has_role(a.grantee, 'USAGE') END)),
     'filtered', (SELECT coalesce(json_agg(name), '[]')
                    FROM (SELECT name FROM mine WHERE relkind = 'r' AND row_security_active(oid) ORDER BY name LIMIT 10) x),
     'prepared', (SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database()),
@@ -89,6 +94,7 @@ struct Facts {
     standby: bool,
     tables: u64,
     unreadable: Vec<String>,
+    unreadable_large_objects: u64,
     /// Tables of which the role sees only some rows.
     filtered: Vec<String>,
     prepared: u64,
@@ -197,6 +203,12 @@ fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
         let found = format!("{user} may not read {}", facts.unreadable.join(", "));
         checks.push(MigrationCheck::stop("privileges", found, &format!("log in as the owner, or run: GRANT pg_read_all_data TO {user}")));
     }
+    if facts.unreadable_large_objects > 0 {
+        let found = format!("{user} may not read {}", count(facts.unreadable_large_objects, "large object"));
+        let fix =
+            format!("log in as their owner, or run GRANT SELECT ON LARGE OBJECT … TO {user} for each; pg_largeobject_metadata lists them");
+        checks.push(MigrationCheck::stop("large objects", found, &fix));
+    }
     if !facts.filtered.is_empty() {
         let found = format!("row-level security hides rows from {user} in {}", facts.filtered.join(", "));
         let fix = format!("at the source, run: ALTER ROLE {user} BYPASSRLS");
@@ -236,7 +248,7 @@ fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
 }
 
 async fn extensions(node: &Node, used: &[Used]) -> Result<Vec<MigrationCheck>> {
-    let (here, known) = (creatable(node).await?, Postgres::PLAIN.list(node).await?);
+    let (here, known) = (creatable(node).await?, Postgres::PLAIN.list(node, None).await?);
     let hint = |name: &str| known.iter().find(|e| e.name == name).and_then(|e| e.install_hint.clone());
     let one = |e: &Used| {
         let name = shown(&e.name);

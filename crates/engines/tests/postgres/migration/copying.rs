@@ -27,7 +27,7 @@ async fn settings_and_extensions_arrive_and_every_difference_is_told() {
         (bed.primary("old").await, newest(&bed, "postgres", "new").await.unwrap(), bed.engine.abilities().migration.unwrap());
     admin(&old).await.batch_execute("ALTER ROLE old SUPERUSER").await.unwrap();
     run(&old, UNTIDY).await;
-    bed.engine.abilities().extensions.unwrap().create(&new, "earthdistance").await.unwrap();
+    bed.engine.abilities().extensions.unwrap().create(&new, None, "earthdistance").await.unwrap();
     const SETTINGS: &str = "SELECT json_agg(setconfig ORDER BY setrole) FROM pg_db_role_setting WHERE setdatabase <> 0";
     let (from, settings) = (source(&old), answer(&new, SETTINGS).await);
     assert_eq!(stops(migration, &old, &new).await, None);
@@ -37,7 +37,7 @@ async fn settings_and_extensions_arrive_and_every_difference_is_told() {
     assert_eq!(answer(&new, SETTINGS).await, settings, "an undone migration leaves no setting");
 
     // This time the cluster lacks the extension, which only a superuser can create.
-    bed.engine.abilities().extensions.unwrap().remove(&new, "earthdistance").await.unwrap();
+    bed.engine.abilities().extensions.unwrap().remove(&new, None, "earthdistance").await.unwrap();
     migration.copy(&new, &from, &Progress::default()).await.unwrap();
     let arrived = migration.compare(&new, &from, &mark, false).await.unwrap();
     let listed = [

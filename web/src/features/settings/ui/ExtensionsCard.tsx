@@ -3,6 +3,7 @@ import { Card, Group, NativeSelect, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Extension } from '~/api/schema';
 import { useEngine } from '~/features/clusters';
+import { databasesQuery } from '~/features/users';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Message } from '~/shared/ui/Message';
@@ -15,16 +16,22 @@ import classes from './SettingsPage.module.css';
 export function ExtensionsCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const supported = useEngine(project, c)?.capabilities.includes('extensions') ?? false;
   const serving = c.status === 'running' || c.status === 'degraded';
-  const query = useQuery({ ...extensionsQuery(project, c.name), enabled: supported && serving });
+  const { data: databases = [] } = useQuery({ ...databasesQuery(project, c.name), enabled: supported && serving });
+  const [chosen, setChosen] = useState<string>();
+  // Undefined for the cluster's own database, and for one that was deleted meanwhile.
+  const database = databases.find((d) => d.name === chosen && !d.default)?.name;
+  const query = useQuery({ ...extensionsQuery(project, c.name, database), enabled: supported && serving });
   const [adding, setAdding] = useState(false);
   const [removing, setRemoving] = useState<string>();
   if (!supported) return null;
   const blocked = !serving && `${c.name} is not running.`;
-  const common = { project, cluster: c.name };
+  const common = { project, cluster: c.name, database };
+  const choices = [{ value: '', label: databases.find((d) => d.default)?.name ?? "The cluster's database" }, ...databases.filter((d) => !d.default).map((d) => d.name)];
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Extensions">
       <Stack gap="sm">
         <h2 className={classes.title}>Extensions</h2>
+        {choices.length > 1 ? <NativeSelect label="Database" data={choices} value={database ?? ''} onChange={(e) => setChosen(e.currentTarget.value)} /> : null}
         {!serving && !query.data ? (
           <Sentence tone="idle">Extensions are shown while {c.name} is running.</Sentence>
         ) : (
@@ -64,17 +71,18 @@ export function ExtensionsCard({ project, cluster: c }: { project: string; clust
 interface Props {
   project: string;
   cluster: string;
+  database: string | undefined;
   onClose: () => void;
 }
 
-function AddDialog({ project, cluster, offered, onClose }: Props & { offered: readonly Extension[] }) {
+function AddDialog({ project, cluster, database, offered, onClose }: Props & { offered: readonly Extension[] }) {
   const [name, setName] = useState('');
-  const set = useSetExtension(project, cluster);
+  const set = useSetExtension(project, cluster, database);
   const chosen = offered.find((e) => e.name === name);
   const data = [{ value: '', label: 'Choose an extension' }, ...offered.map((e) => ({ value: e.name, label: e.install_hint ? `${e.name} (not installed)` : e.name }))];
   const blocked = chosen ? (chosen.install_hint ?? undefined) : 'Choose an extension.';
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Add an extension to ${cluster}`} action="Add extension" busy={set.isPending} error={set.error} blocked={blocked} onConfirm={() => set.mutate({ name, wanted: true }, { onSuccess: onClose })}>
+    <ConfirmDialog opened onClose={onClose} title={`Add an extension to ${database ?? cluster}`} action="Add extension" busy={set.isPending} error={set.error} blocked={blocked} onConfirm={() => set.mutate({ name, wanted: true }, { onSuccess: onClose })}>
       <NativeSelect label="Extension" data={data} value={name} onChange={(e) => setName(e.currentTarget.value)} />
       {chosen ? <span><Message text={chosen.about} /></span> : null}
       {chosen?.install_hint ? <Sentence tone="warn">Not installed on the host. <Message text={chosen.install_hint} /></Sentence> : null}
@@ -83,12 +91,12 @@ function AddDialog({ project, cluster, offered, onClose }: Props & { offered: re
   );
 }
 
-function RemoveDialog({ project, cluster, name, onClose }: Props & { name: string }) {
-  const set = useSetExtension(project, cluster);
+function RemoveDialog({ project, cluster, database, name, onClose }: Props & { name: string }) {
+  const set = useSetExtension(project, cluster, database);
   return (
     <ConfirmDialog opened onClose={onClose} title={`Remove ${name}`} action="Remove extension" typed={name} danger busy={set.isPending} error={set.error} onConfirm={() => set.mutate({ name, wanted: false }, { onSuccess: onClose })}>
       <p style={{ margin: 0 }}>
-        The extension {name} and all database objects that belong to it are removed from {cluster}.
+        The extension {name} and all database objects that belong to it are removed from {database ? `the database ${database} of ${cluster}` : cluster}.
       </p>
     </ConfirmDialog>
   );

@@ -1,0 +1,51 @@
+//! Takes back what a user got as the owner of a database that it no longer owns.
+
+use crate::{
+    cells::Cells,
+    connect::{Session, admin_in, literal, sql},
+    names::Name,
+};
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_model::{
+    db_user::{DbAccess, DbUser},
+    error::shown,
+};
+
+/// An owner may create schemas, and has the cluster's user as a member. Who has only one of these got it with SQL, and keeps it.
+const FORMER: &str = "
+SELECT textsend(d.datname::text) FROM pg_database d, pg_roles r
+ WHERE r.rolname = $1 AND d.datname <> ALL ($3) AND d.datallowconn AND d.datconnlimit <> -2 AND pg_has_role($2, r.oid, 'USAGE')
+   AND EXISTS (SELECT FROM aclexplode(d.datacl) a WHERE a.grantee = r.oid AND a.privilege_type = 'CREATE')";
+
+/// The owner of a table can always change and drop it. A `SECURITY DEFINER` function stays, or its author would get the rights of
+/// the cluster's user.
+const HAND_OVER: &str = "
+DECLARE
+    former oid := (SELECT oid FROM pg_roles WHERE rolname = {former});
+    definers oid[] := ARRAY(SELECT oid FROM pg_proc WHERE proowner = former AND prosecdef);
+    found oid;
+BEGIN
+    SET LOCAL lock_timeout = '5s';
+    EXECUTE format('REASSIGN OWNED BY %s TO %I', former::regrole, {owner});
+    FOREACH found IN ARRAY definers LOOP
+        EXECUTE format('ALTER ROUTINE %s OWNER TO %s', found::regprocedure, former::regrole);
+    END LOOP;
+    FOR found IN SELECT n.oid FROM pg_namespace n, aclexplode(n.nspacl) a WHERE a.grantee = former AND a.privilege_type = 'CREATE' LOOP
+        EXECUTE format('REVOKE CREATE ON SCHEMA %s FROM %s CASCADE', found::regnamespace, former::regrole);
+    END LOOP;
+    EXECUTE format('REVOKE CREATE ON DATABASE %I FROM %s CASCADE', current_database(), former::regrole);
+END";
+
+/// Its objects there go to the cluster's user.
+pub(super) async fn hand_over(session: &Session, node: &Node, user: &DbUser) -> Result<()> {
+    let owner = node.plan.accounts.user.user.as_str();
+    let owned: Vec<&str> = user.databases.iter().filter(|_| user.access == DbAccess::Owner).map(String::as_str).collect();
+    let doing = format!("taking back the rights that user {} had as an owner", shown(&user.name));
+    let block = HAND_OVER.replace("{owner}", &literal(owner)).replace("{former}", &literal(&user.name));
+    for row in session.query(FORMER, &[&user.name, &owner, &owned]).await.map_err(sql(&doing))? {
+        let database = Name::new(row.cell(0)?);
+        let Some(there) = admin_in(node, &database).await? else { continue };
+        there.batch_execute(&format!("DO {}", literal(&block))).await.map_err(sql(&format!("{doing} of database {database}")))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,93 @@
+//! The privileges inside one database. No statement here reads a table of a user, or runs a function of one.
+
+use super::members::{READS, WRITES_LARGE_OBJECTS};
+use crate::connect::literal;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Wanted {
+    pub has_readers: bool,
+    pub has_read_only_users: bool,
+}
+
+/// Clients queue behind a statement that waits for a lock. The caller's next commit flushes these.
+const SESSION: &str = "SET lock_timeout = '5s'; SET synchronous_commit = off";
+
+/// The statements for the schemas `n` and the relations `c` that meet a condition and lack their grant.
+const MISSING: &str = "
+SELECT format('GRANT USAGE ON SCHEMA %s TO {reads}', n.oid::regnamespace) FROM pg_namespace n
+ WHERE {schemas} AND n.nspname !~ '^pg_' AND NOT has_schema_privilege(to_regrole('{reads}')::oid, n.oid, 'USAGE')
+UNION ALL
+SELECT format('GRANT SELECT ON %s TO {reads}', c.oid::regclass) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+ WHERE {relations} AND c.oid >= 16384 AND c.relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND n.nspname !~ '^pg_'
+   AND NOT coalesce(c.relacl @> makeaclitem(to_regrole('{reads}'), c.relowner, 'SELECT', false), false)";
+
+/// Default privileges cover only roles that exist. A failure must not fail the user's statement.
+const ON_CREATE: &str = "
+DECLARE relations oid[]; schemas oid[]; statement text; BEGIN
+    SELECT array_agg(objid) FILTER (WHERE classid = 'pg_class'::regclass), array_agg(objid) FILTER (WHERE classid = 'pg_namespace'::regclass)
+      INTO relations, schemas FROM pg_event_trigger_ddl_commands();
+    IF tg_tag = 'REVOKE' THEN schemas := ARRAY(SELECT oid FROM pg_namespace); END IF;
+    FOR statement IN {missing} LOOP EXECUTE statement; END LOOP;
+EXCEPTION WHEN OTHERS THEN
+    RAISE WARNING 'the members of {reads} cannot read this yet: %', SQLERRM;
+END";
+
+/// As parts of a built-in extension, function and trigger are in no dump, and `pg_upgrade` leaves them out.
+const INSTALL: &str = "
+BEGIN
+    IF (SELECT prosrc FROM pg_proc WHERE oid = to_regprocedure('pg_catalog.mainstay_grant_reads()')) IS DISTINCT FROM {body} THEN
+        CREATE OR REPLACE FUNCTION pg_catalog.mainstay_grant_reads() RETURNS event_trigger
+            LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS {body};
+    END IF;
+    IF NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtname = 'mainstay_grant_reads') THEN
+        CREATE EVENT TRIGGER mainstay_grant_reads ON ddl_command_end
+            WHEN TAG IN ('CREATE SCHEMA', 'CREATE TABLE', 'CREATE TABLE AS', 'SELECT INTO', 'CREATE VIEW', 'CREATE MATERIALIZED VIEW',
+                         'CREATE FOREIGN TABLE', 'IMPORT FOREIGN SCHEMA', 'CREATE SEQUENCE', 'ALTER TABLE', 'REVOKE')
+            EXECUTE FUNCTION pg_catalog.mainstay_grant_reads();
+        ALTER EVENT TRIGGER mainstay_grant_reads ENABLE ALWAYS;
+        ALTER EXTENSION plpgsql ADD FUNCTION pg_catalog.mainstay_grant_reads();
+        ALTER EXTENSION plpgsql ADD EVENT TRIGGER mainstay_grant_reads;
+    END IF;
+END";
+
+/// One transaction for each, as the server has room for a few thousand locks.
+const GRANT_ALL: &str = "
+DECLARE statement text; BEGIN
+    FOR statement IN {missing} LOOP
+        BEGIN EXECUTE statement; EXCEPTION WHEN undefined_table OR invalid_schema_name THEN NULL; END;
+        COMMIT;
+    END LOOP;
+END";
+
+/// `pg_dump` writes the privileges of built-in functions where they differ from those in `pg_init_privs`.
+const LARGE_OBJECTS: &str = "
+DECLARE found regprocedure; BEGIN
+    FOR found IN
+        SELECT oid FROM pg_proc WHERE pronamespace = 'pg_catalog'::regnamespace
+           AND proname IN ('lo_creat', 'lo_create', 'lo_from_bytea', 'lo_put', 'lowrite', 'lo_truncate', 'lo_truncate64', 'lo_unlink')
+           AND (has_function_privilege('public', oid, 'EXECUTE') = {is_limited} OR NOT has_function_privilege('{writers}', oid, 'EXECUTE'))
+    LOOP
+        EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC, {writers}', found);
+        IF {is_limited} THEN EXECUTE format('REVOKE EXECUTE ON FUNCTION %s FROM PUBLIC', found); END IF;
+        DELETE FROM pg_init_privs WHERE (classoid, objoid) = ('pg_proc'::regclass, found);
+        INSERT INTO pg_init_privs SELECT oid, tableoid, 0, 'i', proacl FROM pg_proc WHERE oid = found;
+    END LOOP;
+END";
+
+fn missing(schemas: &str, relations: &str) -> String {
+    MISSING.replace("{schemas}", schemas).replace("{relations}", relations).replace("{reads}", READS)
+}
+
+/// Each is a request of its own. The trigger comes before the grants, so that no new table is missed.
+pub(super) fn statements(wanted: Wanted) -> Vec<String> {
+    let is_limited = wanted.has_read_only_users.to_string();
+    let mut blocks = vec![LARGE_OBJECTS.replace("{is_limited}", &is_limited).replace("{writers}", WRITES_LARGE_OBJECTS)];
+    if wanted.has_readers {
+        let of_statement = missing("n.oid = ANY (schemas)", "c.oid = ANY (relations)");
+        let body = ON_CREATE.replace("{missing}", &of_statement).replace("{reads}", READS);
+        blocks.push(INSTALL.replace("{body}", &literal(&body)));
+        blocks.push(GRANT_ALL.replace("{missing}", &missing("true", "true")));
+    }
+    let blocks = blocks.iter().map(|block| format!("DO {}", literal(block)));
+    [SESSION.to_string()].into_iter().chain(blocks).collect()
+}

@@ -1,0 +1,124 @@
+//! Mainstay's roles without a login, and who is in them.
+
+use crate::connect::literal;
+use mainstay_drivers::engine::Node;
+
+/// Reads every table, view and sequence but those of the catalogues.
+pub(crate) const READS: &str = "mainstay_read_all_data";
+/// Also reads the catalogues.
+pub(crate) const ALL_READS: &str = "pg_read_all_data";
+/// Has no privileges. It marks the read-only users, as the plan that a probe has may be out of date.
+pub(crate) const READ_ONLY: &str = "mainstay_read_only_users";
+/// PostgreSQL cannot deny a right to one role, so all others get it through this one.
+pub(crate) const WRITES_LARGE_OBJECTS: &str = "mainstay_write_large_objects";
+
+/// Two transactions that add the same member would fail.
+const ONE_AT_A_TIME: &str = "SELECT pg_advisory_xact_lock(1)";
+
+/// The columns of a membership `m` that version 15 lacks.
+const INHERITS: &str = "coalesce((to_jsonb(m) ->> 'inherit_option')::bool, true)";
+const MAY_SET: &str = "coalesce((to_jsonb(m) ->> 'set_option')::bool, true)";
+
+const CREATE_ROLES: &str = "
+DECLARE wanted text; BEGIN
+    FOREACH wanted IN ARRAY ARRAY['{reads}', '{read_only}', '{large_objects}'] LOOP
+        IF to_regrole(wanted) IS NULL THEN EXECUTE format('CREATE ROLE %I', wanted); END IF;
+    END LOOP;
+END";
+
+/// From version 16 on, the cluster's user needs `ADMIN OPTION` to grant a role, and can revoke only what it has granted.
+/// A role that has to do with a read-only user would pass the right to write large objects on, or is a login of that user.
+const ADMIT: &str = "
+DECLARE
+    owner oid := (SELECT oid FROM pg_roles WHERE rolname = {owner});
+    has_options bool := current_setting('server_version_num')::int >= 160000;
+    read_only oid[] := ARRAY(SELECT member FROM pg_auth_members WHERE roleid = '{read_only}'::regrole);
+    found record;
+BEGIN
+    IF has_options AND NOT pg_has_role(owner, '{reads}', 'MEMBER WITH ADMIN OPTION') THEN
+        EXECUTE format('GRANT {reads} TO %s WITH ADMIN TRUE, INHERIT FALSE', owner::regrole);
+    END IF;
+    IF NOT EXISTS (SELECT FROM pg_auth_members WHERE roleid = '{large_objects}'::regrole AND member = owner AND admin_option) THEN
+        EXECUTE format('GRANT {large_objects} TO %s WITH ADMIN OPTION', owner::regrole);
+    END IF;
+    FOR found IN
+        SELECT DISTINCT r.oid::regrole AS role FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.member
+         WHERE m.roleid = '{all_reads}'::regrole AND NOT r.rolreplication AND ({inherits} OR {may_set} AND r.oid <> owner)
+           AND NOT pg_has_role('{reads}', r.oid, 'MEMBER')
+           AND (r.oid = owner OR NOT EXISTS (SELECT FROM pg_auth_members WHERE roleid = '{reads}'::regrole AND member = r.oid))
+    LOOP
+        EXECUTE format('GRANT {reads} TO %s', found.role) || CASE WHEN has_options THEN format(' GRANTED BY %s', owner::regrole) ELSE '' END;
+    END LOOP;
+    FOR found IN
+        SELECT m.member::regrole AS role, coalesce(g.rolname, current_user) AS grantor
+          FROM pg_auth_members m LEFT JOIN pg_roles g ON g.oid = m.grantor
+         WHERE m.roleid = '{large_objects}'::regrole AND m.member <> owner
+           AND EXISTS (SELECT FROM unnest(read_only) u WHERE pg_has_role(u, m.member, 'MEMBER'))
+    LOOP
+        EXECUTE format('REVOKE {large_objects} FROM %s GRANTED BY %I CASCADE', found.role, found.grantor);
+    END LOOP;
+    FOR found IN
+        SELECT r.oid::regrole AS role FROM pg_roles r
+         WHERE read_only <> '{}' AND r.oid >= 16384 AND NOT r.rolsuper AND r.rolname <> '{reads}'
+           AND NOT EXISTS (SELECT FROM pg_auth_members WHERE roleid = '{large_objects}'::regrole AND member = r.oid)
+           AND NOT pg_has_role('{large_objects}', r.oid, 'MEMBER')
+           AND NOT EXISTS (SELECT FROM unnest(read_only) u WHERE pg_has_role(u, r.oid, 'MEMBER') OR pg_has_role(r.oid, u, 'MEMBER'))
+    LOOP
+        EXECUTE format('GRANT {large_objects} TO %s', found.role) || CASE WHEN has_options THEN ' WITH INHERIT TRUE' ELSE '' END;
+    END LOOP;
+END";
+
+const IN_USE: &str = "
+SELECT EXISTS (SELECT FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.member
+                WHERE m.roleid = '{reads}'::regrole AND (r.rolname <> {owner} OR {inherits})),
+       EXISTS (SELECT FROM pg_auth_members WHERE roleid = '{read_only}'::regrole)";
+
+/// One at a time, as a membership takes those with it that its member has granted.
+const REVOKE_ALL_READS: &str = "
+DECLARE found record; BEGIN
+    FOR found IN
+        SELECT m.member, m.grantor, coalesce(g.rolname, current_user) AS granted_by
+          FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.member LEFT JOIN pg_roles g ON g.oid = m.grantor
+         WHERE m.roleid = '{all_reads}'::regrole AND NOT r.rolreplication
+    LOOP
+        CONTINUE WHEN NOT EXISTS (
+            SELECT FROM pg_auth_members WHERE (roleid, member, grantor) = ('{all_reads}'::regrole, found.member, found.grantor));
+        EXECUTE format('REVOKE {all_reads} FROM %s GRANTED BY %I CASCADE', found.member::regrole, found.granted_by);
+    END LOOP;
+END";
+
+fn with_names(template: &str) -> String {
+    let names = [
+        ("{reads}", READS),
+        ("{all_reads}", ALL_READS),
+        ("{read_only}", READ_ONLY),
+        ("{large_objects}", WRITES_LARGE_OBJECTS),
+        ("{inherits}", INHERITS),
+        ("{may_set}", MAY_SET),
+    ];
+    names.iter().fold(template.to_string(), |text, (place, name)| text.replace(place, name))
+}
+
+fn with_owner(template: &str, node: &Node) -> String {
+    with_names(template).replace("{owner}", &literal(&node.plan.accounts.user.user))
+}
+
+/// Statements for the start of a transaction that changes memberships.
+pub(crate) fn create_roles() -> String {
+    format!("{ONE_AT_A_TIME}; DO {}", literal(&with_names(CREATE_ROLES)))
+}
+
+/// Statements that give the roles their members.
+pub(super) fn admit(node: &Node) -> String {
+    format!("{}; DO {}", create_roles(), literal(&with_owner(ADMIT, node)))
+}
+
+/// A query: whether anybody reads through [`READS`], and whether there are read-only users.
+pub(super) fn in_use(node: &Node) -> String {
+    with_owner(IN_USE, node)
+}
+
+/// Statements that leave [`ALL_READS`] to replication users.
+pub(super) fn revoke_all_reads() -> String {
+    format!("{ONE_AT_A_TIME}; DO {}", literal(&with_names(REVOKE_ALL_READS)))
+}

@@ -1,0 +1,209 @@
+//! Lets owners run `CREATE EXTENSION` for offered extensions that need a superuser.
+//!
+//! The server finds copies of their files in the node's directory, which mark them as trusted: it then runs their scripts as the
+//! superuser, in a schema that the owner chooses. A script that calls functions could meet one of the owner's there, so its copy
+//! begins with [`GUARD`].
+
+use crate::edition;
+use mainstay_drivers::{Result, engine::Node, files, runtime::FileSpec};
+use mainstay_engine_support::{arg, host_files, private_file, remove_file, version_key};
+use mainstay_model::Error;
+use std::path::{Path, PathBuf};
+use tokio::sync::Mutex;
+
+/// The offered extensions that their makers do not mark as trusted.
+pub(super) const MARKED: [&str; 9] =
+    ["earthdistance", "hypopg", "ip4r", "pg_stat_statements", "pgrouting", "postgis", "postgis_topology", "rum", DECLARATIVE];
+
+/// Its script only declares types and functions in C, like those of PostgreSQL's own trusted extensions.
+const DECLARATIVE: &str = "vector";
+
+/// For the administrator while clients are kept away: the guard then does not wait for the transaction that loads a dump.
+pub(super) const NO_CLIENTS: &str = "SET mainstay.no_clients = 'on'";
+
+const CONTROL_PATH_SINCE: u32 = 18;
+/// Debian's packages have it before that.
+const DESTDIR: &str = "extension_destdir";
+
+/// The locks keep others from adding or renaming anything until the transaction ends. What they have written before is not seen
+/// until they commit, so those transactions are waited for. The guard itself must not look for names in the script's schemas.
+/// It refuses the functions, operators and domains of users there, and their types that hide one of a required extension.
+const GUARD: &str = "
+DO $guard$
+DECLARE
+    path pg_catalog.text := pg_catalog.current_setting('search_path');
+    names pg_catalog.name[];
+    schemas pg_catalog.oid[];
+    writers pg_catalog.xid[];
+    deadline pg_catalog.timestamptz;
+    object pg_catalog.text;
+BEGIN
+    SET LOCAL search_path = pg_catalog, pg_temp;
+    IF current_setting('transaction_isolation') <> 'read committed' THEN
+        RAISE 'this extension can be created only with the isolation level READ COMMITTED';
+    END IF;
+    IF NOT (SELECT rolsuper FROM pg_roles WHERE rolname = session_user)
+    OR current_setting('mainstay.no_clients', true) IS DISTINCT FROM 'on' AND EXISTS (
+        SELECT FROM pg_extension this LEFT JOIN pg_depend d ON (d.classid, d.objid, d.refclassid) = (this.tableoid, this.oid, this.tableoid)
+          JOIN pg_extension e ON e.oid IN (this.oid, d.refobjid) JOIN pg_namespace n ON n.oid = e.extnamespace
+          JOIN pg_roles r ON r.oid = n.nspowner WHERE this.extname = '{name}' AND NOT r.rolsuper)
+    THEN
+        LOCK TABLE pg_namespace, pg_proc, pg_operator, pg_type IN SHARE ROW EXCLUSIVE MODE;
+        PERFORM pg_stat_clear_snapshot();
+        writers := ARRAY(SELECT transactionid FROM pg_locks l JOIN pg_stat_get_activity(NULL) a USING (pid)
+                          WHERE locktype = 'transactionid' AND granted AND pid <> pg_backend_pid()
+                            AND a.datid = (SELECT oid FROM pg_database WHERE datname = current_database()));
+        deadline := clock_timestamp() + interval '10 seconds';
+        WHILE EXISTS (SELECT FROM pg_locks WHERE granted AND transactionid = ANY (writers))
+           OR EXISTS (SELECT FROM pg_prepared_xacts WHERE database = current_database())
+        LOOP
+            IF clock_timestamp() > deadline THEN
+                RAISE 'this extension cannot be created while another transaction writes to the database' USING HINT = 'Try again.';
+            END IF;
+            PERFORM pg_sleep(0.05);
+        END LOOP;
+        -- With a new lock, the session's caches learn what those have changed.
+        LOCK TABLE pg_cast IN SHARE MODE;
+    END IF;
+    PERFORM set_config('search_path', path, true);
+    names := pg_catalog.current_schemas(true);
+    SET LOCAL search_path = pg_catalog, pg_temp;
+    schemas := ARRAY(SELECT oid FROM pg_namespace WHERE nspname = ANY (names));
+    SELECT pg_describe_object(o.tableoid, o.oid, 0) INTO object
+      FROM (SELECT tableoid, oid, pronamespace, proowner FROM pg_proc
+            UNION ALL SELECT tableoid, oid, oprnamespace, oprowner FROM pg_operator
+            UNION ALL SELECT tableoid, oid, typnamespace, typowner FROM pg_type t WHERE typtype = 'd' OR EXISTS (
+                SELECT FROM pg_type other JOIN pg_roles r ON r.oid = other.typowner AND r.rolsuper
+                 WHERE other.typname = t.typname AND other.typnamespace = ANY (schemas) AND other.typnamespace <> 'pg_catalog'::regnamespace)
+           ) o (tableoid, oid, schema, owner)
+      JOIN pg_roles r ON r.oid = o.owner WHERE o.schema = ANY (schemas) AND NOT r.rolsuper LIMIT 1;
+    IF object IS NOT NULL THEN
+        RAISE 'this extension cannot be created beside %, as its script runs as the superuser', object
+            USING HINT = 'Create it WITH SCHEMA in an empty schema, or with `mainstay cluster extensions`.';
+    END IF;
+    PERFORM set_config('search_path', path, true);
+END $guard$;
+";
+
+/// Dumps have the rows that users added to the tables of an extension, such as PostGIS' `spatial_ref_sys`.
+const GRANT_TABLES: &str = "
+;DO $grant$ DECLARE found pg_catalog.regclass; BEGIN
+    FOR found IN SELECT c.oid FROM pg_extension e JOIN pg_class c ON c.oid = ANY (e.extconfig) WHERE e.extname = '{name}' AND c.relkind = 'r'
+    LOOP
+        EXECUTE pg_catalog.format('GRANT SELECT, INSERT, UPDATE, DELETE ON %s TO pg_database_owner', found);
+    END LOOP;
+END $grant$;
+";
+
+/// Where the copies are, and the setting that makes the server look there.
+struct Place {
+    setting: (&'static str, String),
+    root: PathBuf,
+    originals: PathBuf,
+    copies: PathBuf,
+}
+
+impl Place {
+    /// `None` for a server that has no such setting.
+    fn find(node: &Node) -> Option<Place> {
+        let bin_dir = host_files::canonicalize(&node.installed.bin_dir).ok()?;
+        let originals = edition::control(&bin_dir, DECLARATIVE)?.parent()?.to_owned();
+        let root = node.paths.run.join("trusted");
+        if version_key(&node.installed.version).first().is_some_and(|major| *major >= CONTROL_PATH_SINCE) {
+            let path = Some(arg(&root)).filter(|path| !path.contains(':'))?;
+            let setting = ("extension_control_path", format!("{path}:$system"));
+            return Some(Place { setting, copies: root.join("extension"), root, originals });
+        }
+        let sample = host_files::read_to_string(originals.with_file_name("postgresql.conf.sample")).ok()?;
+        sample.contains(DESTDIR).then(|| Place { setting: (DESTDIR, arg(&root)), copies: below(&root, &originals), root, originals })
+    }
+
+    /// With [`DESTDIR`], the server fails unless every directory of scripts is also below the root. That of the copies comes last.
+    fn directories(&self) -> Vec<PathBuf> {
+        let mut all = vec![];
+        if self.setting.0 == DESTDIR {
+            let originals = host_files::read_dir(&self.originals).into_iter().flatten().flatten().map(|entry| entry.path());
+            let controls = originals.filter(|path| path.extension().is_some_and(|ending| ending == "control"));
+            let named = controls.filter_map(|path| parameter(&host_files::read_to_string(path).ok()?, "directory").map(String::from));
+            let share = self.originals.parent().unwrap_or(&self.originals);
+            all.extend(named.map(|dir| share.join(dir)).chain([self.copies.clone()]).map(|dir| below(&self.root, &dir)));
+        }
+        all.push(self.copies.clone());
+        all
+    }
+
+    /// The control file comes last, as it makes the others count. There are none for an extension that is not installed.
+    fn copies_of(&self, name: &str) -> Option<Vec<FileSpec>> {
+        let control = host_files::read_to_string(self.originals.join(format!("{name}.control"))).ok()?;
+        let version = parameter(&control, "default_version")?;
+        let copy = |script: String| {
+            let original = host_files::read(self.originals.join(&script)).ok()?;
+            Some(private_file(self.copies.join(script), guarded(name, original)))
+        };
+        let mut all: Vec<FileSpec> = scripts(&self.originals, name, version).into_iter().map(copy).collect::<Option<_>>()?;
+        // Without it, Debian's server would also find the original scripts of other versions.
+        let directory = arg(&self.copies).replace('\\', "\\\\").replace('\'', "''");
+        let control = format!("{control}\ntrusted = true\ndirectory = '{directory}'\n");
+        all.push(private_file(self.copies.join(format!("{name}.control")), control));
+        Some(all)
+    }
+
+    /// The files to write, and those to remove.
+    fn changes(&self) -> (Vec<FileSpec>, Vec<PathBuf>) {
+        let wanted: Vec<FileSpec> = MARKED.iter().filter_map(|name| self.copies_of(name)).flatten().collect();
+        let present = files::read_dir(&self.copies).into_iter().flatten().flatten().map(|entry| entry.path());
+        let outdated = present.filter(|path| files::is_file(path) && wanted.iter().all(|file| file.path != *path)).collect();
+        let is_missing = |file: &FileSpec| files::read(&file.path).ok().as_ref() != Some(&file.content);
+        (wanted.into_iter().filter(is_missing).collect(), outdated)
+    }
+}
+
+/// The script that creates this version. Without one, the server creates an earlier version and updates it.
+fn scripts(dir: &Path, name: &str, version: &str) -> Vec<String> {
+    let direct = format!("{name}--{version}.sql");
+    if host_files::is_file(dir.join(&direct)) {
+        return vec![direct];
+    }
+    let names = host_files::read_dir(dir).into_iter().flatten().flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    names.filter(|file| file.starts_with(&format!("{name}--")) && file.ends_with(".sql")).collect()
+}
+
+fn guarded(name: &str, script: Vec<u8>) -> Vec<u8> {
+    if name == DECLARATIVE {
+        return script;
+    }
+    let [before, after] = [GUARD, GRANT_TABLES].map(|block| block.replace("{name}", name).into_bytes());
+    [before, script, after].concat()
+}
+
+fn below(root: &Path, absolute: &Path) -> PathBuf {
+    root.join(absolute.strip_prefix("/").unwrap_or(absolute))
+}
+
+/// A quoted value of a control file.
+fn parameter<'a>(control: &'a str, name: &str) -> Option<&'a str> {
+    control.lines().find_map(|line| line.strip_prefix(name)?.split('\'').nth(1))
+}
+
+/// The line for the configuration of a served node, once [`copy_files`] has created the directories.
+pub(super) fn setting(node: &Node) -> Option<(&'static str, String)> {
+    Place::find(node).filter(|place| files::is_dir(&place.copies)).map(|place| place.setting)
+}
+
+/// Brings the copies up to date with what is installed.
+pub(super) async fn copy_files(node: &Node) -> Result<()> {
+    /// The upkeep of a server begins while its start ends.
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
+    let Some(place) = Place::find(node) else { return Ok(()) };
+    let _held = ONE_AT_A_TIME.lock().await;
+    let looking = tokio::task::spawn_blocking(move || (place.directories(), place.changes()));
+    let (directories, (missing, outdated)) = looking.await.map_err(Error::internal)?;
+    for dir in directories.iter().filter(|dir| !files::is_dir(dir)) {
+        node.put_dir(dir).await?;
+    }
+    node.put_files(missing).await?;
+    for file in outdated {
+        remove_file(&file).await?;
+    }
+    Ok(())
+}
