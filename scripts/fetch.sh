@@ -24,6 +24,7 @@ fetch() {
   kafka) kafka 4.4.0 ;;
   keycloak) keycloak 26.7.3 ;;
   debezium) debezium 3.3.2.Final ;;
+  django) python django-requirements.txt ;;
   clickhouse) chdb 26.11.1 ;;
   cluster-clients) cluster_clients 8.2.1 6.2.0 ;;
   app-clients) app_clients ;;

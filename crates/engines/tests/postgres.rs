@@ -11,6 +11,8 @@ mod lost;
 mod migration;
 #[path = "postgres/ordinary.rs"]
 mod ordinary;
+#[path = "postgres/privileges.rs"]
+mod privileges;
 mod support;
 #[path = "postgres/upkeep.rs"]
 mod upkeep;

@@ -134,6 +134,18 @@ async fn pair(bed: &Bed) -> (Node, Node, &dyn Migration) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_unreadable_large_object_stops_the_checks() {
+    let bed = Bed::new().await;
+    let (old, new, migration) = pair(&bed).await;
+    let admin = admin_in(&old, "old").await;
+    admin.batch_execute("SELECT lo_from_bytea(4711, 'of another owner')").await.unwrap();
+    let stopped = stops(migration, &old, &new).await.unwrap();
+    assert!(stopped.contains("old may not read 1 large object"), "{stopped}");
+    admin.batch_execute("GRANT SELECT ON LARGE OBJECT 4711 TO old").await.unwrap();
+    assert_eq!(stops(migration, &old, &new).await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_database_is_copied_with_all_that_it_holds() {
     let bed = Bed::new().await;
     let (old, new, migration) = pair(&bed).await;

@@ -49,8 +49,8 @@ async fn roles_that_an_earlier_upgrade_took_away_are_given_back() {
     let node = migration::newest(&bed, "postgres", "upgraded").await.unwrap();
     let (user, admin) = (client(&node).await, admin_in(&node, "upgraded").await);
     // As `pg_upgrade` leaves them.
-    admin.batch_execute("CREATE ROLE analyst LOGIN; CREATE ROLE readers; GRANT readers, pg_read_all_data TO analyst").await.unwrap();
-    let manage = "ALTER ROLE analyst NOLOGIN; REVOKE readers, pg_read_all_data FROM analyst";
+    admin.batch_execute("CREATE ROLE analyst LOGIN; CREATE ROLE readers; GRANT readers, pg_write_all_data TO analyst").await.unwrap();
+    let manage = "ALTER ROLE analyst NOLOGIN; REVOKE readers, pg_write_all_data FROM analyst";
     user.batch_execute(manage).await.unwrap_err();
 
     for _ in 0..2 {

@@ -114,6 +114,7 @@ fn postgres_keeps_its_build_until_it_is_upgraded() {
     assert_eq!((&package["build"], directories(&m.data()).len()), (&Value::Null, 0));
     let version = m.cli(&words("engine install postgres@17"))[0]["version"].as_str().unwrap().to_string();
     let shop = m.cli(&words(&format!("cluster create shop --engine postgres --version {version} --replicas 1")));
+    m.psql("shop", "create extension vector; drop extension vector");
     m.cli(&words("cluster extensions shop --create vector"));
     // Versions of ICU sort these differently.
     let keys = "create table t(s text primary key); insert into t select chr(i) || 'x' from generate_series(32, 55000) i";

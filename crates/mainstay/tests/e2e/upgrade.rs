@@ -111,7 +111,7 @@ fn what_worked_before_an_upgrade_works_after_it_or_is_named() {
     let Some(m) = fifteen("0") else { return };
     m.psql(
         "shop",
-        "create role analyst login password 'x'; create role readers; create role deputy; grant pg_read_all_data, readers to analyst;
+        "create role analyst login password 'x'; create role readers; create role deputy; grant mainstay_read_all_data, pg_write_all_data, readers to analyst;
          grant readers to shop; grant shop to deputy; create extension unaccent;
          create function plain(text) returns text language sql immutable as 'select unaccent($1)';
          create index plain_names on customers (plain(name));
@@ -131,7 +131,7 @@ fn what_worked_before_an_upgrade_works_after_it_or_is_named() {
     let upgraded = m.say(&upgrade);
     assert!(upgraded.code == 0 && upgraded.err.contains("cannot refresh the materialized view public.totals"), "{}", upgraded.err);
     assert_eq!(m.psql("shop", "select pg_has_role('readers', 'usage'), pg_has_role('analyst', 'usage')"), "t|f");
-    m.psql("shop", "alter role analyst password 'y' nologin; revoke pg_read_all_data, readers from analyst");
+    m.psql("shop", "alter role analyst password 'y' nologin; revoke mainstay_read_all_data, pg_write_all_data, readers from analyst");
     assert_eq!(m.psql("shop", "select count(*) from pg_auth_members where member = 'analyst'::regrole"), "0");
     m.psql("shop", "drop role analyst, readers");
 

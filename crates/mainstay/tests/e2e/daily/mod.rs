@@ -9,6 +9,7 @@ mod health;
 mod keys;
 mod myisam;
 mod overlap;
+mod privileges;
 mod resize;
 mod user_changes;
 mod users;
@@ -68,6 +69,9 @@ impl Shop {
         let said = self.say(login, sql);
         let is_refused =
             ["denied", "must be owner", "rejects", "authentication failed", "locked", "READ ONLY"].iter().any(|why| said.err.contains(why));
+        let is_refused = ["denied", "must be owner", "read-only transaction", "rejects", "authentication failed", "locked"]
+            .iter()
+            .any(|why| said.err.contains(why));
         assert!(said.code != 0 && is_refused, "{} in {}: {sql}: {said:?}", login.user, login.database);
     }
 

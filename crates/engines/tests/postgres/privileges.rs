@@ -1,0 +1,76 @@
+//! Users of an earlier version, and users whose access changes.
+
+use super::*;
+use mainstay_model::db_user::Account;
+use serde_json::json;
+use tokio_postgres::error::SqlState;
+
+const PASSWORD: &str = "secret";
+
+/// The plan's only user becomes `analyst`.
+fn plan_user(node: &mut Node, access: &str, databases: &[&str]) {
+    let user = json!({
+        "name": "analyst", "access": access, "databases": databases, "keys": [], "disabled": false, "created_at": "2026-01-01T00:00:00Z",
+    });
+    node.plan.accounts.users = vec![Account { user: serde_json::from_value(user).unwrap(), password: Secret::new(PASSWORD) }];
+}
+
+/// In a new session. The error is that of the server.
+async fn run_as(node: &Node, user: &str, statements: &str) -> Result<(), SqlState> {
+    let session = login(node, user, PASSWORD, "shop").await.unwrap();
+    session.batch_execute(statements).await.map_err(|e| e.code().unwrap().clone())
+}
+
+const DENIED: Result<(), SqlState> = Err(SqlState::INSUFFICIENT_PRIVILEGE);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn users_of_an_earlier_version_keep_the_data_and_lose_the_catalogues() {
+    let bed = Bed::new().await;
+    let mut node = migration::newest(&bed, "postgres", "shop").await.unwrap();
+    plan_user(&mut node, "read-only", &[]);
+    let earlier = "CREATE ROLE analyst LOGIN PASSWORD 'secret' IN ROLE pg_read_all_data; GRANT pg_read_all_data TO shop WITH ADMIN OPTION";
+    admin(&node).await.batch_execute(earlier).await.unwrap();
+    let owner = client(&node).await;
+    let by_hand = "CREATE ROLE bi LOGIN PASSWORD 'secret'; GRANT pg_read_all_data TO bi; CREATE SCHEMA a; CREATE TABLE a.early (n serial)";
+    owner.batch_execute(by_hand).await.unwrap();
+    assert_eq!(run_as(&node, "bi", "TABLE pg_authid").await, Ok(()));
+
+    for _ in 0..2 {
+        bed.engine.abilities().upkeep.unwrap().repair(&node).await.unwrap();
+    }
+    owner.batch_execute("CREATE SCHEMA b; CREATE TABLE b.late ()").await.unwrap();
+    for user in ["analyst", "bi"] {
+        assert_eq!(run_as(&node, user, "SELECT FROM a.early, a.early_n_seq, b.late").await, Ok(()), "{user}");
+        assert_eq!(run_as(&node, user, "TABLE pg_authid").await, DENIED, "{user}");
+    }
+    assert_eq!(owner.batch_execute("TABLE pg_authid").await.unwrap_err().code(), Some(&SqlState::INSUFFICIENT_PRIVILEGE));
+    assert_eq!(run_as(&node, "analyst", "CREATE TEMP TABLE t ()").await, Err(SqlState::READ_ONLY_SQL_TRANSACTION));
+    assert_eq!(run_as(&node, "analyst", "BEGIN READ WRITE; SELECT lo_create(0)").await, DENIED);
+    assert_eq!(run_as(&node, "bi", "SELECT lo_create(0)").await, Ok(()));
+    owner.batch_execute("REVOKE mainstay_read_all_data FROM bi").await.unwrap();
+    assert_eq!(run_as(&node, "bi", "TABLE a.early").await, DENIED);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_with_another_access_loses_what_it_had() {
+    let bed = Bed::new().await;
+    let mut node = migration::newest(&bed, "postgres", "shop").await.unwrap();
+    let users = bed.engine.abilities().users.unwrap();
+    plan_user(&mut node, "owner", &["shop"]);
+    users.apply(&node, "analyst").await.unwrap();
+    assert_eq!(run_as(&node, "analyst", "CREATE TABLE t (n int); CREATE POLICY own ON t TO analyst USING (true)").await, Ok(()));
+
+    // Whether it may write rows, and read the catalogues.
+    for (access, writes, reads_all) in [("read-only", false, false), ("replication", false, true), ("read-write", true, false)] {
+        plan_user(&mut node, access, &[]);
+        users.apply(&node, "analyst").await.unwrap();
+        assert_eq!(run_as(&node, "analyst", "TABLE t").await, Ok(()), "{access}");
+        assert_eq!(run_as(&node, "analyst", "INSERT INTO t VALUES (1)").await.is_ok(), writes, "{access}");
+        assert_eq!(run_as(&node, "analyst", "TABLE pg_authid").await.is_ok(), reads_all, "{access}");
+        for statement in ["DROP TABLE t", "CREATE TABLE u ()", "CREATE SCHEMA s"] {
+            assert_eq!(run_as(&node, "analyst", &format!("BEGIN READ WRITE; {statement}")).await, DENIED, "{access}: {statement}");
+        }
+        client(&node).await.batch_execute("TABLE pg_authid").await.unwrap_err();
+    }
+    assert_eq!((count(&node, "t").await, count(&node, "pg_policy").await), (1, 1));
+}
