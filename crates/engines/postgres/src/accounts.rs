@@ -8,8 +8,7 @@ use crate::{
     config::{RESERVED_SINCE, access_spec, pass_file_spec},
     connect::{Session, admin, ident, sql},
     login_role::{ensure_role, role_statement},
-    monitoring, user_logins,
-    monitoring, privileges,
+    monitoring, privileges, user_logins,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{

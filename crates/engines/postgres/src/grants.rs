@@ -40,9 +40,8 @@ fn owns_all(user: &DbUser) -> bool {
     user.access == DbAccess::Owner && user.databases.is_empty()
 }
 
-pub(super) async fn ensure(session: &Session, node: &Node, Account { user, password, .. }: &Account) -> Result<()> {
 /// Also takes away what the role had for another access. Its rights in the databases follow with [`crate::privileges::keep`].
-pub(super) async fn ensure(session: &Session, node: &Node, Account { user, password }: &Account) -> Result<()> {
+pub(super) async fn ensure(session: &Session, node: &Node, Account { user, password, .. }: &Account) -> Result<()> {
     let no = |is_allowed: bool| if is_allowed { "" } else { "NO" };
     // A consumer takes its snapshot with SELECT, which silently skips the rows that a policy hides.
     let rights =

@@ -5,8 +5,7 @@ use crate::{
     accounts::reload_rules,
     config::access_spec,
     connect::{Session, admin, admin_in, databases, ident, sql},
-    grants, names, slots, user_changes, user_logins,
-    grants, names, privileges, slots,
+    grants, names, privileges, slots, user_changes, user_logins,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -65,18 +64,16 @@ impl Users for Postgres {
     async fn apply(&self, node: &Node, name: &str) -> Result<()> {
         let session = admin(node).await?;
         match node.plan.accounts.find(name) {
-            Some(account) => user_logins::ensure(&session, node, account).await,
+            Some(account) => {
+                user_logins::ensure(&session, node, account).await?;
+                privileges::keep(node).await
+            }
             None => {
                 if let Some(second) = user_logins::existing_second(&session, node, name).await? {
                     remove(&session, node, &second).await?;
                 }
                 remove(&session, node, name).await
             }
-            Some(account) => {
-                grants::ensure(&session, node, account).await?;
-                privileges::keep(node).await
-            }
-            None => remove(&session, node, name).await,
         }
     }
 

@@ -67,9 +67,7 @@ impl Shop {
     #[track_caller]
     fn may_not(&self, login: &Credentials, sql: &str) {
         let said = self.say(login, sql);
-        let is_refused =
-            ["denied", "must be owner", "rejects", "authentication failed", "locked", "READ ONLY"].iter().any(|why| said.err.contains(why));
-        let is_refused = ["denied", "must be owner", "read-only transaction", "rejects", "authentication failed", "locked"]
+        let is_refused = ["denied", "must be owner", "read-only transaction", "READ ONLY", "rejects", "authentication failed", "locked"]
             .iter()
             .any(|why| said.err.contains(why));
         assert!(said.code != 0 && is_refused, "{} in {}: {sql}: {said:?}", login.user, login.database);
