@@ -1,6 +1,7 @@
 //! One function for each row of the table of routes. It takes the path parameters and the body, and returns the request.
 
 pub mod parameters;
+mod sign_in;
 mod table;
 
 use crate::request::{Method, Request, segment};

@@ -1,4 +1,4 @@
-//! All routes of the API, one row each:
+//! The routes of the API, one row each. Those of signing in are in `sign_in.rs`.
 //!
 //! ```text
 //! "tag" in module_of_the_handlers {
@@ -12,49 +12,7 @@
 
 /// Calls a macro with all rows. This crate makes its request functions from them, and the server its router.
 #[macro_export]
-macro_rules! with_routes { ($callback:ident) => { $callback! {
-    "session" in session {
-        sign_in() with SignIn -> reply<Me>: Post "/session", "Sign in", OPEN discreet => sign_in;
-        sign_out() -> no_content: Delete "/session", "Sign out", KNOWN => sign_out;
-        look_at_link() with LookAtLink -> reply<LinkShown>: Post "/welcome/look",
-            "Show the purpose of an invitation, setup or password link", OPEN discreet silent => look;
-        accept_link() with AcceptLink -> created<Me>: Post "/welcome",
-            "Accept an invitation, setup or password link", OPEN discreet => accept;
-    }
-    "me" in me {
-        show_me() -> reply<Me>: Get "/me", "Show the current user", KNOWN => show;
-        patch_me() with PatchMe -> reply<Me>: Patch "/me", "Change the current user's profile", KNOWN => patch;
-        change_password() with ChangePassword -> reply<SessionsEnded>: Post "/me/password",
-            "Change the current user's password", KNOWN discreet => password;
-        list_sessions() -> list<Session>: Get "/me/sessions", "List the current user's sessions", KNOWN => sessions;
-        end_other_sessions() -> reply<SessionsEnded>: Delete "/me/sessions",
-            "End all other sessions of the current user", KNOWN => end_others;
-        end_session(id) -> no_content: Delete "/me/sessions/{id}", "End a session of the current user", KNOWN => end;
-    }
-    "second-factor" in second_factor {
-        show_second_factor() -> reply<SecondFactor>: Get "/me/second-factor", "Show the current user's second factor", KNOWN => show;
-        set_up_second_factor() with ChangeSecondFactor -> created<SecondFactorSetup>: Post "/me/second-factor",
-            "Set up or replace the current user's second factor", KNOWN discreet => set_up;
-        confirm_second_factor() with ConfirmSecondFactor -> reply<SessionsEnded>: Post "/me/second-factor/confirm",
-            "Confirm a new second factor, and end the other sessions", KNOWN discreet => confirm;
-        disable_second_factor() with ChangeSecondFactor -> no_content: Delete "/me/second-factor",
-            "Disable the current user's second factor", KNOWN discreet => disable;
-        set_up_required_second_factor() with SetUpAtSignIn -> created<SecondFactorSetup>: Post "/session/second-factor",
-            "Set up a required second factor before signing in", OPEN discreet => set_up_at_sign_in;
-        reset_second_factor(id) -> reply<SessionsEnded>: Delete "/users/{id}/second-factor",
-            "Remove a user's second factor, and end the user's sessions", ADMINISTRATOR checked => reset;
-        show_second_factor_policy() -> reply<SecondFactorPolicy>: Get "/second-factor-policy",
-            "Show whether a second factor is required", ADMINISTRATOR => policy;
-        set_second_factor_policy() with SetSecondFactorPolicy -> reply<SecondFactorPolicy>: Put "/second-factor-policy",
-            "Require a second factor, or make it optional", ADMINISTRATOR checked => set_policy;
-    }
-    "cli-logins" in cli_logins {
-        start_cli_login() with StartCliLogin -> created<CliLoginStarted>: Post "/cli-logins", "Start a login", OPEN discreet => start;
-        poll_cli_login() with PollCliLogin -> reply<CliLoginState>: Post "/cli-logins/poll", "Poll a login", OPEN discreet silent => poll;
-        show_cli_login() with CliLoginCode -> reply<CliLogin>: Post "/cli-logins/look", "Show a login", KNOWN discreet silent => look;
-        approve_cli_login() with CliLoginCode -> no_content: Post "/cli-logins/approve", "Approve a login", KNOWN discreet => approve;
-        deny_cli_login() with CliLoginCode -> no_content: Post "/cli-logins/deny", "Deny a login", KNOWN discreet => deny;
-    }
+macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! { $callback;
     "projects" in projects {
         list_projects() -> list<Project>: Get "/projects", "List projects", KNOWN => list;
         create_project() with CreateProject -> created<Project>: Post "/projects", "Create a project", ADMINISTRATOR checked => create;
@@ -93,22 +51,6 @@ macro_rules! with_routes { ($callback:ident) => { $callback! {
             "Create a link to set a new password", ADMINISTRATOR checked => password_link;
         create_first_link() -> created<LinkMade>: Post "/users/first-link",
             "Create a link for the first administrator", ADMINISTRATOR checked => first_link;
-    }
-    "sso" in sso {
-        show_sso() -> reply<Sso>: Get "/sso", "Show the settings of single sign-on", ADMINISTRATOR => show;
-        set_sso() with SetSso -> reply<Sso>: Patch "/sso", "Set up or change the identity provider", ADMINISTRATOR checked => set;
-        remove_sso() with Confirm -> no_content: Delete "/sso", "Remove single sign-on", ADMINISTRATOR checked => remove;
-        require_sso() with RequireSso -> reply<Sso>: Put "/sso/required", "Refuse or accept passwords", ADMINISTRATOR checked => require;
-        map_sso_group() with MapGroup -> reply<Sso>: Put "/sso/mappings", "Map a group to a role", ADMINISTRATOR checked => map;
-        unmap_sso_group() with MapGroup -> reply<Sso>: Delete "/sso/mappings", "Remove a group's mapping", ADMINISTRATOR checked => unmap;
-        list_sso_accounts() -> list<SsoAccount>: Get "/sso/accounts", "List linked users", ADMINISTRATOR => accounts;
-    }
-    "sso" in sso_session {
-        show_sso_offer() -> reply<SsoOffer>: Post "/session/sso/look", "Show whether there is single sign-on", OPEN silent => offer;
-        start_sso_sign_in() with StartSso -> reply<SsoRedirect>: Post "/session/sso/start", "Start single sign-on", OPEN discreet => start;
-        sign_in_with_sso() with FinishSso -> reply<SsoRedirect>: Post "/session/sso", "Finish single sign-on", OPEN discreet => finish;
-        show_sso_link() -> reply<SsoLink>: Get "/me/sso", "Show whether the current user is linked", KNOWN => show_link;
-        start_sso_link() with LinkSso -> reply<SsoRedirect>: Post "/me/sso", "Start to link the current user", KNOWN discreet => link;
     }
     "engines" in engines {
         list_engines() -> list<Engine>: Get "/engines", "List database engines", VIEWER => list;

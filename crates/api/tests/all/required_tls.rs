@@ -16,7 +16,7 @@ async fn a_gateway_that_ignores_the_setting_is_not_shown_as_enforcing() {
     };
     assert_eq!(state().await, (true, true, false));
 
-    let gateway = &s.world.as_ref().unwrap().outside.endpoint;
+    let gateway = &s.world.as_ref().unwrap().endpoint;
     let route = gateway.routes().into_values().next().unwrap();
     gateway.set(&ClusterRoute { require_tls: false, ..route }).await.unwrap();
     assert_eq!(state().await, (true, false, true));
