@@ -104,6 +104,16 @@ async fn they_wait_in_order_and_hold_up_nobody() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_the_cluster_does_not_fail_its_waiting_backup() {
+    let (s, desk) = stand().await;
+    let all = begin(&s, &desk).await;
+    stand_in_order(&desk, &all, 0).await;
+    desk.done(&requests::clusters::rotate(&desk.app, &somebody(), &s.clusters[1]).await.unwrap()).await.unwrap();
+    s.world.outside.faults.switch("storage.stalls.local", false);
+    ends(&s, &desk, &all).await;
+}
+
 /// One of them has the place, who was the first to ask for it again, and the others stand behind it in the order
 /// of before.
 async fn stand_behind_one(desk: &Desk, all: &[OperationId]) {

@@ -10,7 +10,7 @@ pub(crate) use crate::state::backups::settle;
 
 use crate::{
     App,
-    app::{act, act_on},
+    app::{act, act_on, report},
     ops::{
         backups::{delete_snapshots::delete_unfinished, source_node},
         nodes::shard_steps,
@@ -236,14 +236,27 @@ async fn read_once(
     let (label, barrier) = (backups::label(backup), s.barrier.clone());
     let is_replica = plan.id != topology.primary()?.id && shards.is_empty();
     let verb = Capture { plan, repositories, label, barrier, base, giving_way, expected, shards };
-    let mut results =
-        or_cancelled(cx, async { if verb.shards.is_empty() { act(cx, verb).await } else { act_on(cx, None, verb).await } }).await?;
+    let mut results = or_cancelled(cx, ask_agent(cx, verb)).await?;
     // Unlogged tables are always empty on a replica: only the primary knows whether they have rows.
     let unlogged = if is_replica { unlogged::unlogged(&cx.world, topology).await } else { vec![] };
     if !unlogged.is_empty() {
         results.iter_mut().flatten().for_each(|stored| stored.facts.unlogged.clone_from(&unlogged));
     }
     Ok(results)
+}
+
+/// Some operations, such as a change of users, begin while a backup waits and give the node a newer generation. A backup that
+/// has not ended still has its lock, so they do it no harm, and it asks again without a generation.
+async fn ask_agent(cx: &Cx<App>, verb: Capture) -> Result<Vec<Result<Stored>>> {
+    if !verb.shards.is_empty() {
+        return act_on(cx, None, verb).await;
+    }
+    match act(cx, verb.clone()).await {
+        Err(e) if e.code == ErrorCode::StaleGeneration && !cx.world.runner.get(&cx.operation).await?.status.is_final() => {
+            cx.world.agent.perform(cx.operation.as_str(), 0, &verb, |progress| report(cx, &progress)).await
+        }
+        answer => answer,
+    }
 }
 
 /// How far the node may fall behind while it is read. `None` for a primary, or if the primary is down.
