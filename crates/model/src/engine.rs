@@ -180,6 +180,9 @@ pub struct WaitingSetting {
     /// on the primary.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub primary_first: bool,
+    /// Whether the replicas must restart before the primary. This is needed when raising such a limit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replicas_first: bool,
 }
 
 /// Type and allowed values of an engine parameter.

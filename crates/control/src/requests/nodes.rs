@@ -346,8 +346,24 @@ pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Res
             format!("{} is fenced and cannot start; rebuild it with `cluster resync`", node.name),
         ));
     }
+    if cluster.primary.as_ref() == Some(&node.id) {
+        refuse_before_replicas(app, &topology).await?;
+    }
     let state = restart_node::State { cluster: cluster.id.clone(), node: node.id.clone(), takes_own_user: false };
     submit::<restart_node::RestartNode>(app, by, cluster, &state).await
+}
+
+/// A replica stops following a primary that has restarted with a higher limit than its own.
+async fn refuse_before_replicas(app: &App, topology: &Topology) -> Result<()> {
+    state::monitoring::probe::look(app, topology).await?;
+    for replica in topology.replicas() {
+        let Some(limit) = app.observed(&replica.id).waiting.into_iter().find(|setting| setting.replicas_first) else { continue };
+        let sentence =
+            format!("{} would stop following the primary, because it has not restarted since {} was raised", replica.name, limit.name);
+        let hint = format!("restart the replicas first, or all nodes with `mainstay cluster restart {}`", topology.cluster.name);
+        return Err(Error::conflict(ErrorCode::NotAllowed, sentence).with_hint(hint));
+    }
+    Ok(())
 }
 
 pub async fn usage(app: &App, cluster: &Cluster, node: &str) -> Result<NodeUsageReply> {

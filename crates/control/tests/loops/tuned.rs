@@ -95,6 +95,22 @@ async fn a_limit_that_is_raised_or_lowered_reaches_every_node() {
 }
 
 #[tokio::test]
+async fn a_primary_does_not_restart_with_a_raised_limit_before_its_replicas() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    desk.deploy("shop", "ledger", 1).await.unwrap();
+    set(&desk, "50").await;
+    let shop = cluster(&desk.app, "shop").await.unwrap();
+    let restart_node = async |name| mainstay_control::requests::nodes::reboot(&desk.app, &somebody(), &shop, name).await;
+    let refusal = restart_node("shop-1").await.unwrap_err();
+    assert!(refusal.message.contains("shop-2") && refusal.message.contains("shelves"), "{refusal:?}");
+    for name in ["shop-2", "shop-1"] {
+        desk.done(&restart_node(name).await.unwrap()).await.unwrap();
+    }
+    desk.close().await;
+}
+
+#[tokio::test]
 async fn settings_that_a_server_does_not_start_with_are_taken_back() {
     for replicas in [0, 1] {
         let world = World::new().await.unwrap();

@@ -87,6 +87,7 @@ fn wait_of(w: &Wanted, now: &Reported) -> Option<WaitingSetting> {
         name: w.name.into(),
         in_force: in_words(&w.kind, now),
         primary_first: standby_limits::is_one(w.name) && lower(),
+        replicas_first: standby_limits::is_one(w.name) && !lower(),
         value: or_none(&value),
     })
 }

@@ -203,6 +203,7 @@ impl Wanted {
             value: self.in_words(&self.value),
             in_force: self.in_words(reported),
             primary_first: false,
+            replicas_first: false,
         })
     }
 }

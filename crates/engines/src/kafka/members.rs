@@ -77,7 +77,13 @@ async fn serving(node: &Node, now: Time, cluster: &Cluster, members: &[i32]) -> 
     let (value, in_force) =
         (config::factor(node).to_string(), started_with.lines().find_map(|line| line.strip_prefix(FACTOR)?.strip_prefix('=')));
     let in_force = in_force.filter(|in_force| *in_force != value).map(String::from);
-    waiting.extend(in_force.map(|in_force| WaitingSetting { name: FACTOR.into(), value, in_force, primary_first: false }));
+    waiting.extend(in_force.map(|in_force| WaitingSetting {
+        name: FACTOR.into(),
+        value,
+        in_force,
+        primary_first: false,
+        replicas_first: false,
+    }));
     Observed {
         state: EngineState::Ready,
         role: Some(NodeRole::Primary),

@@ -53,7 +53,13 @@ pub async fn waiting(all: &[Parameter], node: &Node) -> Result<Vec<WaitingSettin
     let differs = |(parameter, value): (&Parameter, &String)| {
         let in_force = now.get(&parameter.name).unwrap_or(&parameter.default).clone();
         let waits = plain(parameter, value) != plain(parameter, &in_force);
-        waits.then(|| WaitingSetting { name: parameter.name.clone(), value: value.clone(), in_force, primary_first: false })
+        waits.then(|| WaitingSetting {
+            name: parameter.name.clone(),
+            value: value.clone(),
+            in_force,
+            primary_first: false,
+            replicas_first: false,
+        })
     };
     Ok(wanted(all, node).filter_map(differs).collect())
 }

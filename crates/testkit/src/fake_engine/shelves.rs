@@ -50,8 +50,13 @@ impl FakeEngine {
         let now = number(processes.get(server).and_then(|p| p.argument(SHELVES)));
         let wanted = number(node.plan.settings.get("shelves").map(String::as_str));
         let waits = wanted != now && node.exposure == Exposure::Served;
-        let one =
-            || WaitingSetting { name: "shelves".into(), value: wanted.to_string(), in_force: now.to_string(), primary_first: wanted < now };
+        let one = || WaitingSetting {
+            name: "shelves".into(),
+            value: wanted.to_string(),
+            in_force: now.to_string(),
+            primary_first: wanted < now,
+            replicas_first: wanted > now,
+        };
         waits.then(one).into_iter().collect()
     }
 
