@@ -6,6 +6,7 @@ import { useTitle } from '~/shared/lib/title';
 import { Loaded } from '~/shared/ui/Loaded';
 import { PageHead } from '~/shared/ui/PageHead';
 import { Sentence } from '~/shared/ui/Sentence';
+import { secondFactorQuery } from '../queries';
 import { PasswordCard } from './PasswordCard';
 import { PersonCard } from './PersonCard';
 import { SecondFactorCard } from './SecondFactorCard';
@@ -25,7 +26,7 @@ export function ProfilePage() {
             {me.kind === 'user' ? (
               <>
                 <PersonCard key={me.id} me={me} />
-                <PasswordCard />
+                <PasswordCardIfSet />
                 <SecondFactorCard />
                 <SessionsCard />
               </>
@@ -38,6 +39,12 @@ export function ProfilePage() {
       </Loaded>
     </>
   );
+}
+
+/** A user who is linked to the identity provider has no password. */
+function PasswordCardIfSet() {
+  const { data } = useQuery(secondFactorQuery);
+  return data?.has_password === false ? null : <PasswordCard />;
 }
 
 const zone = new Intl.DateTimeFormat().resolvedOptions().timeZone;
