@@ -6,7 +6,11 @@ use crate::{
     support::{Served, serve},
 };
 use mainstay_control::tasks::people::refresh_sso;
-use mainstay_model::sso::{CONFIRMATION_HOURS, LinkedAccount};
+use mainstay_identity::totp;
+use mainstay_model::{
+    Secret,
+    sso::{CONFIRMATION_HOURS, LinkedAccount},
+};
 use mainstay_store as store;
 use serde_json::{Value, json};
 
@@ -274,6 +278,29 @@ async fn when_it_is_required_passwords_are_refused_and_root_still_gets_in() {
     assert_eq!(token_status(&s, &token).await, 401);
     administer(&s, "PUT", "/sso/required", json!({ "required": false })).await;
     send(&s, "", "POST", "/session", password).await.expect_cookie();
+}
+
+#[tokio::test]
+async fn linking_removes_the_second_factor_and_a_password_link_locks_nobody_out() {
+    let (s, p) = set_up().await;
+    let ada = people::first(&s).await.cookie;
+    let setup = send(&s, &ada, "POST", "/me/second-factor", json!({ "password": PASSWORD })).await;
+    let secret = Secret::new(setup.body["secret"].as_str().unwrap());
+    let code = totp::code_at(&secret, s.app.now()).unwrap();
+    assert_eq!(send(&s, &ada, "POST", "/me/second-factor/confirm", json!({ "code": code })).await.status, 200);
+    p.put_person("ada", &[]);
+    let started = send(&s, &ada, "POST", "/me/sso", json!({ "password": PASSWORD })).await;
+    let linked = finish(&s, &p, started, "ada").await.expect_cookie();
+    assert_eq!(s.get("/users/ada").await["second_factor"], false);
+
+    administer(&s, "PUT", "/sso/required", json!({ "required": true })).await;
+    administer(&s, "PUT", "/second-factor-policy", json!({ "required": true })).await;
+    let made = administer(&s, "POST", "/users/ada/password-link", json!({})).await;
+    let accepted = json!({ "token": link_token(&made), "password": PASSWORD });
+    send(&s, "", "POST", "/welcome", accepted.clone()).await.expect_refusal(403, "sso_required", "second factor");
+    assert_eq!(send(&s, &linked, "GET", "/me/sso", Value::Null).await.body["linked"], true);
+    administer(&s, "PUT", "/second-factor-policy", json!({ "required": false })).await;
+    send(&s, "", "POST", "/welcome", accepted).await.expect_cookie();
 }
 
 #[tokio::test]

@@ -47,6 +47,13 @@ fn used() -> Error {
     Error::new(Kind::NotFound, ErrorCode::LinkUsed, why)
 }
 
+/// The sign-in that would ask for the second factor is refused too, so the link would only lock its user out.
+fn cannot_sign_in() -> Error {
+    let why = "this link cannot sign you in, because you need a second factor and single sign-on is required. The link stays valid; ask \
+               an administrator to accept passwords with `mainstay sso require off`";
+    Error::forbidden(why).with_code(ErrorCode::SsoRequired)
+}
+
 async fn put(tx: &mut Tx, link: &Link) -> Result<Secret> {
     let secret = tokens::draw(PREFIX);
     store::links::insert(tx, link, &tokens::hash(secret.reveal())).await?;
@@ -181,6 +188,7 @@ pub async fn accept(app: &App, token: &str, answer: Accept<'_>) -> Result<(User,
     }
     join(app, &mut tx, &link, &user).await?;
     let session = match second_factors::is_needed(app, &mut tx, &user.id).await? {
+        true if store::sso::settings(&mut tx).await?.is_some_and(|settings| settings.required) => return Err(cannot_sign_in()),
         true => None,
         false => Some(sessions::begin(app, &mut tx, &user.id, answer.from, answer.agent).await?),
     };

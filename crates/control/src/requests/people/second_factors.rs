@@ -125,7 +125,7 @@ pub async fn disable(app: &App, user: &UserId, password: &str, code: Option<&str
     let mut factor = load(app, &mut tx, user).await?;
     let verdict = check_if_enabled(app, &mut factor, code);
     match verdict {
-        Ok(()) => store::secrets::delete(&mut tx, user.as_str(), SECRET_KIND).await?,
+        Ok(()) => delete(&mut tx, user).await?,
         Err(_) => save(app, &mut tx, user, &factor).await?,
     }
     store::commit(tx).await?;
@@ -135,7 +135,7 @@ pub async fn disable(app: &App, user: &UserId, password: &str, code: Option<&str
 /// For a user who has lost the device and the recovery codes. The sessions end too, as one may be on that device.
 pub async fn reset(app: &App, user: &UserId) -> Result<u64> {
     let mut tx = app.store.begin_write().await?;
-    store::secrets::delete(&mut tx, user.as_str(), SECRET_KIND).await?;
+    delete(&mut tx, user).await?;
     let ended = store::sessions::end_of_user(&mut tx, user, None).await?;
     store::commit(tx).await?;
     Ok(ended)
@@ -206,6 +206,10 @@ async fn load(app: &App, conn: &mut Tx, user: &UserId) -> Result<SecondFactor> {
 async fn save(app: &App, tx: &mut Tx, user: &UserId, factor: &SecondFactor) -> Result<()> {
     let stored = Secret::new(serde_json::to_string(factor).map_err(Error::internal)?);
     store::secrets::put(tx, app.store.sealer(), user.as_str(), SECRET_KIND, &stored).await
+}
+
+pub(super) async fn delete(tx: &mut Tx, user: &UserId) -> Result<()> {
+    store::secrets::delete(tx, user.as_str(), SECRET_KIND).await
 }
 
 fn given(code: Option<&str>) -> Option<&str> {

@@ -9,7 +9,7 @@ use crate::{
     requests::people::{
         links,
         passwords::{self, NO_PASSWORD},
-        sessions, tokens,
+        second_factors, sessions, tokens,
     },
     state::people::sso,
 };
@@ -191,13 +191,14 @@ fn check_known(user: &User, account: &LinkedAccount, pending: &PendingSignIn) ->
     Ok(())
 }
 
-/// From now on the provider alone decides who gets in as the session's user, so the password and all sessions end.
+/// From now on the provider alone decides who gets in as the session's user, so password, second factor and sessions end.
 async fn drop_password(app: &App, tx: &mut Tx, session: &SessionId) -> Result<User> {
     let session = store::sessions::get(tx, session).await?.filter(|session| app.now() < session.expires_at);
     let session = session.ok_or_else(|| start_again("the session that began to link the account has ended"))?;
     let user = store::users::get(tx, &session.user).await?;
     refuse_if_linked(tx, &user).await?;
     store::users::set_password(tx, &user.id, NO_PASSWORD).await?;
+    second_factors::delete(tx, &user.id).await?;
     store::sessions::end_of_user(tx, &user.id, None).await?;
     Ok(user)
 }
