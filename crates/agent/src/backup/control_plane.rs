@@ -31,6 +31,10 @@ impl Agent {
         let _held = self.locks.hold(verb.label.backup.to_string(), &act.progress).await?;
         let source = self.control_plane(&verb)?;
         let storage = self.parts.storages.open(&verb.repository, true).await?;
+        // A repository that is already open does not get a replaced key by being opened again.
+        if let Some(keys) = storage.keys() {
+            keys.add_keys(&verb.repository.keys).await?;
+        }
         let stored = storage.put(&verb.label, Box::new(source), &act.progress).await?;
         // It shares data with earlier ones, which no scrub reads. The next one stores damaged data again.
         if let Err(e) = storage.verify(&stored.snapshot, Depth::Data, &act.progress).await {

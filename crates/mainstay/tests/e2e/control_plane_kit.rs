@@ -69,6 +69,21 @@ fn no_key_of_an_owner_opens_mainstays_own_backups() {
 }
 
 #[test]
+fn a_new_backup_opens_with_the_kit_although_its_repository_lacked_the_key() {
+    let m = Mainstay::start();
+    let kept = with_storage(&m);
+    let key = key_in(&save_kit(&m, "control-plane.kit", &[]));
+    copied(&m);
+    let key_files: Vec<PathBuf> = files(&kept.storage).into_iter().filter(|file| file.parent().unwrap().ends_with("keys")).collect();
+    assert_eq!(key_files.len(), 2, "{key_files:?}");
+    for file in key_files {
+        std::fs::remove_file(file).unwrap();
+    }
+    copied(&m);
+    assert!(restic_opens(&kept, &key));
+}
+
+#[test]
 fn the_newest_kit_recovers_and_an_alert_asks_for_it() {
     let mut m = Mainstay::start();
     let kept = with_storage(&m);
