@@ -48,7 +48,9 @@ DECLARE found record; BEGIN
                m.admin_option::text AS admin, m.inherit_option::text AS inherit
           FROM pg_auth_members m, owner
          WHERE m.grantor = 10 AND m.set_option AND m.member IN (SELECT oid FROM others)
-           AND NOT (pg_get_userbyid(m.roleid) ~ '^mainstay_' AND pg_get_userbyid(m.member) = ANY (ARRAY[{users}]::name[]))
+           AND NOT (pg_get_userbyid(m.member) = ANY (ARRAY[{users}]::name[])
+                    AND (pg_get_userbyid(m.roleid) ~ '^(mainstay_|pg_write_all_data$)'
+                         OR pg_get_userbyid(m.member) = pg_get_userbyid(m.roleid) || '_alt'))
            AND EXISTS (SELECT FROM pg_auth_members a WHERE a.roleid = m.roleid AND a.member = owner.oid AND a.admin_option)
     LOOP
         EXECUTE format('GRANT %s TO %s WITH ADMIN %s, INHERIT %s, SET TRUE GRANTED BY %I',
@@ -70,7 +72,7 @@ pub(super) async fn keep_manageable(node: &Node) -> Result<()> {
     if session.query_one_scalar("SELECT pg_is_in_recovery()", &[]).await.map_err(sql(doing))? {
         return Ok(());
     }
-    let users: Vec<String> = node.plan.accounts.users.iter().map(|account| literal(&account.user.name)).collect();
+    let users: Vec<String> = node.plan.accounts.users.iter().flat_map(|account| account.logins()).map(literal).collect();
     let block = REPAIR.replace("{others}", &others(node)).replace("{users}", &users.join(", "));
     session.batch_execute(&format!("DO {}", literal(&block))).await.map_err(sql(doing))
 }

@@ -1,7 +1,7 @@
 //! Users of an earlier version, and users whose access changes.
 
 use super::*;
-use mainstay_model::db_user::Account;
+use mainstay_model::db_user::{Account, DbAccess};
 use serde_json::json;
 use tokio_postgres::error::SqlState;
 
@@ -12,7 +12,7 @@ fn plan_user(node: &mut Node, access: &str, databases: &[&str]) {
     let user = json!({
         "name": "analyst", "access": access, "databases": databases, "keys": [], "disabled": false, "created_at": "2026-01-01T00:00:00Z",
     });
-    node.plan.accounts.users = vec![Account { user: serde_json::from_value(user).unwrap(), password: Secret::new(PASSWORD) }];
+    node.plan.accounts.users = vec![Account::new(serde_json::from_value(user).unwrap(), Secret::new(PASSWORD))];
 }
 
 /// In a new session. The error is that of the server.
@@ -73,4 +73,27 @@ async fn a_user_with_another_access_loses_what_it_had() {
         client(&node).await.batch_execute("TABLE pg_authid").await.unwrap_err();
     }
     assert_eq!((count(&node, "t").await, count(&node, "pg_policy").await), (1, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_login_has_the_rights_of_its_user() {
+    let bed = Bed::new().await;
+    let mut node = migration::newest(&bed, "postgres", "shop").await.unwrap();
+    let users = bed.engine.abilities().users.unwrap();
+    plan_user(&mut node, "read-write", &[]);
+    let account = node.plan.accounts.users.remove(0);
+    node.plan.accounts.users = vec![account.with_overlap(Secret::new(PASSWORD), Time::from_micros(0), Some("analyst_alt".into()))];
+    users.apply(&node, "analyst").await.unwrap();
+
+    // A migration that is cancelled runs this statement.
+    bed.engine.abilities().upkeep.unwrap().repair(&node).await.unwrap();
+    admin_in(&node, "shop").await.batch_execute("DROP OWNED BY shop").await.unwrap();
+    client(&node).await.batch_execute("CREATE SCHEMA a; CREATE TABLE a.t (n int)").await.unwrap();
+    assert_eq!(run_as(&node, "analyst_alt", "INSERT INTO a.t VALUES (1)").await, Ok(()));
+
+    admin(&node).await.batch_execute("GRANT mainstay_write_large_objects TO analyst_alt").await.unwrap();
+    node.plan.accounts.users[0].user.access = DbAccess::ReadOnly;
+    users.apply(&node, "analyst").await.unwrap();
+    assert_eq!(run_as(&node, "analyst_alt", "CREATE TEMP TABLE t ()").await, Err(SqlState::READ_ONLY_SQL_TRANSACTION));
+    assert_eq!(run_as(&node, "analyst_alt", "BEGIN READ WRITE; SET ROLE NONE; SELECT lo_create(0)").await, DENIED);
 }

@@ -53,7 +53,8 @@ BEGIN
         SELECT m.member::regrole AS role, coalesce(g.rolname, current_user) AS grantor
           FROM pg_auth_members m LEFT JOIN pg_roles g ON g.oid = m.grantor
          WHERE m.roleid = '{large_objects}'::regrole AND m.member <> owner
-           AND EXISTS (SELECT FROM unnest(read_only) u WHERE pg_has_role(u, m.member, 'MEMBER'))
+           AND (EXISTS (SELECT FROM unnest(read_only) u WHERE pg_has_role(u, m.member, 'MEMBER'))
+                OR m.member IN (SELECT member FROM pg_auth_members WHERE roleid = ANY (read_only)))
     LOOP
         EXECUTE format('REVOKE {large_objects} FROM %s GRANTED BY %I CASCADE', found.role, found.grantor);
     END LOOP;
