@@ -65,6 +65,10 @@ impl Users for Postgres {
         let session = admin(node).await?;
         match node.plan.accounts.find(name) {
             Some(account) => {
+                // Its sessions could hold a lock that the following statements wait for.
+                if account.user.disabled {
+                    self.enforce(node, name).await?;
+                }
                 user_logins::ensure(&session, node, account).await?;
                 privileges::keep(node).await
             }

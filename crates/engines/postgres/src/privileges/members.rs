@@ -12,8 +12,8 @@ pub(crate) const READ_ONLY: &str = "mainstay_read_only_users";
 /// PostgreSQL cannot deny a right to one role, so all others get it through this one.
 pub(crate) const WRITES_LARGE_OBJECTS: &str = "mainstay_write_large_objects";
 
-/// Two transactions that add the same member would fail.
-const ONE_AT_A_TIME: &str = "SELECT pg_advisory_xact_lock(1)";
+/// Two transactions that add the same member would fail. Any user can hold this lock.
+const ONE_AT_A_TIME: &str = "SET LOCAL lock_timeout = '60s'; SELECT pg_advisory_xact_lock(1)";
 
 /// The columns of a membership `m` that version 15 lacks.
 const INHERITS: &str = "coalesce((to_jsonb(m) ->> 'inherit_option')::bool, true)";
