@@ -24,6 +24,8 @@ struct Finding {
     /// `None` while a check runs.
     next_check: Option<Instant>,
     is_repaired: bool,
+    /// While collations have changed, every probe starts a check.
+    maintained_at: Option<Instant>,
     changed_collations: Option<Vec<String>>,
 }
 
@@ -59,14 +61,15 @@ impl Findings {
     async fn check(self, engine: Arc<dyn Engine>, node: Node, mut finding: Finding) {
         let Some(upkeep) = engine.abilities().upkeep else { return };
         let name = &node.plan.name;
-        if finding.is_repaired {
+        if finding.is_repaired && finding.maintained_at.is_none_or(|at| at.elapsed() >= INTERVAL) {
+            finding.maintained_at = Some(Instant::now());
             match timeout(TIMEOUT, upkeep.maintain(&node)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(e)) if e.is_transient() => tracing::debug!("{name} is maintained later: {e}"),
                 Ok(Err(e)) => tracing::warn!("{name} could not be maintained: {e}"),
                 Err(_) => tracing::warn!("{name} could not be maintained in time"),
             }
-        } else {
+        } else if !finding.is_repaired {
             match timeout(TIMEOUT, upkeep.repair(&node)).await {
                 Ok(Err(e)) if e.is_transient() => tracing::debug!("{name} is repaired later: {e}"),
                 Ok(Err(e)) => {

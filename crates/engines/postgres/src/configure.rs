@@ -9,7 +9,7 @@ use crate::{
     in_force::{self, waiting},
     replicate::drop_stale_slots,
     standby_limits::startable,
-    trusted,
+    trusted::{self, Compare},
 };
 use mainstay_drivers::{
     Result,
@@ -63,8 +63,8 @@ SELECT coalesce(f.name, f.sourcefile), coalesce(f.setting, f.error) FROM pg_file
 }
 
 /// On a running server. Writes only what is missing.
-pub(super) async fn trust_extensions(node: &Node) -> Result<()> {
-    trusted::copy_files(node).await?;
+pub(super) async fn trust_extensions(node: &Node, compare: Compare) -> Result<()> {
+    trusted::copy_files(node, compare).await?;
     let Some(main) = with_trusted_extensions(node).await? else { return Ok(()) };
     node.put_files(vec![main]).await?;
     reload(&admin(node).await?).await
@@ -99,7 +99,7 @@ pub(super) async fn settings(node: &Node) -> Result<BTreeMap<String, String>> {
 /// primary.
 pub(super) async fn started(node: &Node) -> Result<()> {
     if node.exposure == Exposure::Served
-        && let Err(e) = trust_extensions(node).await
+        && let Err(e) = trust_extensions(node, Compare::All).await
     {
         tracing::warn!("owners cannot create all extensions on {} yet: {e}", node.plan.name);
     }

@@ -95,6 +95,13 @@ const GRANT_TABLES: &str = "
 END $grant$;
 ";
 
+/// Which files tell whether the copies are up to date. The scripts have megabytes, and change with the version in the control file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Compare {
+    Controls,
+    All,
+}
+
 /// Where the copies are, and the setting that makes the server look there.
 struct Place {
     setting: (&'static str, String),
@@ -132,24 +139,35 @@ impl Place {
         all
     }
 
+    fn trusted_control(&self, name: &str) -> Option<String> {
+        let control = host_files::read_to_string(self.originals.join(format!("{name}.control"))).ok()?;
+        // Without it, Debian's server would also find the original scripts of other versions.
+        let directory = arg(&self.copies).replace('\\', "\\\\").replace('\'', "''");
+        Some(format!("{control}\ntrusted = true\ndirectory = '{directory}'\n"))
+    }
+
+    fn has_current_controls(&self) -> bool {
+        MARKED.iter().all(|name| files::read_to_string(self.copies.join(format!("{name}.control"))).ok() == self.trusted_control(name))
+    }
+
     /// The control file comes last, as it makes the others count. There are none for an extension that is not installed.
     fn copies_of(&self, name: &str) -> Option<Vec<FileSpec>> {
-        let control = host_files::read_to_string(self.originals.join(format!("{name}.control"))).ok()?;
+        let control = self.trusted_control(name)?;
         let version = parameter(&control, "default_version")?;
         let copy = |script: String| {
             let original = host_files::read(self.originals.join(&script)).ok()?;
             Some(private_file(self.copies.join(script), guarded(name, original)))
         };
         let mut all: Vec<FileSpec> = scripts(&self.originals, name, version).into_iter().map(copy).collect::<Option<_>>()?;
-        // Without it, Debian's server would also find the original scripts of other versions.
-        let directory = arg(&self.copies).replace('\\', "\\\\").replace('\'', "''");
-        let control = format!("{control}\ntrusted = true\ndirectory = '{directory}'\n");
         all.push(private_file(self.copies.join(format!("{name}.control")), control));
         Some(all)
     }
 
     /// The files to write, and those to remove.
-    fn changes(&self) -> (Vec<FileSpec>, Vec<PathBuf>) {
+    fn changes(&self, compare: Compare) -> (Vec<FileSpec>, Vec<PathBuf>) {
+        if compare == Compare::Controls && self.has_current_controls() {
+            return (vec![], vec![]);
+        }
         let wanted: Vec<FileSpec> = MARKED.iter().filter_map(|name| self.copies_of(name)).flatten().collect();
         let present = files::read_dir(&self.copies).into_iter().flatten().flatten().map(|entry| entry.path());
         let outdated = present.filter(|path| files::is_file(path) && wanted.iter().all(|file| file.path != *path)).collect();
@@ -191,12 +209,12 @@ pub(super) fn setting(node: &Node) -> Option<(&'static str, String)> {
 }
 
 /// Brings the copies up to date with what is installed.
-pub(super) async fn copy_files(node: &Node) -> Result<()> {
+pub(super) async fn copy_files(node: &Node, compare: Compare) -> Result<()> {
     /// The upkeep of a server begins while its start ends.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
     let Some(place) = Place::find(node) else { return Ok(()) };
     let _held = ONE_AT_A_TIME.lock().await;
-    let looking = tokio::task::spawn_blocking(move || (place.directories(), place.changes()));
+    let looking = tokio::task::spawn_blocking(move || (place.directories(), place.changes(compare)));
     let (directories, (missing, outdated)) = looking.await.map_err(Error::internal)?;
     for dir in directories.iter().filter(|dir| !files::is_dir(dir)) {
         node.put_dir(dir).await?;

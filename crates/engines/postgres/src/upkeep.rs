@@ -1,6 +1,6 @@
 //! What is checked now and then on a running server.
 
-use crate::{Postgres, collations, configure, connect::admin, grants, monitoring, privileges, roles};
+use crate::{Postgres, collations, configure, connect::admin, grants, monitoring, privileges, roles, trusted::Compare};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, progress::Progress, upkeep::Upkeep};
 
@@ -11,12 +11,12 @@ impl Upkeep for Postgres {
         grants::update_earlier_users(&admin(node).await?, node).await?;
         privileges::keep_or_warn(node).await;
         roles::keep_manageable(node).await?;
-        configure::trust_extensions(node).await
+        configure::trust_extensions(node, Compare::All).await
     }
 
     async fn maintain(&self, node: &Node) -> Result<()> {
         let kept = privileges::keep(node).await;
-        kept.and(configure::trust_extensions(node).await)
+        kept.and(configure::trust_extensions(node, Compare::Controls).await)
     }
 
     async fn changed_collations(&self, node: &Node) -> Result<Vec<String>> {
