@@ -113,7 +113,9 @@ async fn other_owners(there: &Session, database: &str, user: &str) -> Result<Opt
 
 /// The cluster's user cannot create every extension. Those that nothing in the database needs are left out.
 async fn leave_extensions(there: &Session, here: &Session) -> Result<Vec<String>> {
-    const CREATABLE: &str = "SELECT DISTINCT name::text FROM pg_available_extension_versions WHERE trusted OR NOT superuser";
+    // The user can create PostGIS, but cannot load the rows that a dump has of its tables.
+    const CREATABLE: &str = "SELECT DISTINCT name::text FROM pg_available_extension_versions
+        WHERE (trusted OR NOT superuser) AND name NOT IN ('postgis', 'postgis_topology', 'pgrouting')";
     const USED: &str = "SELECT extname::text FROM pg_extension WHERE extname <> 'plpgsql' ORDER BY 1";
     let creatable = listed(here, "listing the available extensions", CREATABLE).await?;
     let mut left_out = vec![];
