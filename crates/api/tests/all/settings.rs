@@ -13,7 +13,7 @@ async fn what_waits_for_a_restart_is_said_until_it_came() {
         (&now["settings"]["shelves"], &now["in_force"]["shelves"], &now["in_force"]["pages"]),
         (&json!("20"), &json!("10"), &json!("7"))
     );
-    assert_eq!(now["waiting"], json!([{ "name": "shelves", "value": "20", "in_force": "10" }]));
+    assert_eq!(now["waiting"], json!([{ "name": "shelves", "value": "20", "in_force": "10", "replicas_first": true }]));
     let note = "shelves=20 needs a restart to take effect (10 now): mainstay cluster restart shop";
     assert_eq!(now["warnings"], json!([note]));
     assert!(s.get("/clusters/shop").await["warnings"].as_array().unwrap().contains(&json!(note)));
