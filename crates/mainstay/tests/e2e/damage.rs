@@ -53,7 +53,9 @@ fn neither_a_damaged_page_nor_a_damaged_pack_reaches_the_live_data() {
     let refused = |id: &str, why: &str, rows: &str| {
         m.psql("pg-one", "insert into live values (1)");
         let started = m.psql("pg-one", "select pg_postmaster_start_time()");
-        let said = m.say(&["restore", "run", id, "--to", "pg-one", "--yes"]);
+        // Mainstay makes a backup by itself after it has found damage.
+        let restore = || Some(m.say(&["restore", "run", id, "--to", "pg-one", "--yes"])).filter(|said| !said.err.contains("is locked by"));
+        let said = mainstay_testkit::until("the restore begins", restore);
         assert!(said.code != 0 && said.err.contains(why), "{}", said.err);
         assert_eq!(m.psql("pg-one", "select count(*), pg_postmaster_start_time() from live"), format!("{rows}|{started}"));
     };

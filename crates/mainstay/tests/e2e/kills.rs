@@ -115,7 +115,10 @@ fn published(m: &Mainstay) -> BTreeSet<String> {
         let snapshots = restic(&["snapshots", "--json"]).json();
         for snapshot in snapshots.as_array().unwrap() {
             let tag = |name: &str| snapshot["tags"].as_array().unwrap().iter().find_map(|t| t.as_str()?.strip_prefix(name));
-            all.insert(tag("backup=").unwrap().to_string());
+            // A restore test leaves a record of its result, which is no backup.
+            if tag("kind=") != Some("restore_tests") {
+                all.insert(tag("backup=").unwrap().to_string());
+            }
         }
     }
     all
