@@ -22,10 +22,11 @@ SELECT pg_catalog.set_config(pg_catalog.split_part(pair, '=', 1), NULLIF(pg_cata
 const SET: &str = "SELECT pg_catalog.set_config($1, $2, false)";
 
 /// Name, value, value after `RESET`, and source. `$1` has the names of custom parameters. The server tells their value after `RESET`
-/// only by resetting them, here until the end of the transaction.
+/// only by resetting them, here until the end of the transaction. The paths of extensions differ between nodes.
 const ALL: &str = "
 SELECT pg_catalog.lower(name), pg_catalog.current_setting(name), reset_val, source FROM pg_catalog.pg_settings
  WHERE context IN ('user', 'superuser') AND name NOT IN ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
+   AND name NOT IN ('extension_destdir', 'extension_control_path')
 UNION ALL SELECT name, pg_catalog.current_setting(name), pg_catalog.set_config(name, NULL, true), 'custom' FROM (
     SELECT pg_catalog.lower(pg_catalog.string_to_table($1, ' '))
     UNION SELECT pg_catalog.lower(pg_catalog.split_part(pg_catalog.unnest(setconfig), '=', 1)) FROM pg_catalog.pg_db_role_setting
