@@ -52,7 +52,6 @@ steps! {
     Apply = effect("apply", "Apply it to every node", undo),
     RecordSettings = db("record_settings", "Save the settings that replication needs", undo),
     Configure = effect("configure", "Apply them to every node", undo),
-    Disconnect = effect("disconnect", "Close the user's connections", no_undo("clients connect again")),
     Remove = effect("remove", "Remove the user from every node", no_undo("the undo of `apply` creates it again")),
     Forget = db("forget", "Delete the user from the list", no_undo("last step")),
 }
@@ -73,9 +72,11 @@ impl Operation for SetDbUser {
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         match (step, &mut s.configure) {
-            (Effect::Apply, _) => apply(cx, &topology, &s.user.name).await,
+            (Effect::Apply, _) => {
+                apply(cx, &topology, &s.user.name).await?;
+                if s.disconnects { disconnect(cx, &topology, &s.user.name).await } else { Ok(()) }
+            }
             (Effect::Configure, Some(state)) => configure::Configure.effect(configure::Effect::Apply, cx, state).await,
-            (Effect::Disconnect, _) => disconnect(cx, &topology, &s.user.name).await,
             (Effect::Remove, _) => apply_as(cx, topology, &s.user.name, None).await,
             (Effect::Configure, None) => Ok(()),
         }
@@ -122,7 +123,6 @@ impl Operation for SetDbUser {
     fn needs(&self, step: Steps, s: &State) -> bool {
         match step {
             Steps::RecordSettings | Steps::Configure => s.configure.is_some(),
-            Steps::Disconnect => s.disconnects,
             Steps::Remove | Steps::Forget => s.change == Change::Delete,
             _ => true,
         }
