@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Model {
     pub data: Data,
     pub users: BTreeMap<String, User>,
-    /// These users may come back with restored data, but only disabled.
-    pub deleted_users: BTreeMap<String, User>,
+    /// These users may come back with restored data, but only disabled. A name may have had several, the newest last.
+    pub deleted_users: BTreeMap<String, Vec<User>>,
     /// Logins that were rotated or deleted, the newest last.
     pub old_logins: Vec<Client>,
     /// The IDs and data of the backups that the walk made, the newest last.

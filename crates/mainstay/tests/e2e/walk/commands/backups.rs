@@ -74,8 +74,11 @@ fn replace_data(walk: &mut Walk, line: &str, mut data: Data) -> Option<()> {
 /// Deleted users come back with the data of an SQL engine, disabled and with new passwords.
 fn note_returning_users(walk: &mut Walk) {
     let listed = walk.m.cli(&["db-user", "list", "shop"]);
-    for name in items(&listed).map(|user| text(&user["name"])).filter(|_| walk.client.engine != Engine::Valkey) {
-        if let Some(user) = walk.model.deleted_users.remove(&name) {
+    for shown in items(&listed).filter(|_| walk.client.engine != Engine::Valkey) {
+        let name = text(&shown["name"]);
+        let fits = |user: &&User| shown["access"] == user.access && shown["databases"][0].as_str() == user.database.as_deref();
+        let deleted = walk.model.deleted_users.get(&name).filter(|_| !walk.model.users.contains_key(&name));
+        if let Some(user) = deleted.and_then(|namesakes| namesakes.iter().rfind(fits)).cloned() {
             let client = user.client.as_user(&walk.m.cli(&["db-user", "credentials", "shop", &name]));
             walk.model.users.insert(name, User { client, old_client: None, disabled: true, ..user });
         }

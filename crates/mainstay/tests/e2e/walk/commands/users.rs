@@ -39,7 +39,6 @@ pub fn create_user(walk: &mut Walk) -> Option<()> {
     let limit = database.as_ref().map(|database| format!("--database {database}")).unwrap_or_default();
     let shown = walk.run(&format!("db-user create shop {name} --access {access} {limit}"))?;
     let client = walk.client.as_user(&shown).in_database(database.as_ref().unwrap_or(&walk.client.login.database));
-    walk.model.deleted_users.remove(name);
     walk.model.users.insert(name.into(), User { client, old_client: None, access, database, disabled: false });
     Some(())
 }
@@ -114,7 +113,7 @@ pub fn delete_user(walk: &mut Walk) -> Option<()> {
     let user = walk.model.users.remove(&name)?;
     walk.model.old_logins.push(user.client.clone());
     walk.model.old_logins.extend(user.old_client.clone());
-    walk.model.deleted_users.insert(name, user);
+    walk.model.deleted_users.entry(name).or_default().push(user);
     Some(())
 }
 
