@@ -21,7 +21,7 @@ pub fn allow_list(walk: &mut Walk) -> Option<()> {
 pub fn require_tls(walk: &mut Walk) -> Option<()> {
     walk.run("cluster tls shop require")?;
     let read = walk.client.try_read();
-    assert_eq!(read.is_ok(), walk.client.engine == Engine::Postgres, "{read:?}");
+    assert_eq!(read.is_ok(), walk.client.engine == Engine::Postgres && !walk.model.stopped, "{read:?}");
     walk.insist("cluster tls shop allow");
     Some(())
 }
