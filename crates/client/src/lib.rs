@@ -32,6 +32,8 @@ const WARNING: &str = "x-mainstay-warning";
 
 /// A server that says nothing for this long, not even that it is alive, is not there.
 const SILENCE: Duration = Duration::from_secs(120);
+/// It includes the TLS handshake, which takes many seconds on a busy machine.
+const CONNECT_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub struct Client {
@@ -59,7 +61,7 @@ impl Client {
         if token.is_some_and(|t| !t.bytes().all(|b| b.is_ascii_graphic())) {
             return Err(Error::invalid("token", "a token must not contain spaces, line breaks or non-ASCII characters"));
         }
-        let mut http = reqwest::Client::builder().connect_timeout(Duration::from_secs(5)).read_timeout(SILENCE).no_proxy();
+        let mut http = reqwest::Client::builder().connect_timeout(CONNECT_WITHIN).read_timeout(SILENCE).no_proxy();
         if url.scheme() == "http" {
             // Reading the system's certificates would be two fifths of a short command.
             http = http.tls_certs_only([]);
@@ -213,8 +215,23 @@ fn unreachable(e: reqwest::Error) -> Error {
         );
         return Error::unavailable(ErrorCode::ServerNotTrusted, why);
     }
-    Error::unavailable(ErrorCode::ServerUnreachable, format!("no answer from {place}; is `mainstay up` running there?"))
-        .with_inside(e.without_url())
+    let why = format!("no answer from {place}{}", silence(&e));
+    Error::unavailable(ErrorCode::ServerUnreachable, why).with_inside(e.without_url())
+}
+
+/// What kind of silence it was, and what to check.
+fn silence(e: &reqwest::Error) -> String {
+    if e.is_timeout() {
+        let waited = if e.is_connect() { CONNECT_WITHIN } else { SILENCE };
+        return format!(
+            " within {} s; the server may be overloaded, its machine may be down, or a firewall may drop the packets",
+            waited.as_secs()
+        );
+    }
+    let causes = std::iter::successors(std::error::Error::source(e), |e| e.source());
+    let is_refused = causes.filter_map(|e| e.downcast_ref::<std::io::Error>()).any(|e| e.kind() == std::io::ErrorKind::ConnectionRefused);
+    let how = if is_refused { ": the connection was refused" } else { "" };
+    format!("{how}; is `mainstay up` running there?")
 }
 
 #[cfg(test)]
@@ -235,6 +252,15 @@ mod tests {
         let client = Client::new("http://127.0.0.1:9", None).unwrap();
         let e = client.send(&routes::list_engines()).await.unwrap_err();
         assert_eq!(e.code, "server_unreachable");
-        assert!(e.message.contains("127.0.0.1:9"));
+        assert!(e.message.contains("127.0.0.1:9: the connection was refused"), "{e}");
+    }
+
+    #[tokio::test]
+    async fn a_slow_server_is_not_said_to_be_stopped() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = Client::new(&format!("http://{}", silent.local_addr().unwrap()), None).unwrap();
+        let request = client.request(&routes::list_engines()).timeout(Duration::from_millis(50));
+        let e = unreachable(request.send().await.unwrap_err());
+        assert!(e.message.contains("overloaded") && !e.message.contains("mainstay up"), "{e}");
     }
 }
