@@ -2,7 +2,12 @@
 
 use crate::{
     backup::{copies, group_barrier::Barriers, last_generation::LastGeneration},
-    host::{engine_cache::InstalledEngines, files, installation::Installation},
+    host::{
+        engine_cache::InstalledEngines,
+        files,
+        guards::{self, Guard},
+        installation::Installation,
+    },
     inspect::samplers::Samplers,
     lead::state::Leads,
     node::{
@@ -22,7 +27,7 @@ use mainstay_drivers::{
     runtime::{InstanceState, Runtime},
     storage::Storages,
 };
-use mainstay_model::{ClusterId, NodeId, Result, Seal, Time, fleet::FarNode, route::ClusterRoute};
+use mainstay_model::{ClusterId, NodeId, Result, Seal, Time, fleet::FarNode, kernel::KernelReport};
 use mainstay_rpc::Out;
 use parking_lot::Mutex;
 use std::{
@@ -85,8 +90,9 @@ pub struct Agent {
     pub(crate) samplers: Samplers,
     /// Nodes on other hosts whose addresses the gateway listens on.
     pub(crate) far_nodes: Mutex<Vec<FarNode>>,
-    /// The last route and the engine of each cluster that may have firewall rules.
-    pub(crate) guarded: tokio::sync::Mutex<BTreeMap<ClusterId, (ClusterRoute, String)>>,
+    /// Locked while the firewall rules of a cluster are set.
+    pub(crate) guarded: tokio::sync::Mutex<BTreeMap<ClusterId, Guard>>,
+    pub(crate) kernel_reports: Mutex<BTreeMap<NodeId, KernelReport>>,
     pub(crate) calls: crate::host::calls::Calls,
     pub(crate) started_at: tokio::time::Instant,
     /// Not set on the first host itself.
@@ -130,8 +136,9 @@ impl Agent {
             health: Default::default(),
             answers: Default::default(),
             samplers: Samplers::new(own.join("queries")),
-            far_nodes: Mutex::default(),
-            guarded: Default::default(),
+            far_nodes: Mutex::new(guards::saved_far_nodes(&parts.data_dir)),
+            guarded: tokio::sync::Mutex::new(guards::saved_guards(&parts.data_dir)),
+            kernel_reports: Mutex::default(),
             calls: Default::default(),
             started_at: tokio::time::Instant::now(),
             first_host: OnceLock::new(),

@@ -3,9 +3,9 @@
 use crate::{
     Result,
     peers::FarFiles,
-    runtime::{Exec, FileSpec, InstanceSpec, Runtime, Sandbox, Signal},
+    runtime::{Exec, FileSpec, InstanceSpec, Limits, Runtime, Sandbox, Signal},
 };
-use mainstay_model::{ClusterId, ClusterName, HostId, NodeId, cluster::SocketAddress, credentials::Accounts, engine::Tuning};
+use mainstay_model::{AllowEntry, ClusterId, ClusterName, HostId, NodeId, cluster::SocketAddress, credentials::Accounts, engine::Tuning};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
@@ -62,6 +62,12 @@ pub struct NodePlan {
     /// Where clients reach this node, in a sharded cluster and with [`Clients::EveryNode`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<SocketAddress>,
+    /// The limits for its first start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<Limits>,
+    /// Who may connect to it until its cluster has a route. It is empty after that, as it may be long.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub allow_list: Vec<AllowEntry>,
 }
 
 impl NodePlan {

@@ -6,7 +6,7 @@
 
 use crate::Result;
 use async_trait::async_trait;
-use mainstay_model::{ErrorCode, Time, node::Crash};
+use mainstay_model::{ErrorCode, Time, kernel::MemoryKill, node::Crash};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
@@ -94,6 +94,14 @@ pub struct Limits {
 
 impl Limits {
     pub const NONE: Limits = Limits { cpus: u64::MAX, memory_bytes: u64::MAX };
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct LimitsReport {
+    /// Why the limits could not be put back.
+    pub problem: Option<String>,
+    /// The latest ones, oldest first.
+    pub kills: Vec<MemoryKill>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -265,10 +273,15 @@ pub trait Runtime: Send + Sync {
     /// Sends the instance's main process a reload (SIGHUP).
     async fn reload(&self, id: &InstanceId) -> Result<()>;
 
-    /// Holds all processes of the instance to these limits, also after it starts again, until a reboot. An error says why that cannot
+    /// Holds all processes of the instance to these limits, at each start until it is removed. An error says why that cannot
     /// be done here.
     async fn limit(&self, _id: &InstanceId, _limits: Limits) -> Result<()> {
         Err(crate::Error::conflict(ErrorCode::NoLimits, format!("the runtime {} has no limits", self.name())))
+    }
+
+    /// Puts the limits of the instance back, and counts its kills for lack of memory. `None` if it was given no limits.
+    async fn check_limits(&self, _id: &InstanceId) -> Option<LimitsReport> {
+        None
     }
 
     /// Stops it and forgets its record. Data is not the runtime's to remove.

@@ -53,6 +53,7 @@ pub use certificates::{
     server::{TlsNotes, TlsOptions, read_certificate, server_config},
 };
 pub use control::client::Client;
+pub use routing::state_file::saved_routes;
 pub use system::port_holder::{holder_of, stranger_at};
 pub use transport::{gates::boot_time, tunnels::TunnelOptions};
 

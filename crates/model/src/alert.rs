@@ -57,6 +57,12 @@ pub enum AlertKind {
     CpuHigh,
     /// Memory usage is high for a long time.
     MemoryHigh,
+    /// The kernel has killed processes of a node for lack of memory more than once within a day.
+    OutOfMemory,
+    /// The CPU and memory limits of a node could not be set.
+    LimitsMissing,
+    /// The firewall rules for the ports of a node could not be set.
+    FirewallRulesMissing,
     /// A replica is behind its primary for a long time.
     ReplicationLag,
     /// Mainstay's TLS certificate expires soon or has expired.
@@ -139,6 +145,9 @@ impl AlertKind {
             AlertKind::SpaceReclaimed => "space_reclaimed",
             AlertKind::CpuHigh => "cpu_high",
             AlertKind::MemoryHigh => "memory_high",
+            AlertKind::OutOfMemory => "out_of_memory",
+            AlertKind::LimitsMissing => "limits_missing",
+            AlertKind::FirewallRulesMissing => "firewall_rules_missing",
             AlertKind::ReplicationLag => "replication_lag",
             AlertKind::CertificateExpiring => "certificate_expiring",
             AlertKind::CertificateOrderFailed => "certificate_order_failed",

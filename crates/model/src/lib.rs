@@ -28,6 +28,7 @@ pub mod group;
 pub mod health;
 pub mod host;
 pub mod ids;
+pub mod kernel;
 pub mod leader;
 pub mod left_behind;
 pub mod limits;

@@ -5,6 +5,7 @@ use crate::{
     cluster::SocketAddress,
     engine::{RefusedTuning, WaitingSetting},
     health::Health,
+    kernel::KernelReport,
     node_limit::{LimitEffect, NodeLimit},
     shard::ShardState,
 };
@@ -191,6 +192,9 @@ pub struct Observed {
     /// The last time that failover killed it, since its agent started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kill: Option<Crash>,
+    /// `None` until its agent has checked, and from an agent of an older version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kernel: Option<Box<KernelReport>>,
     /// Of a primary that is not started because replicas have more than its files: those with the most.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held_back_for: Vec<NodeId>,
@@ -247,6 +251,7 @@ impl Observed {
             crashes: None,
             crash: None,
             kill: None,
+            kernel: None,
             held_back_for: vec![],
             is_ahead: false,
             shard: None,

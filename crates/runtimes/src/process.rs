@@ -14,6 +14,7 @@ mod files;
 mod held;
 mod host;
 mod instances;
+mod limits;
 mod lock_files;
 mod logs;
 mod mark;
@@ -127,15 +128,18 @@ impl Runtime for ProcessRuntime {
         if self.core.known(&id.companion()).await.is_ok() {
             self.core.remove(&id.companion()).await?;
         }
-        self.core.remove(id).await.map(|()| cgroup::remove(id))
+        self.core.remove(id).await?;
+        self.core.known(id).await?.limiter.remove().await
     }
 
     async fn limit(&self, id: &InstanceId, limits: Limits) -> Result<()> {
-        record::check(id)?;
-        let record = self.core.known(id).await.ok().and_then(|slot| slot.record()).filter(|record| record.phase == Phase::Running);
-        let (id, pids) =
-            (id.clone(), move || record.iter().flat_map(|record| record.family().members()).map(|member| member.pid).collect());
-        blocking(move || cgroup::limit(&id, limits, pids)).await
+        let slot = self.core.known(id).await?;
+        slot.limiter.set(limits, slot.record()).await
+    }
+
+    async fn check_limits(&self, id: &InstanceId) -> Option<LimitsReport> {
+        let slot = self.core.known(id).await.ok()?;
+        slot.limiter.check(slot.record()).await
     }
 
     async fn inspect(&self, id: &InstanceId) -> Result<Instance> {

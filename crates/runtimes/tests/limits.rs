@@ -22,9 +22,21 @@ async fn an_instance_is_held_to_its_limits() {
 
     // It fills a buffer of twice the limit.
     runtime.stop(&id, StopMode::Kill).await.unwrap();
-    let _ = std::fs::write(format!("{group}/memory.swap.max"), "0");
+    // As after a reboot.
+    std::fs::remove_dir(&group).unwrap();
+    drop(runtime);
+    let runtime = (mainstay_runtimes::all()[0].open)(place.state()).unwrap();
     let _ = runtime.ensure(&id, &place.spec("/usr/bin/dd", &["if=/dev/zero", "of=/dev/null", "bs=64M"])).await;
     eventually("it is killed at its memory limit", async || !saw(read("memory.events")).contains("oom_kill 0")).await;
+    assert_eq!(read("memory.swap.max"), "0\n");
+    let names_limit = |instance: Instance| instance.crash.is_some_and(|crash| crash.detail.contains("memory limit of 32MB"));
+    eventually("the crash names the limit", async || names_limit(saw(runtime.inspect(&id).await.unwrap()))).await;
+    runtime.stop(&id, StopMode::Kill).await.unwrap();
+    let kills = runtime.check_limits(&id).await.unwrap().kills;
+    assert_eq!(kills[0].limit_bytes, Some(32 << 20));
+    drop(runtime);
+    let runtime = (mainstay_runtimes::all()[0].open)(place.state()).unwrap();
+    assert_eq!(runtime.check_limits(&id).await.unwrap().kills, kills);
     runtime.remove(&id).await.unwrap();
     assert!(!std::path::Path::new(&group).exists());
 }

@@ -132,6 +132,8 @@ impl FakeWorld {
             settings: BTreeMap::new(),
             accounts: Accounts { user, users: vec![], admin: Secret::new("admins-password"), replication: Secret::new("links-password") },
             keeps_log: false,
+            limits: None,
+            allow_list: vec![],
             server_defaults: true,
             locale: None,
             peers: None,

@@ -70,7 +70,7 @@ impl Endpoint for Gateway {
 
 impl Agent {
     pub(crate) async fn set_route(&self, verb: SetRoute, _: &Act) -> Result<RouteStatus> {
-        self.guard_ports(&verb.route, &verb.engine).await;
+        self.guard_ports(&verb.route).await;
         let engine = self.engine(&verb.engine).ok();
         let wire = engine.map_or(WireProtocol::PLAIN, |engine| engine.info().wire);
         let (told_to_all, refusal) = (wire.cancel_request_code, (wire.refusal)(NOT_ALLOWED));

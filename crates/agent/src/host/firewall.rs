@@ -7,10 +7,12 @@ use crate::{
     agent::Agent,
     host::{
         files::read_json,
+        guards::{Guard, Table},
         installation::Installation,
         owner::{Owner, is_root},
         users,
     },
+    text::clean,
 };
 use mainstay_drivers::{
     engine::NodePlan,
@@ -18,7 +20,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{AllowEntry, ClusterId, Error, ErrorCode, Result, route::ClusterRoute};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fmt::Write,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     os::unix::fs::MetadataExt,
@@ -29,30 +31,84 @@ const PROGRAMS: [&str; 3] = ["/usr/sbin/nft", "/sbin/nft", "/usr/bin/nft"];
 
 impl Agent {
     /// If this is not possible, the endpoint still checks the allow list.
-    pub(crate) async fn guard_ports(&self, route: &ClusterRoute, engine: &str) {
+    pub(crate) async fn guard_ports(&self, route: &ClusterRoute) {
         let mut guarded = self.guarded.lock().await;
-        self.set_rules(route, engine).await;
-        guarded.remove(&route.cluster);
-        if !route.allow_list.is_empty() || !self.peer_ports(engine).have_login {
-            guarded.insert(route.cluster.clone(), (route.clone(), engine.into()));
-        }
+        let mut guard = Guard::of_route(route);
+        self.set_rules(&route.cluster, &mut guard).await;
+        guarded.insert(route.cluster.clone(), guard);
+    }
+
+    /// Before a node starts.
+    pub(crate) async fn guard_node(&self, plan: &NodePlan) {
+        let mut guarded = self.guarded.lock().await;
+        let first = || Guard { allow_list: plan.allow_list.clone(), pooled: None, has_route: false, table: Table::NotNeeded };
+        self.set_rules(&plan.cluster, guarded.entry(plan.cluster.clone()).or_insert_with(first)).await;
     }
 
     /// After a node has come or gone. A rule that is left would shut out the next cluster that gets the node's address.
     pub(crate) async fn guard_again(&self, cluster: &ClusterId) {
-        if let Some((route, engine)) = self.guarded.lock().await.get(cluster) {
-            self.set_rules(route, engine).await;
+        let mut guarded = self.guarded.lock().await;
+        let Some(guard) = guarded.get_mut(cluster) else { return };
+        let is_gone = !guard.has_route && self.registry.ids_of(cluster).is_empty();
+        if is_gone {
+            guard.allow_list.clear();
+        }
+        self.set_rules(cluster, guard).await;
+        if is_gone {
+            guarded.remove(cluster);
         }
     }
 
-    async fn set_rules(&self, route: &ClusterRoute, engine: &str) {
-        let set = async {
-            let script = self.rules(&table(&self.installation, &route.cluster), route, engine).await?;
-            apply(&*self.parts.runtime, script).await
-        };
-        if let Err(e) = set.await {
-            tracing::warn!(cluster = %route.cluster, "the firewall rules for the nodes' own ports could not be set: {e}");
+    /// Puts back the tables that are missing. Returns the clusters for which that failed, and why.
+    pub(crate) async fn check_firewall(&self) -> BTreeMap<ClusterId, String> {
+        let mut problems = BTreeMap::new();
+        let may_need_table = |(cluster, guard): (&ClusterId, &Guard)| (guard.table != Table::NotNeeded).then(|| cluster.clone());
+        let clusters: Vec<ClusterId> = self.guarded.lock().await.iter().filter_map(may_need_table).collect();
+        if clusters.is_empty() {
+            return problems;
         }
+        // If the tables cannot be listed, setting them tells why.
+        let Some(present) = tables(&*self.parts.runtime).await.unwrap_or_else(|_| Some(BTreeSet::new())) else { return problems };
+        for cluster in clusters {
+            let is_present = present.contains(&table(&self.installation, &cluster));
+            let mut guarded = self.guarded.lock().await;
+            let Some(guard) = guarded.get_mut(&cluster) else { continue };
+            match guard.table {
+                Table::Set if is_present => continue,
+                Table::Set => tracing::warn!(%cluster, "the firewall rules for the nodes' own ports were removed, and are set again"),
+                // There is nothing to remove.
+                Table::Unknown if !is_present => guard.table = Table::NotNeeded,
+                _ => {}
+            }
+            self.set_rules(&cluster, guard).await;
+            if let Table::Failed(why) = &guard.table {
+                problems.insert(cluster, why.clone());
+            }
+        }
+        problems
+    }
+
+    async fn set_rules(&self, cluster: &ClusterId, guard: &mut Guard) {
+        let name = table(&self.installation, cluster);
+        let set = match self.rules(&name, cluster, guard).await {
+            Ok(Some(script)) => apply(&*self.parts.runtime, script).await.map(|()| Table::Set),
+            Ok(None) if guard.table == Table::NotNeeded => return,
+            Ok(None) => Ok(self.remove_table(cluster).await),
+            Err(e) => Err(e),
+        };
+        let state = set.unwrap_or_else(|e| Table::Failed(clean(&e.message)));
+        if let Table::Failed(why) = &state
+            && state != guard.table
+        {
+            tracing::warn!(%cluster, "the firewall rules for the nodes' own ports could not be set: {why}");
+        }
+        guard.table = state;
+    }
+
+    async fn remove_table(&self, cluster: &ClusterId) -> Table {
+        let Err(e) = apply(&*self.parts.runtime, removal(&table(&self.installation, cluster))).await else { return Table::NotNeeded };
+        tracing::warn!(%cluster, "the firewall rules for the nodes' own ports could not be removed: {e}");
+        Table::Unknown
     }
 
     /// For a user that the rules did not know yet. Without ports to guard there is no table, and nothing to do.
@@ -63,16 +119,15 @@ impl Agent {
 
     pub(crate) async fn free_ports(&self, cluster: &ClusterId) {
         self.guarded.lock().await.remove(cluster);
-        if let Err(e) = apply(&*self.parts.runtime, removal(&table(&self.installation, cluster))).await {
-            tracing::warn!(%cluster, "the firewall rules for the nodes' own ports could not be removed: {e}");
-        }
+        self.remove_table(cluster).await;
     }
 
-    async fn rules(&self, table: &str, route: &ClusterRoute, engine: &str) -> Result<String> {
-        let plans: Vec<_> = self.registry.all().into_iter().map(|r| r.plan).filter(|plan| plan.cluster == route.cluster).collect();
-        let private = self.private_ports(&plans, engine);
-        if route.allow_list.is_empty() && private.is_empty() {
-            return Ok(removal(table));
+    /// `None` if the cluster needs no table.
+    async fn rules(&self, table: &str, cluster: &ClusterId, guard: &Guard) -> Result<Option<String>> {
+        let plans: Vec<_> = self.registry.ids_of(cluster).iter().filter_map(|id| self.registry.get(id).ok()).map(|r| r.plan).collect();
+        let private = self.private_ports(&plans);
+        if guard.allow_list.is_empty() && private.is_empty() {
+            return Ok(None);
         }
         let (mut ports, mut users) = (vec![], BTreeSet::new());
         for plan in plans {
@@ -80,35 +135,40 @@ impl Agent {
             users.extend(Owner::of(self.node(&plan).await?.installed.user.as_deref())?.map(|owner| owner.uid()));
             ports.push((plan.address, plan.port));
         }
-        let far: Vec<_> = self.far_nodes.lock().iter().filter(|far| far.cluster == route.cluster).map(|far| far.address).collect();
-        users.extend(users::ALL.iter().filter_map(|runs| self.own_user(&route.cluster, *runs)).map(|owner| owner.uid()));
+        let far: Vec<_> = self.far_nodes.lock().iter().filter(|far| far.cluster == *cluster).map(|far| far.address).collect();
+        users.extend(users::ALL.iter().filter_map(|runs| self.own_user(cluster, *runs)).map(|owner| owner.uid()));
         users.extend(Owner::of(self.parts.engine_user.as_deref())?.map(|owner| owner.uid()));
-        users.extend(self.pooler_dir(&route.cluster).metadata().ok().map(|dir| dir.uid()).filter(|uid| *uid != 0));
+        users.extend(self.pooler_dir(cluster).metadata().ok().map(|dir| dir.uid()).filter(|uid| *uid != 0));
         ports.extend(far.iter().map(|address| (address.ip(), address.port())));
-        let inner = route.pooled.iter().flat_map(|pooled| [&pooled.pooler, &pooled.back]);
+        let inner = guard.pooled.iter().flat_map(|pooled| [&pooled.pooler, &pooled.back]);
         ports.extend(inner.filter_map(|at| Some((at.host.parse::<IpAddr>().ok()?, at.port))));
-        ports.retain(|_| !route.allow_list.is_empty());
-        Ok(rules(table, &ports, &private, &users, &route.allow_list))
+        ports.retain(|_| !guard.allow_list.is_empty());
+        Ok(Some(rules(table, &ports, &private, &users, &guard.allow_list)))
     }
 
     /// Ports between nodes that ask for no login: of these nodes, and of their peers on other hosts.
-    fn private_ports(&self, plans: &[NodePlan], engine: &str) -> BTreeSet<SocketAddr> {
+    fn private_ports(&self, plans: &[NodePlan]) -> BTreeSet<SocketAddr> {
         let has_peers = |plan: &&NodePlan| plan.peers.is_some() || plan.shard.is_some();
-        let Some(one) = plans.iter().find(has_peers).filter(|_| !self.peer_ports(engine).have_login) else { return BTreeSet::new() };
+        let Some(one) = plans.iter().find(has_peers).filter(|one| !self.peer_ports(&one.engine).have_login) else { return BTreeSet::new() };
         let mut nodes: Vec<_> = plans.iter().map(|plan| (plan.id.clone(), (plan.address, plan.port).into())).collect();
         nodes.extend(self.far_nodes.lock().iter().filter(|far| far.cluster == one.cluster).map(|far| (far.node.clone(), far.address)));
-        nodes.into_iter().flat_map(|(node, address)| self.peer_addresses(engine, &node, address)).collect()
+        nodes.into_iter().flat_map(|(node, address)| self.peer_addresses(&one.engine, &node, address)).collect()
     }
 }
 
 /// Removes all rules of a data directory. For use after its engines were stopped.
 pub async fn free_all_ports(runtime: &dyn Runtime, data_dir: &Path) -> Result<()> {
     let Some(installation) = read_json::<Installation>(&data_dir.join("agent").join(crate::INSTALLATION))? else { return Ok(()) };
-    let Some(listed) = nft(runtime, vec!["list".into(), "tables".into(), "inet".into()], String::new()).await? else { return Ok(()) };
-    let text = String::from_utf8_lossy(&listed.stdout).into_owned();
-    let ours = |line: &&str| line.starts_with(&prefix(&installation));
-    let script: String = text.lines().filter_map(|line| line.strip_prefix("table inet ")).filter(ours).map(removal).collect();
+    let present = tables(runtime).await?.unwrap_or_default();
+    let script: String = present.iter().filter(|name| name.starts_with(&prefix(&installation))).map(|name| removal(name)).collect();
     if script.is_empty() { Ok(()) } else { apply(runtime, script).await }
+}
+
+/// The names of the tables in the kernel. `None` as for [`nft`].
+async fn tables(runtime: &dyn Runtime) -> Result<Option<BTreeSet<String>>> {
+    let Some(listed) = nft(runtime, vec!["list".into(), "tables".into(), "inet".into()], String::new()).await? else { return Ok(None) };
+    let text = String::from_utf8_lossy(&listed.stdout);
+    Ok(Some(text.lines().filter_map(|line| line.strip_prefix("table inet ")).map(String::from).collect()))
 }
 
 fn prefix(installation: &Installation) -> String {

@@ -72,7 +72,8 @@ impl Agent {
             }
         };
         let kill = self.leads.kills.lock().get(&plan.id).cloned();
-        Ok(Observed { crashes: Some(instance.crashes), crash: instance.crash, kill, ..seen })
+        let kernel = self.kernel_reports.lock().get(&plan.id).cloned().map(Box::new);
+        Ok(Observed { crashes: Some(instance.crashes), crash: instance.crash, kill, kernel, ..seen })
     }
 
     /// Probes a node that clients use.

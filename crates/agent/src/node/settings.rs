@@ -30,6 +30,7 @@ impl Agent {
         if self.runs(&node.plan.id).await? {
             return self.launch(engine, node, act, start, false).await;
         }
+        Box::pin(self.set_rules_and_limits(&node.plan)).await;
         let wanted = node.plan.tuning();
         let before = record.runs_with.filter(|before| *before != wanted);
         let failed = match self.launch(engine, node, act, start, before.is_some()).await {

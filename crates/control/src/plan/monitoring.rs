@@ -8,6 +8,7 @@ pub mod damaged_nodes;
 pub mod delivery;
 pub mod disk_alerts;
 pub mod health;
+pub mod kernel;
 pub mod metrics;
 pub mod node_limits;
 pub mod notices;

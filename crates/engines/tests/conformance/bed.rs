@@ -141,6 +141,8 @@ impl Bed {
             port: 0,
             settings: Default::default(),
             keeps_log: false,
+            limits: None,
+            allow_list: vec![],
             server_defaults: true,
             locale: None,
             peers: None,

@@ -82,6 +82,8 @@ impl Bed {
             port,
             settings: Default::default(),
             keeps_log: false,
+            limits: None,
+            allow_list: vec![],
             server_defaults: true,
             locale: None,
             peers: None,

@@ -69,6 +69,11 @@ impl Saved {
     }
 }
 
+/// The routes that a gateway serves after its start. A file that cannot be read has none, and is left to the gateway.
+pub fn saved_routes(path: &Path) -> Vec<ClusterRoute> {
+    fs::read(path).ok().and_then(|bytes| parse(&bytes).ok()).unwrap_or_default()
+}
+
 fn parse(bytes: &[u8]) -> Result<Vec<ClusterRoute>, String> {
     let document: Document = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
     if document.version != VERSION {

@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 verbs! {
     /// Directories and identity file. Refuses a directory that belongs to another node.
     PrepareNode { plan: NodePlan } -> Done where on plan.id;
-    /// Holds the node to these limits until its host reboots.
+    /// Holds the node to these limits, also after a reboot of its host.
     LimitNode { node: NodeId, limits: mainstay_drivers::runtime::Limits } -> Done where on node;
     /// A new, empty primary: data, start, readiness, accounts. Where all nodes accept writes, the others join it.
     BootstrapNode { plan: NodePlan } -> Done where on plan.id;

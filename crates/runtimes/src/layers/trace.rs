@@ -111,6 +111,9 @@ impl Runtime for Traced {
     async fn limit(&self, id: &InstanceId, limits: Limits) -> Result<()> {
         self.inner.limit(id, limits).await
     }
+    async fn check_limits(&self, id: &InstanceId) -> Option<LimitsReport> {
+        self.inner.check_limits(id).await
+    }
     async fn logs(&self, id: &InstanceId, lines: usize) -> Result<Vec<String>> {
         self.inner.logs(id, lines).await
     }

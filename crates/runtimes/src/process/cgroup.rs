@@ -5,8 +5,10 @@
 use super::doing::Doing;
 use mainstay_drivers::runtime::{InstanceId, Limits};
 use mainstay_model::{Error, ErrorCode, Result};
+use serde::{Deserialize, Serialize};
 use std::{
     fs,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -22,8 +24,8 @@ fn put(dir: &Path, file: &str, value: impl ToString) -> Result<()> {
     fs::write(&path, &value).doing(|| format!("could not write {value} to {}", path.display()))
 }
 
-/// Memory that the processes have already is not counted until they start again.
-pub(super) fn limit(id: &InstanceId, limits: Limits, pids: impl FnOnce() -> Vec<i32>) -> Result<()> {
+/// An error if there can be no limits on this host.
+pub(super) fn require() -> Result<()> {
     let has = fs::read_to_string(Path::new(ROOT).join("cgroup.controllers")).unwrap_or_default();
     if !["cpu", "memory"].iter().all(|wanted| has.split_whitespace().any(|controller| controller == *wanted)) {
         return Err(Error::conflict(ErrorCode::NoCgroups, "this host has no cgroup v2 with the controllers cpu and memory"));
@@ -31,6 +33,12 @@ pub(super) fn limit(id: &InstanceId, limits: Limits, pids: impl FnOnce() -> Vec<
     if !rustix::process::geteuid().is_root() {
         return Err(Error::conflict(ErrorCode::NoCgroups, "Mainstay does not run as root on this host"));
     }
+    Ok(())
+}
+
+/// Memory that the processes have already is not counted until they start again.
+pub(super) fn limit(id: &InstanceId, limits: Limits, pids: impl FnOnce() -> Vec<i32>) -> Result<()> {
+    require()?;
     let group = group(id);
     fs::create_dir_all(&group).doing(|| format!("could not create {}", group.display()))?;
     for parent in [Path::new(ROOT), &Path::new(ROOT).join("mainstay")] {
@@ -38,6 +46,10 @@ pub(super) fn limit(id: &InstanceId, limits: Limits, pids: impl FnOnce() -> Vec<
     }
     let or_max = |amount: u64| if amount == u64::MAX { "max".into() } else { amount.to_string() };
     put(&group, "memory.max", or_max(limits.memory_bytes))?;
+    // A kernel that does not account for swap has no such file.
+    if group.join("memory.swap.max").exists() {
+        put(&group, "memory.swap.max", if limits.memory_bytes == u64::MAX { "max" } else { "0" })?;
+    }
     put(&group, "cpu.max", format!("{} {PERIOD_MICROS}", or_max(limits.cpus.saturating_mul(PERIOD_MICROS))))?;
     let inside = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
     for pid in pids().into_iter().filter(|pid| !inside.lines().any(|line| line == pid.to_string())) {
@@ -47,6 +59,30 @@ pub(super) fn limit(id: &InstanceId, limits: Limits, pids: impl FnOnce() -> Vec<
         }
     }
     Ok(())
+}
+
+pub(super) fn contains(id: &InstanceId, pid: i32) -> bool {
+    let inside = fs::read_to_string(group(id).join("cgroup.procs")).unwrap_or_default();
+    inside.lines().any(|line| line.parse() == Ok(pid))
+}
+
+/// The counters of a group since it was created.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct MemoryEvents {
+    /// Tells the group from an earlier one with the same name.
+    pub group: String,
+    /// How often the group was at its limit and no memory could be freed.
+    pub limit_reached: u64,
+    /// Processes that were killed for that reason, or because the host ran out of memory.
+    pub kills: u64,
+}
+
+/// `None` if the instance has no group.
+pub(super) fn memory_events(id: &InstanceId) -> Option<MemoryEvents> {
+    let text = fs::read_to_string(group(id).join("memory.events")).ok()?;
+    let counter = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+    let group = format!("{} {}", super::procs::boot_id().ok()?, group(id).metadata().ok()?.ino());
+    Some(MemoryEvents { group, limit_reached: counter("oom ")?, kills: counter("oom_kill ")? })
 }
 
 /// A failure shows at the next [`limit`].

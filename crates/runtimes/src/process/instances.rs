@@ -9,6 +9,7 @@ use super::{
     doing::{blocking, to_the_end},
     files,
     held::Held,
+    limits::Limiter,
     lock_files,
     owner::{self, Owner},
     procs,
@@ -130,7 +131,7 @@ impl Core {
     fn slot(&self, id: &InstanceId) -> Result<Arc<Slot>> {
         record::check(id)?;
         let mut slots = self.slots.lock();
-        Ok(slots.entry(id.clone()).or_insert_with(|| Arc::new(Slot::new(id.clone()))).clone())
+        Ok(slots.entry(id.clone()).or_insert_with(|| Arc::new(Slot::new(id.clone(), Limiter::new(self.records.dir(), id)))).clone())
     }
 
     fn slots(&self) -> Vec<Arc<Slot>> {
@@ -198,6 +199,8 @@ impl Core {
             self.end_family(&old).await?; // two incarnations never touch the same data
             (record.crashes, record.crash) = (old.crashes, old.crash);
         }
+        // After a reboot, this creates the group that the process is put into.
+        slot.limiter.check(None).await;
         self.save(slot, record.clone()).await?;
         match self.launch(&mut record).await {
             Ok(held) => {

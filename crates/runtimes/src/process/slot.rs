@@ -3,6 +3,7 @@
 
 use super::{
     held::Held,
+    limits::Limiter,
     procs,
     record::{Phase, Record},
 };
@@ -16,6 +17,7 @@ use tokio::{
 
 pub(crate) struct Slot {
     pub id: InstanceId,
+    pub limiter: Limiter,
     turn: Arc<Turn<()>>,
     known: Mutex<Known>,
 }
@@ -31,8 +33,8 @@ struct Known {
 }
 
 impl Slot {
-    pub fn new(id: InstanceId) -> Self {
-        Slot { id, turn: Arc::default(), known: Mutex::default() }
+    pub fn new(id: InstanceId, limiter: Limiter) -> Self {
+        Slot { id, limiter, turn: Arc::default(), known: Mutex::default() }
     }
 
     pub async fn turn(&self) -> OwnedMutexGuard<()> {

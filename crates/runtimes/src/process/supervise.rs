@@ -2,7 +2,7 @@
 
 use super::{
     Options,
-    held::Held,
+    held::{Exit, Held},
     instances::Core,
     procs,
     record::{Phase, Record},
@@ -48,12 +48,19 @@ async fn note_under_turn(core: &Weak<Core>, slot: &Slot, held: &Arc<Held>) -> Op
     core.upgrade()?.note_end(slot, held).await
 }
 
+/// The exit status of an adopted process is unknown, but its group has counted a kill for lack of memory.
+async fn describe(exit: Exit, slot: &Slot) -> String {
+    let may_be_killed = matches!(exit, Exit::Signal { number: 9, .. } | Exit::Unseen);
+    let kill = if may_be_killed { slot.limiter.recent_kill().await } else { None };
+    kill.map_or_else(|| exit.to_string(), |kill| format!("was killed by the kernel because {}", kill.cause()))
+}
+
 impl Core {
     /// Records the end of the main process and says so, once; needs the turn. Returns after what
     /// time it is to be started again.
     pub async fn note_end(&self, slot: &Slot, held: &Arc<Held>) -> Option<Duration> {
         let mut record = slot.record().filter(|_| slot.holds(held))?;
-        let detail = held.reap().to_string();
+        let detail = describe(held.reap(), slot).await;
         let ran = procs::age(held.main.start_ticks);
         slot.let_go();
         let after = match judge(record.spec.restarts, record.restarted, ran, &self.options) {

@@ -1,6 +1,9 @@
 //! A cluster with its nodes and credentials.
 
-use mainstay_drivers::engine::{NodePlan, ShardPlan, Upstream};
+use mainstay_drivers::{
+    engine::{NodePlan, ShardPlan, Upstream},
+    runtime::Limits,
+};
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result,
     cluster::{Cluster, SocketAddress},
@@ -98,6 +101,8 @@ impl Topology {
             shard: self.cluster.shard_of(&node.id).map(shard).transpose()?,
             far: far.collect(),
             endpoint: self.cluster.setup.node_endpoints.get(&node.name).map(on_its_host),
+            limits: self.cluster.setup.size_of(&node.id).map(|size| Limits { cpus: size.cpus, memory_bytes: size.memory_bytes }),
+            allow_list: if self.cluster.phase.is_some() { self.cluster.allow_list.clone() } else { vec![] },
         })
     }
 

@@ -19,6 +19,8 @@ pub struct Event {
 
 /// The action in the audit log.
 pub const KILLED: &str = "engineKilled";
+/// The action for a process that the kernel killed.
+pub const OUT_OF_MEMORY: &str = "engineOutOfMemory";
 
 /// The latest events, newest first. Child operations are left out.
 pub fn latest(operations: &[View], alerts: &[Alert], crashes: &[AuditEntry], most: usize) -> Vec<Event> {
@@ -53,7 +55,7 @@ fn of_alert(a: &Alert) -> impl Iterator<Item = Event> {
 
 fn of_crash(entry: &AuditEntry) -> Event {
     let sentence = entry.detail["message"].as_str().unwrap_or("a node crashed and is running again").into();
-    let (kind, status) = if entry.action == KILLED { ("kill", "killed") } else { ("crash", "recovered") };
+    let (kind, status) = if [KILLED, OUT_OF_MEMORY].contains(&entry.action.as_str()) { ("kill", "killed") } else { ("crash", "recovered") };
     Event { at: entry.at, noun: "node", kind: kind.into(), status: status.into(), seconds: None, sentence }
 }
 

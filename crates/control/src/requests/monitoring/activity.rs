@@ -2,7 +2,7 @@
 
 use crate::{
     Actor, App,
-    plan::monitoring::activity::{self, Event, KILLED},
+    plan::monitoring::activity::{self, Event, KILLED, OUT_OF_MEMORY},
 };
 use mainstay_model::{
     AuditEntry, AuditId, AuditResult, Result, Time,
@@ -27,6 +27,10 @@ pub(crate) async fn note_crash(app: &App, cluster: &Cluster, node: &Node, action
     let mut tx = app.store.begin_write().await?;
     // It may have been recorded before Mainstay was restarted.
     let known = entries(&mut tx, cluster, action).await?;
+    // Newer entries of other nodes may have pushed it out of those that were read.
+    if known.len() == MOST && known.iter().all(|e| e.at > crash.at) {
+        return Ok(());
+    }
     if known.iter().any(|e| e.at == crash.at && e.detail["node"] == node.name.as_str()) {
         return Ok(());
     }
@@ -65,7 +69,10 @@ pub async fn latest(app: &App, cluster: &Cluster) -> Result<Vec<Event>> {
         let mut conn = app.store.read().await?;
         let filter = AlertFilter { cluster: Some(cluster.id.clone()), ..AlertFilter::default() };
         let newest = Paging { limit: MOST as u32, cursor: None };
-        let ends = [entries(&mut conn, cluster, CRASHED).await?, entries(&mut conn, cluster, KILLED).await?].concat();
+        let mut ends = vec![];
+        for action in [CRASHED, KILLED, OUT_OF_MEMORY] {
+            ends.extend(entries(&mut conn, cluster, action).await?);
+        }
         (store::alerts::list(&mut conn, &filter, &newest).await?.items, ends)
     };
     Ok(activity::latest(&operations, &alerts, &crashes, MOST))

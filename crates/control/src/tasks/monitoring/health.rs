@@ -6,8 +6,9 @@ use crate::{
     plan::{
         clusters::collations,
         monitoring::{
-            activity::KILLED, alert_delays::Pending, certificate, damaged_nodes, disk_alerts, health, node_limits, transactions,
-            usage_alerts,
+            activity::{KILLED, OUT_OF_MEMORY},
+            alert_delays::Pending,
+            certificate, damaged_nodes, disk_alerts, health, kernel, node_limits, transactions, usage_alerts,
         },
         nodes::single_copy,
     },
@@ -65,6 +66,7 @@ async fn check(app: &App, memory: &mut Memory) -> Result<()> {
         &disk_alerts::KINDS,
         &usage_alerts::KINDS,
         &node_limits::KINDS,
+        &kernel::KINDS,
         &transactions::KINDS,
         &[AlertKind::CertificateExpiring, AlertKind::CertificateOrderFailed, AlertKind::EtcdUnwell, AlertKind::WritesBlocked],
         &[AlertKind::CollationChanged, AlertKind::SingleCopy],
@@ -79,7 +81,8 @@ async fn note_crashes(app: &App, clusters: &[health::ClusterHealth], memory: &mu
     for health in clusters {
         for node in &health.nodes {
             let crash = node.seen.crash.as_ref().filter(|_| node.seen.state == EngineState::Ready);
-            for (action, end) in [(activity::CRASHED, crash), (KILLED, node.seen.kill.as_ref())] {
+            let memory_kill = kernel::last_kill(&health.cluster, node);
+            for (action, end) in [(activity::CRASHED, crash), (KILLED, node.seen.kill.as_ref()), (OUT_OF_MEMORY, memory_kill.as_ref())] {
                 let Some(end) = end else { continue };
                 let key = (node.node.id.clone(), action);
                 if memory.crashes.get(&key) != Some(&end.at) {
@@ -123,6 +126,7 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert], 
     all.extend(clusters.iter().filter_map(|health| single_copy::condition(health, (open, &mut *pending, now))));
     all.extend(health::nodes_slow(clusters, open, pending, now));
     all.extend(clusters.iter().flat_map(|health| node_limits::conditions(health, open, pending, now)));
+    all.extend(clusters.iter().flat_map(|health| kernel::conditions(health, open, pending, now)));
     for host in &hosts {
         let key = host.key();
         let there: Vec<_> = held.iter().filter(|(health, _)| health.nodes.iter().any(|n| n.node.host == key)).cloned().collect();

@@ -1,0 +1,38 @@
+//! What a host's kernel enforces for a node: the firewall rules for its ports, and the limits of its plan.
+
+use crate::{Time, amount};
+use serde::{Deserialize, Serialize};
+
+/// The result of the agent's latest check.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KernelReport {
+    /// Why the firewall rules of the node's cluster could not be set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub firewall_problem: Option<String>,
+    /// Why the limits could not be set, on a host that has limits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limits_problem: Option<String>,
+    /// The latest ones, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub memory_kills: Vec<MemoryKill>,
+}
+
+/// The kernel killed one or more processes of a node for lack of memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemoryKill {
+    /// When it was noticed.
+    pub at: Time,
+    /// The limit that the node had reached. `None` if the host ran out of memory.
+    pub limit_bytes: Option<u64>,
+}
+
+impl MemoryKill {
+    /// For a sentence about the node that goes on with "because".
+    pub fn cause(&self) -> String {
+        match self.limit_bytes {
+            Some(bytes) => format!("it reached its plan's memory limit of {}", amount::write_size(bytes)),
+            None => "its host ran out of memory".into(),
+        }
+    }
+}
