@@ -59,7 +59,8 @@ put() {
 if $uninstall; then
     if $systemd && [ -f "$unit" ]; then
         systemctl disable --now --quiet mainstay.service
-        rm -f "$unit"
+        rm -f "$unit" /etc/mainstay/installation.json
+        rmdir /etc/mainstay 2>/dev/null || true
         systemctl daemon-reload
         echo "Removed the service."
     fi

@@ -25,10 +25,10 @@ say_how_it_started() {
     while [ -z "$line" ] && [ "$left" -gt 0 ]; do
         sleep 1
         left=$((left - 1))
-        line=$(log | grep -m 1 -E '^(Mainstay is running at|Mainstay is running as|error:) ') || true
+        line=$(log | grep -m 1 -E '^(Mainstay is running at|Mainstay is running as|Mainstay waits|error:) ') || true
     done
     case $line in
-    "Mainstay is running as "*) echo "$line" ;;
+    "Mainstay is running as "* | "Mainstay waits for its data: "*) echo "$line" ;;
     Mainstay*)
         line=${line#Mainstay is running at }
         echo "Mainstay runs. Its dashboard: ${line%% *}"

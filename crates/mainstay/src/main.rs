@@ -99,8 +99,10 @@ async fn run(args: Args) -> Outcome {
         Command::Openapi => output::write(&serde_json::to_string_pretty(&mainstay_api::openapi()).map_err(Error::internal)?)?,
         Command::Completions { shell } => cli::completions::run(shell)?,
         Command::Man { dir } => cli::man::run(&dir)?,
-        Command::Status if cli::agent_status::is_meant(&common) => return cli::agent_status::run(&common).await,
-        verb => return ask(common, verb).await,
+        Command::Status if cli::agent_status::is_meant(&common) => {
+            return cli::agent_status::run(&common).await.map_err(|failure| cli::local_trouble::explain(failure, &common));
+        }
+        verb => return ask(common.clone(), verb).await.map_err(|failure| cli::local_trouble::explain(failure, &common)),
     }
     Ok(Exit::Done)
 }

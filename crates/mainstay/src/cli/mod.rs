@@ -30,6 +30,7 @@ mod group;
 mod host;
 mod host_setup;
 mod kit;
+pub mod local_trouble;
 mod log;
 mod login;
 pub mod man;

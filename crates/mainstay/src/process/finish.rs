@@ -36,6 +36,10 @@ struct Started {
     env: BTreeMap<String, String>,
     endpoint_address: Option<IpAddr>,
     #[serde(default)]
+    host_address: Option<IpAddr>,
+    #[serde(default)]
+    host_listen_address: Option<IpAddr>,
+    #[serde(default)]
     shared_address: mainstay_model::fleet::SharedAddress,
     log_spool_bytes: u64,
     engine_user: Option<String>,
@@ -53,6 +57,8 @@ pub fn note(config: &up::Config, data_dir: &Path) -> Result<()> {
         program: std::env::current_exe()?,
         env: PLACES.iter().filter_map(|name| Some((name.to_string(), std::env::var(name).ok()?))).collect(),
         endpoint_address: config.endpoint_address,
+        host_address: config.host_address,
+        host_listen_address: config.host_listen_address,
         shared_address: config.shared_address.clone(),
         log_spool_bytes: config.log_spool_bytes,
         engine_user: config.engine_user.clone(),
@@ -60,6 +66,11 @@ pub fn note(config: &up::Config, data_dir: &Path) -> Result<()> {
         copy_again_after: config.copy_again_after,
     };
     data_dir::write_secret(&file(data_dir), &serde_json::to_vec(&started).map_err(Error::internal)?)
+}
+
+/// Whether the last start had the same addresses for other hosts.
+pub fn had_host_address(config: &up::Config, data_dir: &Path) -> bool {
+    started(data_dir).is_ok_and(|last| last.host_address == config.host_address && last.host_listen_address == config.host_listen_address)
 }
 
 fn started(data_dir: &Path) -> Result<Started> {

@@ -1,6 +1,6 @@
 //! `mainstay agent join` and `mainstay agent run`: a machine that runs nodes for a control plane elsewhere.
 
-use super::{data_dir, down, network, orphans, tls, up};
+use super::{data_dir, down, late_address, network, orphans, tls, up};
 use crate::{
     args::host::Join,
     output::{self, note},
@@ -151,7 +151,14 @@ pub(super) async fn run(data_dir: &Path, config: &up::Config, shutdown: tokio_ut
         serde_json::from_slice(&std::fs::read(file(&data_dir))?).map_err(damaged)?;
     // The package's empty installation may have left it.
     let _ = std::fs::remove_file(data_dir.join("server.json"));
-    let listener = network::listen(listen_address.unwrap_or(address), "if this machine has another address now, join again").await?;
+    let local = listen_address.unwrap_or(address);
+    let way_out = "if this machine has another address now, join again";
+    let listener = if late_address::is_missing(local) {
+        tracing::warn!("other hosts cannot reach this one at {local}; {way_out}");
+        late_address::listen((local, AGENT_PORT).into())?
+    } else {
+        network::listen(local, way_out).await?
+    };
     let [chain, key, _] = Identity::of(&data_dir).files();
     TlsNotes { names: vec![], given: Some((chain, key)), clients: tls::of_clients() }.write(&tls::authority_dir(&data_dir))?;
     let silent = format!("host {name} cannot reach the first host on port {AGENT_PORT}");

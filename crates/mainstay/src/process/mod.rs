@@ -2,10 +2,13 @@
 
 pub mod acme;
 pub mod data_dir;
+pub mod data_disk;
 pub mod down;
 pub mod external_etcd;
 pub mod finish;
 pub mod gateway;
+pub mod late_address;
+mod listeners;
 pub mod member;
 pub mod network;
 pub mod orphans;

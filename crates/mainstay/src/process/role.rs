@@ -1,7 +1,7 @@
 //! Whether this process is the first host or only an agent. With a seat that can change: the process then starts anew in the other
 //! role, as after a crash, which databases and endpoints outlive.
 
-use super::{data_dir, member, outlive_hangups, seat::Seat, shutdown_on_signals, up};
+use super::{data_dir, data_disk, member, outlive_hangups, seat::Seat, shutdown_on_signals, up};
 use mainstay_gateway::boot_time;
 use mainstay_model::{Error, Result};
 use mainstay_store::lease::{Beat, Lease};
@@ -25,6 +25,9 @@ const STALE_AFTER: u64 = 12_000;
 pub async fn run(config: up::Config) -> Result<()> {
     outlive_hangups()?;
     let (program, shutdown) = (std::env::current_exe()?, shutdown_on_signals()?);
+    let Some(waited) = shutdown.run_until_cancelled(data_disk::wait(&config.data_dir)).await else { return Ok(()) };
+    waited?;
+    data_disk::remember(&config.data_dir);
     let (seat, term) = match config.store_file.is_some() || Seat::read(&config.data_dir)?.is_some() {
         true => resume(&config).await?,
         false => (None, None),

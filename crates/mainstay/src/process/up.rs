@@ -2,7 +2,7 @@
 //! reached through it, as one on another host would be.
 
 use super::{
-    acme, data_dir, finish, gateway, network, orphans,
+    acme, data_dir, data_disk, finish, gateway, listeners, network, orphans,
     seat::{BothKeys, Seat},
     tls,
 };
@@ -24,7 +24,7 @@ use mainstay_control::{
 };
 use mainstay_drivers::{runtime::Runtime, storage::Storages};
 use mainstay_gateway::Authority;
-use mainstay_model::{Error, ErrorCode, Result, Secret, fleet};
+use mainstay_model::{Error, Result, Secret, fleet};
 use mainstay_operations::{RunnerOptions, SystemClock};
 use mainstay_store::Store;
 use std::{
@@ -33,7 +33,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::{net::TcpListener, task::JoinHandle};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 /// Everything `up` was told, resolved and checked.
@@ -113,7 +113,11 @@ const LINGER: Duration = Duration::from_secs(5);
 /// Serves until a signal. Engines and the gateway go on after it.
 pub(super) async fn run(config: Config, leading: Option<(Seat, i64)>, shutdown: CancellationToken) -> Result<()> {
     let data_dir = config.data_dir.clone();
-    serve_as(config, leading, shutdown, announce).await?;
+    let on_ready = |ready: Ready<'_>| {
+        data_disk::remember(&data_dir);
+        announce(ready);
+    };
+    serve_as(config, leading, shutdown, on_ready).await?;
     note(format!(
         "Mainstay stopped. Databases and their endpoints keep running; to stop them: mainstay down --engines --data-dir {}",
         data_dir.display()
@@ -164,12 +168,9 @@ async fn serve_as(
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let tls = tls::prepare(&config, &data_dir, &host_name)?;
     tls::note_for_gateway(&config, &data_dir, &host_name)?;
-    let listener = listen(config.listen).await?;
-    if let Some(address) = config.host_address {
-        let local = config.host_listen_address.unwrap_or(fleet::reachable("host_address", address)?);
-        let way_out = "use another address with --host-address, or add --host-listen-address if that one is forwarded to this machine";
-        network::listen(fleet::reachable("host_listen_address", local)?, way_out).await?;
-    }
+    let listener = listeners::for_api(config.listen, &data_dir).await?;
+    // With a standby, a host that others cannot reach leaves the lead to that one.
+    listeners::check_host_address(&config, seat.is_none() && finish::had_host_address(&config, &data_dir)).await?;
     let agent = serve_agent(&config, &data_dir, seat).await?;
     finish::note(&config, &data_dir)?;
     let store = open_store(&data_dir, leading.as_ref()).await?;
@@ -244,14 +245,6 @@ fn url_here(address: SocketAddr, tls: bool) -> String {
     format!("{}://{}", if tls { "https" } else { "http" }, SocketAddr::new(ip, address.port()))
 }
 
-async fn listen(address: SocketAddr) -> Result<TcpListener> {
-    TcpListener::bind(address).await.map_err(|e| {
-        let holder =
-            mainstay_gateway::holder_of(address).map(|(pid, name)| format!(", in use by {name} (process {pid})")).unwrap_or_default();
-        Error::conflict(ErrorCode::AddressInUse, format!("cannot listen on {address}{holder}: {e}; use another address with --listen"))
-    })
-}
-
 /// How often it is checked that clients have a gateway.
 const GATEWAY_LOOK: Duration = Duration::from_secs(3);
 
@@ -322,6 +315,7 @@ pub(super) async fn serve_agent_of(
     })
     .await?;
     first.into_iter().for_each(|first| agent.belongs_to(first));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().keep_rules_and_limits()));
     let leading = tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().lead()));
     // An agent that answers, but takes no part in failover any more, is worse than one that is restarted.
     tokio::spawn(async move {

@@ -199,6 +199,13 @@ impl Drop for Entered {
     }
 }
 
+/// The test's thread is in a network of its own until the result is dropped.
+pub fn own_network() -> Option<impl Sized> {
+    let entered = Entered(File::open("/proc/thread-self/ns/net").unwrap(), Namespace::new(None)?);
+    move_into_link_name_space(File::open(entered.1.path()).unwrap().as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+    Some(entered)
+}
+
 /// The hosts `a` (the first, in `eu`), `b` (in `eu`) and `c` (in `us`).
 pub struct Fleet {
     pub b: Machine,

@@ -10,6 +10,7 @@ mod archive_cost;
 mod attached;
 mod background;
 mod better_copy;
+mod boot;
 mod builds;
 mod candidates;
 mod checked;

@@ -1,0 +1,204 @@
+//! Keeps Mainstay from starting without its data, as when the disk of the data directory is mounted late.
+//!
+//! The service notes outside the data directory that it has an installation there, and on which mount point. Nothing else writes
+//! that marker, so a temporary data directory leaves nothing behind.
+
+use super::{data_dir, member};
+use crate::output;
+use mainstay_agent::{DATABASE, STANDBY};
+use mainstay_model::{Error, ErrorCode, Result};
+use serde::{Deserialize, Serialize};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+/// The unit sets it to [`DEFAULT_MARKER`]. It is no flag, so that the unit can also start an older program.
+const SERVICE_MARKER: &str = "MAINSTAY_SERVICE_MARKER";
+const DEFAULT_MARKER: &str = "/etc/mainstay/installation.json";
+/// What the packages look for in the log.
+const WAITS: &str = "Mainstay waits for its data:";
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct Marker {
+    /// As it was given. It may be a link to the disk.
+    data_dir: PathBuf,
+    mount_point: PathBuf,
+}
+
+fn marker_of_service() -> Option<PathBuf> {
+    std::env::var_os(SERVICE_MARKER).filter(|path| !path.is_empty()).map(PathBuf::from)
+}
+
+fn marker_file() -> PathBuf {
+    marker_of_service().unwrap_or_else(|| DEFAULT_MARKER.into())
+}
+
+fn read_marker() -> Option<Marker> {
+    serde_json::from_slice(&std::fs::read(marker_file()).ok()?).ok()
+}
+
+/// The data directory that the service of this machine had last.
+pub fn of_service() -> Option<PathBuf> {
+    read_marker().map(|marker| marker.data_dir)
+}
+
+/// True also for a directory that cannot be read: opening it says why.
+pub fn has_installation(dir: &Path) -> bool {
+    [DATABASE, STANDBY].iter().any(|file| dir.join(file).try_exists().unwrap_or(true)) || member::has_joined(dir)
+}
+
+/// The second column of /etc/fstab or /proc/self/mounts.
+fn mount_points(table: &str) -> Vec<PathBuf> {
+    let entries = table.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let unescape = |path: &str| path.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
+    entries.filter_map(|line| line.split_whitespace().nth(1)).map(|path| PathBuf::from(unescape(path))).collect()
+}
+
+fn read_mount_points(file: &str) -> Option<Vec<PathBuf>> {
+    std::fs::read(file).ok().map(|bytes| mount_points(&String::from_utf8_lossy(&bytes)))
+}
+
+struct Facts {
+    has_installation: bool,
+    /// The mount point in the marker, if the marker is about this directory.
+    marked: Option<PathBuf>,
+    /// The mount points in /etc/fstab that the directory is on or below.
+    expected: Vec<PathBuf>,
+    /// `None` if that is not known.
+    mounted: Option<Vec<PathBuf>>,
+}
+
+#[derive(Debug, PartialEq)]
+enum Missing {
+    FstabMount(PathBuf),
+    MarkedMount(PathBuf),
+    Installation,
+}
+
+/// An installation below a mount point that is not mounted is an old copy, or the empty one that the package started with.
+fn judge(facts: &Facts) -> Option<Missing> {
+    let is_missing = |point: &&PathBuf| point.parent().is_some() && facts.mounted.as_ref().is_some_and(|mounted| !mounted.contains(point));
+    if let Some(point) = facts.expected.iter().find(is_missing) {
+        return Some(Missing::FstabMount(point.clone()));
+    }
+    if let Some(point) = facts.marked.as_ref().filter(is_missing) {
+        return Some(Missing::MarkedMount(point.clone()));
+    }
+    (facts.marked.is_some() && !facts.has_installation).then_some(Missing::Installation)
+}
+
+/// Why Mainstay must not start in this directory, and what to do.
+pub fn why_missing(dir: &Path) -> Option<String> {
+    let given = std::path::absolute(dir).ok()?;
+    let real = data_dir::resolve(dir).ok()?;
+    let has_installation = has_installation(&real);
+    let marker = read_marker().filter(|marker| marker.data_dir == given || marker.data_dir == real);
+    // A person who starts an installation that is there is not held to /etc/fstab.
+    let uses_fstab = !has_installation || marker.is_some() || marker_of_service().is_some();
+    let fstab = read_mount_points("/etc/fstab").filter(|_| uses_fstab).unwrap_or_default();
+    let above = fstab.into_iter().filter(|point| point.is_absolute() && (given.starts_with(point) || real.starts_with(point)));
+    let facts = Facts {
+        has_installation,
+        marked: marker.map(|marker| marker.mount_point),
+        expected: above.filter_map(|point| data_dir::resolve(&point).ok()).collect(),
+        mounted: read_mount_points("/proc/self/mounts"),
+    };
+    judge(&facts).map(|missing| describe(&missing, &given))
+}
+
+fn describe(missing: &Missing, dir: &Path) -> String {
+    let file = marker_file();
+    let (dir, marker) = (dir.display(), file.display());
+    match missing {
+        Missing::FstabMount(point) => format!(
+            "the data directory {dir} is on a disk that /etc/fstab mounts at {}, and that disk is not mounted. Mount it; if the disk is \
+             gone for good, remove its line from /etc/fstab",
+            point.display()
+        ),
+        Missing::MarkedMount(point) => format!(
+            "the data directory {dir} was on a disk at {}, and that disk is not mounted. Mount it; to go on without the disk, with what \
+             is in the directory now, delete {marker}",
+            point.display()
+        ),
+        Missing::Installation => format!(
+            "the data directory {dir} had an installation of Mainstay, and its {DATABASE} is missing now. Mount the right disk, or use \
+             `mainstay recover --control-plane`; to start an empty installation, delete {marker}"
+        ),
+    }
+}
+
+/// The service waits until the data is there, and holds no lock meanwhile, so that `recover` can bring it. Other starts fail at once.
+pub async fn wait(dir: &Path) -> Result<()> {
+    let mut told = None;
+    while let Some(why) = why_missing(dir) {
+        if marker_of_service().is_none() {
+            return Err(Error::conflict(ErrorCode::DataDirLost, why));
+        }
+        if told.as_ref() != Some(&why) {
+            let _ = output::write(&format!("{WAITS} {why}"));
+            told = Some(why);
+        }
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
+    Ok(())
+}
+
+/// Writes the marker, if this is the service and the directory has an installation. A failure keeps no database down.
+pub fn remember(dir: &Path) {
+    let Some(file) = marker_of_service().filter(|_| has_installation(dir)) else { return };
+    if let Err(e) = write_marker(&file, dir) {
+        tracing::warn!("{} could not be written, so only /etc/fstab tells Mainstay to wait for its disk: {e}", file.display());
+    }
+}
+
+fn write_marker(file: &Path, dir: &Path) -> Result<()> {
+    let real = dir.canonicalize()?;
+    let mounted = read_mount_points("/proc/self/mounts").unwrap_or_default();
+    let deepest = mounted.into_iter().filter(|point| real.starts_with(point)).max_by_key(|point| point.components().count());
+    let marker = Marker { data_dir: std::path::absolute(dir)?, mount_point: deepest.unwrap_or_else(|| "/".into()) };
+    if read_marker().as_ref() == Some(&marker) {
+        return Ok(());
+    }
+    file.parent().map(std::fs::create_dir_all).transpose()?;
+    data_dir::write_secret(file, &serde_json::to_vec(&marker).map_err(Error::internal)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mainstay_starts_only_where_no_data_is_missing() {
+        let paths = |paths: &[&str]| paths.iter().map(PathBuf::from).collect::<Vec<_>>();
+        for (has_installation, marked, expected, mounted, missing) in [
+            (false, None, vec!["/"], vec![], None),
+            (false, None, vec!["/", "/srv"], vec!["/"], Some(Missing::FstabMount("/srv".into()))),
+            (false, None, vec!["/srv"], vec!["/", "/srv"], None),
+            (true, Some("/"), vec!["/srv"], vec!["/"], Some(Missing::FstabMount("/srv".into()))),
+            (true, Some("/srv"), vec![], vec!["/"], Some(Missing::MarkedMount("/srv".into()))),
+            (false, Some("/srv"), vec![], vec!["/", "/srv"], Some(Missing::Installation)),
+            // The data was moved to a disk of its own.
+            (true, Some("/"), vec![], vec!["/", "/srv"], None),
+        ] {
+            let facts =
+                Facts { has_installation, marked: marked.map(PathBuf::from), expected: paths(&expected), mounted: Some(paths(&mounted)) };
+            assert_eq!(judge(&facts), missing, "{has_installation} {marked:?} {expected:?} {mounted:?}");
+        }
+    }
+
+    #[test]
+    fn fstab_is_read_without_its_comments() {
+        let fstab = " # /dev/vda /old ext4\n\nUUID=1\t/my\\040disk/ ext4 nofail 0 0\n";
+        assert_eq!(mount_points(fstab), [PathBuf::from("/my disk")]);
+    }
+
+    #[test]
+    fn packages_know_the_marker_and_the_line_that_says_it_waits() {
+        assert!(include_str!("../../../../packaging/mainstay.service").contains(&format!("{SERVICE_MARKER}={DEFAULT_MARKER}")));
+        assert!(include_str!("../../../../packaging/deb/postrm").contains(DEFAULT_MARKER));
+        assert!(include_str!("../../../../packaging/install.sh").contains(DEFAULT_MARKER));
+        assert!(include_str!("../../../../packaging/started.sh").contains(WAITS));
+    }
+}
