@@ -23,7 +23,7 @@ pub use host::pooler::POOLER;
 pub use host::{
     endpoint::{Endpoint, Gateway, ensure_gateway},
     firewall::free_all_ports,
-    network::{STANDBY, dial, dial_first},
+    network::{STANDBY, dial, dial_first, has_other_hosts},
 };
 pub use node::registry::Wanted;
 pub use peers::borrowed::BorrowedStorages;

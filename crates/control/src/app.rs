@@ -13,6 +13,7 @@ pub mod leaders;
 pub mod machine;
 pub mod measures;
 pub mod probes;
+pub(crate) mod shutdowns;
 pub mod task_results;
 pub mod terminals;
 pub mod write_queue;
@@ -186,6 +187,7 @@ pub struct App {
     /// Addresses that were found for endpoints. They are recorded, and listened on, only some steps later.
     pub(crate) claims: tokio::sync::Mutex<HashMap<mainstay_model::cluster::SocketAddress, ClusterId>>,
     pub leaders: leaders::Leaders,
+    pub(crate) shutdowns: shutdowns::Shutdowns,
     /// With the number of the last change that it has.
     pub(crate) census: tokio::sync::Mutex<Option<(i64, Arc<census::Census>)>>,
     /// What was wrong with the poolers of a cluster at the last check, if anything.
@@ -289,6 +291,7 @@ impl App {
             archive_locks: Default::default(),
             claims: Default::default(),
             leaders: Default::default(),
+            shutdowns: Default::default(),
             census: Default::default(),
             pooler_problems: Latest::new(),
             limit_problems: Latest::new(),

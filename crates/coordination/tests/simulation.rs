@@ -81,7 +81,7 @@ impl World {
             (id.clone(), MemberNode { name: id.to_string(), host: HostId::new(), region: None, address: ([127, 0, 0, 1], 1).into() })
         };
         let replication = [Replication::Async, Replication::Sync, Replication::Sync, Replication::Strict][random.random_range(0..4)];
-        let members = Members { cluster: ClusterId::new(), nodes: ids.iter().map(member).collect(), replication };
+        let members = Members { cluster: ClusterId::new(), nodes: ids.iter().map(member).collect(), replication, leaving: BTreeSet::new() };
         let node = |n: usize| Node {
             lead: Lead::new(ids[n].clone(), Kept::default(), timing(flaw), 0),
             life: 0,
@@ -406,6 +406,21 @@ fn the_mode_holds_while_the_key_is_paused() {
         assert_eq!((alone[15], alone[39]), (mode != Replication::Async, mode == Replication::Strict), "seed {seed}");
         world.links = [[true; 4]; 4];
         assert_eq!(waits(&mut world, 20)[19], mode != Replication::Async, "seed {seed}");
+    }
+}
+
+#[test]
+fn no_write_waits_for_replicas_that_have_announced_their_shutdown() {
+    for (seed, leaving) in (0..80).zip([1..2, 1..3].into_iter().cycle()) {
+        let mut world = settled(seed);
+        let keeps_last = world.members.replication == Replication::Strict && leaving.len() == 2;
+        world.members.leaving = world.ids[leaving].iter().cloned().collect();
+        (0..25).for_each(|_| _ = world.tick().unwrap_or_else(|why| panic!("seed {seed}: {why}")));
+        let relied_on = &world.value.key.heirs | &world.nodes[0].waits_for;
+        assert_eq!(relied_on.is_disjoint(&world.members.leaving), !keeps_last, "seed {seed}");
+        world.members.leaving.clear();
+        (0..50).for_each(|_| _ = world.tick().unwrap_or_else(|why| panic!("seed {seed}: {why}")));
+        assert_eq!(world.value.key.heirs.len(), 2, "seed {seed}");
     }
 }
 

@@ -76,7 +76,7 @@ async fn run(args: Args) -> Outcome {
         }
         Command::Down(a) => {
             alone(&common, "down")?;
-            down::run(&a.data_dir.or(common.data_dir).unwrap_or_else(data_dir::default_path), a.engines).await?;
+            down::run(&a.named_data_dir().or(common.data_dir).unwrap_or_else(data_dir::default_path), a.engines, a.hand_over).await?;
         }
         Command::Agent(a) => {
             alone(&common, "agent")?;

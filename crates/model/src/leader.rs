@@ -130,6 +130,9 @@ pub struct Members {
     /// The mode that the primary keeps while there is no key, or it is paused.
     #[serde(default)]
     pub replication: Replication,
+    /// Nodes whose host is shutting down. The primary stops waiting for them, and they do not take over.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub leaving: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -33,6 +33,11 @@ pub fn dial_first(data_dir: &Path, at_joining: SocketAddr) -> Dial {
     })
 }
 
+/// Whether the host of this data directory was told of others.
+pub fn has_other_hosts(data_dir: &Path) -> bool {
+    read_json::<Setup>(&data_dir.join("agent/lead/setup.json")).ok().flatten().is_some_and(|setup| setup.coordination.hosts.len() > 1)
+}
+
 /// Connects to this host, or without one to the control plane, with the certificate of the data directory.
 pub fn dial(data_dir: &Path, to: SocketAddr, host: Option<&HostId>) -> Dial {
     let (identity, host) = (Identity::of(data_dir), host.cloned());

@@ -38,6 +38,8 @@ pub struct Stored {
     pub overtaken: Vec<(ClusterId, String)>,
     /// Clusters whose new primary was not backed up yet.
     pub to_back_up: BTreeSet<ClusterId>,
+    /// Those of them that had a planned promotion, and no takeover.
+    pub handed_over: BTreeSet<ClusterId>,
     /// Former primaries that are to become replicas, each with the time of the next attempt.
     pub to_bring_back: BTreeMap<NodeId, Time>,
     pub asides: Vec<Aside>,
@@ -88,6 +90,8 @@ pub(crate) struct Standing {
     pub route: Option<(i64, bool)>,
     /// Replicas that get no reads.
     pub outdated: Vec<NodeId>,
+    /// Nodes whose host is shutting down.
+    pub leaving: BTreeSet<NodeId>,
 }
 
 impl PartialEq for Standing {
@@ -96,6 +100,7 @@ impl PartialEq for Standing {
             && self.key == other.key
             && self.route == other.route
             && self.outdated == other.outdated
+            && self.leaving == other.leaving
     }
 }
 

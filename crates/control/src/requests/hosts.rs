@@ -11,6 +11,7 @@ pub mod join;
 pub mod machines;
 pub mod provider_accounts;
 pub mod remove;
+pub mod shutdown;
 pub mod upgrade;
 
 use crate::{

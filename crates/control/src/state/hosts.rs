@@ -8,6 +8,7 @@ pub(crate) mod forget_host;
 pub mod host_tokens;
 pub mod placement;
 pub mod providers;
+pub(crate) mod shutdowns;
 pub mod ssh;
 pub mod tunnels;
 

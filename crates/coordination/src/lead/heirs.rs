@@ -52,6 +52,11 @@ impl Lead {
         members.nodes.iter().filter(|(_, other)| own.is_some_and(|own| other.host != own.host)).map(|(id, _)| id.clone()).collect()
     }
 
+    /// The nodes on other hosts that are not shutting down.
+    pub(super) fn staying(&self, members: &Members) -> BTreeSet<NodeId> {
+        &self.elsewhere(members) - &members.leaving
+    }
+
     /// Never empty: no replica has this node's name.
     pub(super) fn whoever_comes(&self, members: &Members) -> BTreeSet<NodeId> {
         Some(self.elsewhere(members)).filter(|others| !others.is_empty()).unwrap_or_else(|| [self.me.clone()].into())
@@ -65,11 +70,11 @@ impl Lead {
     }
 
     fn wanted_heirs(&mut self, key: &Key, members: &Members, now: u64) -> BTreeSet<NodeId> {
-        let elsewhere = self.elsewhere(members);
+        let elsewhere = self.staying(members);
         let is_elsewhere = |node: &NodeId| elsewhere.contains(node);
         let in_step = &mut self.primary.in_step;
         let mut wanted: BTreeSet<NodeId> = in_step.now.iter().filter(|node| is_elsewhere(node)).cloned().collect();
-        let is_alone = wanted.is_empty() && !key.heirs.iter().any(|heir| in_step.within(heir, ALONE, now));
+        let is_alone = wanted.is_empty() && !key.heirs.difference(&members.leaving).any(|heir| in_step.within(heir, ALONE, now));
         match key.replication {
             Replication::Sync if is_alone => return wanted,
             Replication::Strict if wanted.is_empty() => return key.heirs.clone(),

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 impl Lead {
     fn required(&mut self, members: &Members, now: u64) -> BTreeSet<NodeId> {
-        let elsewhere = self.elsewhere(members);
+        let elsewhere = self.staying(members);
         match members.replication {
             Replication::Strict => self.whoever_comes(members),
             Replication::Sync if elsewhere.iter().any(|node| self.primary.in_step.within(node, ALONE, now)) => elsewhere,

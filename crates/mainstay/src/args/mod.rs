@@ -339,6 +339,16 @@ mod tests {
     }
 
     #[test]
+    fn down_finds_the_data_directory_among_the_options_of_the_service() {
+        for (options, dir) in [("", None), (" --wrong --data-dir /a --listen x", Some("/a")), (" --log=info --data-dir=/b", Some("/b"))] {
+            let Command::Down(down) = read(&format!("down --engines --hand-over --{options}")).unwrap().command else {
+                panic!("it is down")
+            };
+            assert_eq!(down.named_data_dir(), dir.map(PathBuf::from), "{options}");
+        }
+    }
+
+    #[test]
     fn the_commands_are_sound() {
         Args::command_line().debug_assert();
     }

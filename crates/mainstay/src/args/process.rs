@@ -149,7 +149,9 @@ fn delay(text: &str) -> Result<u32, String> {
 #[command(after_help = "\
 Examples:
   mainstay down                stops Mainstay; databases and their endpoints keep running
-  mainstay down --engines      also stops the databases; the next `mainstay up` starts them again")]
+  mainstay down --engines      also stops the databases; the next `mainstay up` starts them again
+
+Both act on this host only. The service runs `mainstay down --engines --hand-over` when the machine shuts down.")]
 pub struct Down {
     /// Data directory of the Mainstay server to stop [default: the same as for `mainstay up`]
     #[arg(long, value_name = "DIR")]
@@ -157,9 +159,24 @@ pub struct Down {
     /// Also stop the databases and their endpoints
     #[arg(long)]
     pub engines: bool,
+    /// First promote replicas on other hosts in place of the primaries on this one, as far as that is possible
+    #[arg(long, requires = "engines")]
+    pub hand_over: bool,
     /// Accepted for scripts; this command never prompts
     #[arg(long, short, hide = true)]
     pub yes: bool,
+    /// The options of the service; all but --data-dir are ignored
+    #[arg(last = true, hide = true, value_name = "OPTIONS")]
+    pub up_options: Vec<String>,
+}
+
+impl Down {
+    /// The service's options are not parsed as a whole: a mistake in another one must not keep the databases from stopping.
+    pub fn named_data_dir(&self) -> Option<PathBuf> {
+        let joined = self.up_options.iter().find_map(|word| word.strip_prefix("--data-dir="));
+        let apart = self.up_options.iter().skip_while(|word| *word != "--data-dir").nth(1);
+        self.data_dir.clone().or(joined.map(PathBuf::from)).or(apart.map(PathBuf::from))
+    }
 }
 
 #[derive(Debug, Args)]

@@ -90,7 +90,7 @@ impl Place {
     /// something after the first look.
     async fn stop_engines(&self) -> Result<()> {
         for _ in 0..5 {
-            if down::stop_engines(&self.dir).await? == (Stopped { engines: 0, gateways: 0 }) {
+            if down::stop_engines(&self.dir).await? == (Stopped { nodes: 0, engines: 0, gateways: 0 }) {
                 return Ok(());
             }
             tokio::time::sleep(Duration::from_millis(300)).await;

@@ -1,23 +1,27 @@
 //! `mainstay down`: stops `up`, and with `--engines` every database and the gateway as well. What
 //! was wanted running stays wanted: the next `up` starts it.
 
-use super::{data_dir, orphans, up};
+use super::{data_dir, hand_over, member, orphans, up};
 use crate::output::note;
 use mainstay_drivers::runtime::{Instance, InstanceState, StopMode};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, NodeId, Result};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use std::{path::Path, time::Duration};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-pub async fn run(data_dir: &Path, engines: bool) -> Result<()> {
+pub async fn run(data_dir: &Path, engines: bool, hands_over: bool) -> Result<()> {
     let data_dir = data_dir::resolve(data_dir)?;
     let orphans = orphans::find(&data_dir);
     let is_there = data_dir.join("agent").exists();
     if !is_there && orphans.is_empty() {
         return Err(Error::not_found("data directory", &data_dir.to_string_lossy()));
     }
+    if hands_over {
+        hand_over::run(&data_dir).await;
+    }
     match data_dir::holder(&data_dir) {
+        Some(pid) if hands_over => stop_or_kill(&data_dir, pid).await?,
         Some(pid) => stop_up(&data_dir, pid).await?,
         None => note(format!("mainstay up is not running on {}", data_dir.display())),
     }
@@ -36,15 +40,38 @@ pub async fn run(data_dir: &Path, engines: bool) -> Result<()> {
         return Ok(());
     }
     let stopped = stop_engines(&data_dir).await?;
-    let plural = if stopped.engines == 1 { "" } else { "s" };
-    note(format!("{} database{plural} and all endpoints stopped; the next `mainstay up` starts them again", stopped.engines));
+    let plural = if stopped.nodes == 1 { "" } else { "s" };
+    note(format!("{} database{plural} and all endpoints stopped; the next `mainstay up` starts them again", stopped.nodes));
+    if has_other_hosts(&data_dir) {
+        note("that was only this host: databases and endpoints on the other hosts keep running, and replicas there may take over");
+    }
     Ok(())
+}
+
+fn has_other_hosts(data_dir: &Path) -> bool {
+    member::has_joined(data_dir) || mainstay_agent::has_other_hosts(data_dir)
+}
+
+/// A Mainstay that hangs must not keep the databases from stopping cleanly. It recovers from a kill.
+async fn stop_or_kill(data_dir: &Path, pid: i32) -> Result<()> {
+    let Err(e) = stop_up(data_dir, pid).await else { return Ok(()) };
+    note(format!("warning: {e}; killing it"));
+    if let Some(target) = Pid::from_raw(pid).filter(|_| data_dir::holder(data_dir) == Some(pid)) {
+        // It may have ended just now.
+        let _ = kill_process(target, Signal::KILL);
+    }
+    wait_for_end(data_dir, pid).await
 }
 
 /// The pid comes from a lock that is held right now, so it is no stranger's.
 pub(super) async fn stop_up(data_dir: &Path, pid: i32) -> Result<()> {
     let target = Pid::from_raw(pid).ok_or_else(|| Error::internal("a lock without a pid"))?;
     kill_process(target, Signal::TERM).map_err(|e| Error::forbidden(format!("process {pid} cannot be stopped: {e}")))?;
+    wait_for_end(data_dir, pid).await
+}
+
+async fn wait_for_end(data_dir: &Path, pid: i32) -> Result<()> {
+    let target = Pid::from_raw(pid).ok_or_else(|| Error::internal("a lock without a pid"))?;
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while data_dir::holder(data_dir) == Some(pid) && test_kill_process(target).is_ok() {
         if tokio::time::Instant::now() > deadline {
@@ -59,6 +86,9 @@ pub(super) async fn stop_up(data_dir: &Path, pid: i32) -> Result<()> {
 /// What ran and does no more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stopped {
+    /// The nodes' own servers.
+    pub nodes: usize,
+    /// With the nodes' helpers, such as those that receive WAL.
     pub engines: usize,
     pub gateways: usize,
 }
@@ -71,11 +101,14 @@ pub async fn stop_engines(data_dir: &Path) -> Result<Stopped> {
     let all = runtime.list().await?;
     let is_no_engine = |i: &&Instance| ["gateway", "etcd"].contains(&i.id.0.as_str()) || i.id.0.starts_with(mainstay_agent::POOLER);
     let (gateways, engines): (Vec<_>, Vec<_>) = all.iter().partition(is_no_engine);
-    futures::future::try_join_all(engines.iter().map(|i| runtime.stop(&i.id, StopMode::Graceful))).await?;
-    futures::future::try_join_all(gateways.iter().map(|i| runtime.stop(&i.id, StopMode::Graceful))).await?;
+    // One that cannot be stopped does not keep the others running. etcd passes its leadership on when it is asked to stop.
+    let mut ends = futures::future::join_all(engines.iter().map(|i| runtime.stop(&i.id, StopMode::Graceful))).await;
+    ends.extend(futures::future::join_all(gateways.iter().map(|i| runtime.stop(&i.id, StopMode::Graceful))).await);
+    ends.into_iter().collect::<Result<()>>()?;
     if let Err(e) = mainstay_agent::free_all_ports(&*runtime, &data_dir.canonicalize()?).await {
         note(format!("warning: could not remove the firewall rules for the ports of the nodes: {e}"));
     }
     let running = |list: &[&Instance]| list.iter().filter(|i| i.state == InstanceState::Running).count();
-    Ok(Stopped { engines: running(&engines), gateways: running(&gateways) })
+    let nodes: Vec<&Instance> = all.iter().filter(|i| NodeId::parse(&i.id.0).is_some()).collect();
+    Ok(Stopped { nodes: running(&nodes), engines: running(&engines), gateways: running(&gateways) })
 }

@@ -130,6 +130,12 @@ pub fn require_joined(data_dir: &Path) -> Result<()> {
     if has_joined(data_dir) { Ok(()) } else { Err(Error::conflict(ErrorCode::NotJoined, why)) }
 }
 
+/// A connection to the control plane. `silent` is the error if it cannot be reached.
+pub(super) fn first_host(data_dir: &Path, silent: &str) -> Result<mainstay_rpc::Agent> {
+    let membership: Membership = serde_json::from_slice(&std::fs::read(file(data_dir))?).map_err(Error::internal)?;
+    Ok(mainstay_rpc::Agent::dialing(mainstay_agent::dial_first(data_dir, (membership.first_host, AGENT_PORT).into()), silent))
+}
+
 /// For a host that may have been the first one. It is told where the first host is now.
 pub(super) fn step_back(data_dir: &Path, own: &Standby) -> Result<()> {
     let _ = std::fs::remove_file(data_dir.join("server.json"));

@@ -9,6 +9,7 @@ pub mod finish;
 pub mod gateway;
 pub mod late_address;
 mod listeners;
+mod hand_over;
 pub mod member;
 pub mod network;
 pub mod orphans;

@@ -1,6 +1,6 @@
 //! The first host's side of several hosts: it calls their agents, signs their certificates, and answers them on its own port.
 
-use super::{tls, up};
+use super::{hand_over, tls, up};
 use async_trait::async_trait;
 use mainstay_agent::dial;
 use mainstay_control::{
@@ -17,7 +17,7 @@ use mainstay_model::{
 };
 use mainstay_rpc::{
     Agent, Call, Io, Out, Performer, Verb,
-    verbs::peers::{self, Join},
+    verbs::peers::{self, HandOver, Join},
 };
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -189,6 +189,7 @@ impl Performer for ForPeer {
 
     async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String> {
         match &self.host {
+            Some(host) if call.verb == HandOver::NAME => hand_over::perform(&self.app, Some(host.clone())).await,
             Some(host) if call.verb != Join::NAME => self.agent.perform_for(host, call, progress, out).await,
             _ => serde_json::to_string(&join::join(&self.app, call.read()?, self.from).await?).map_err(Error::internal),
         }

@@ -3,6 +3,7 @@
 
 use super::{
     acme, data_dir, data_disk, finish, gateway, listeners, network, orphans,
+    acme, data_dir, finish, gateway, hand_over, network, orphans,
     seat::{BothKeys, Seat},
     tls,
 };
@@ -184,6 +185,7 @@ async fn serve_as(
     let fatal = stop_without_data(&app, lock.lost(&data_dir), &shutdown);
     acme::start(&app, &config, tls.as_ref(), &data_dir, &shutdown);
     tasks::start(&app, config.tasks.clone(), &shutdown)?;
+    hand_over::serve(app.clone(), &data_dir, &shutdown)?;
     write_token(&app, &data_dir).await?;
     let address = listener.local_addr()?;
     let url = url_here(address, tls.is_some());

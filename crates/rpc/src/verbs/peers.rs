@@ -9,6 +9,8 @@ use std::net::IpAddr;
 verbs! {
     /// The caller becomes a host. With the key of a host that is known, it stays that one.
     Join { secret: Secret, public_key: String, name: String, address: IpAddr, #[serde(default)] listen_address: Option<IpAddr>, has_nodes: bool, #[serde(default = "super::first_protocol")] protocol: u32 } -> Joined;
+    /// The caller is about to shut down: replicas on other hosts take over from its primaries. The reply says what happened.
+    HandOver {} -> Vec<String>;
     /// Work in the repository that the ticket stands for. Input and chunks are the frames of the agent's `relay`.
     UseRepository { ticket: Secret, work: RepositoryWork } -> Done;
     /// A capture on another host takes part in a group's barrier, for as long as its input is open.

@@ -31,10 +31,16 @@ pub(crate) async fn begin_for_log(app: &App, tx: &mut Tx, cluster: &Cluster, kee
     Ok(backup.id)
 }
 
-/// Starts a backup of a node that has taken over without the control plane.
-pub(crate) async fn begin_after_failover(app: &App, tx: &mut Tx, cluster: &Cluster, storages: &[StorageId]) -> Result<()> {
+/// Starts a backup of a node that has taken over without one.
+pub(crate) async fn begin_for_new_primary(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &Cluster,
+    storages: &[StorageId],
+    description: &str,
+) -> Result<()> {
     let copies = copies_in(tx, storages).await?;
-    let backup = row(app, cluster, BackupKind::Promotion, "after a failover".into(), Some(DEFAULT_RETENTION_DAYS), copies);
+    let backup = row(app, cluster, BackupKind::Promotion, description.into(), Some(DEFAULT_RETENTION_DAYS), copies);
     write(app, tx, cluster, &backup, "mainstay", back_up::State::new(&cluster.id, &backup.id, ReadFrom::Primary)).await.map(drop)
 }
 

@@ -20,6 +20,7 @@ use crate::{
             topology::Topology,
             unlogged,
         },
+        hosts::shutdowns,
         monitoring::probe,
     },
 };
@@ -58,6 +59,9 @@ pub struct State {
     /// A sentence about replication slots that the new primary lacks.
     #[serde(default)]
     pub lost_slots: Option<String>,
+    /// Whether the operation ends without waiting for the backup, because a host is shutting down.
+    #[serde(default)]
+    pub backs_up_later: bool,
 }
 
 impl State {
@@ -75,6 +79,7 @@ impl State {
             paused_on: vec![],
             sessions: None,
             lost_slots: None,
+            backs_up_later: false,
         }
     }
 }
@@ -113,6 +118,7 @@ impl Operation for Promote {
             Effect::OpenEndpoint => open(cx, s).await,
             Effect::Follow => new_primary::follow(cx, &s.cluster).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
+            Effect::BackUp if s.backs_up_later => new_primary::back_up_later(&cx.world, &s.cluster).await,
             Effect::BackUp => {
                 s.backup = new_primary::back_up(cx, &s.cluster, "after the promotion", &mut s.backup_refused).await?;
                 Ok(())
@@ -173,6 +179,7 @@ pub(crate) async fn is_ready_for(app: &App, topology: &Topology, node: &NodeId) 
 pub async fn may_promote(app: &App, topology: &Topology, node: &NodeId) -> Result<u64> {
     probe::look(app, topology).await?;
     let candidate = topology.node(node)?;
+    shutdowns::refuse_promotion(app, candidate)?;
     let primary = topology.primary()?;
     candidate::may_promote(&candidate.name, &app.observed(&candidate.id), &app.observed(&primary.id), app.options.promote_max_lag_bytes)
 }

@@ -8,7 +8,7 @@ use crate::{
     },
     state::{
         clusters::topology::Topology,
-        hosts::{self, engines, providers, tunnels},
+        hosts::{self, engines, providers, shutdowns, tunnels},
         monitoring::probe,
         nodes::leaders,
     },
@@ -146,6 +146,9 @@ async fn room_for(app: &App, host: &Host, cluster: &Cluster, planned_bytes: u64)
         return Err("it is drained".into());
     }
     let key = host.key();
+    if shutdowns::is_under_way(app, &key) {
+        return Err("it is shutting down".into());
+    }
     let agent = app.agent.on(key.as_ref());
     agent.look(&CheckEngine { engine: cluster.engine.clone(), version: cluster.version.clone() }).await.map_err(|e| e.message)?;
     let Some(plan) = &cluster.setup.plan else { return Ok(usize::MAX) };

@@ -175,11 +175,21 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
         stored.overtaken.retain(|(cluster, _)| cluster != id);
         stored.overtaken.extend(holder.map(|holder| (id.clone(), holder.id.to_string())));
         stored.to_back_up.insert(id.clone());
+        stored.handed_over.remove(id);
         stored.takeovers.extend(takeover);
         stored.to_bring_back.extend(key.replaced.iter().map(|old| (old.node.clone(), app.now().plus_seconds(SETTLE_SECONDS))));
     };
     change_in(&mut tx, note).await?;
     store::commit(tx).await
+}
+
+/// The task `leaders` backs the cluster's new primary up, outside of the promotion.
+pub(crate) async fn back_up_later(app: &App, id: &ClusterId) -> Result<()> {
+    let note = |stored: &mut Stored| {
+        stored.to_back_up.insert(id.clone());
+        stored.handed_over.insert(id.clone());
+    };
+    change(app, note).await
 }
 
 /// A takeover may be recorded before the promotion has ended.

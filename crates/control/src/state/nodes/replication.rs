@@ -5,7 +5,7 @@ use crate::{
     plan::nodes::leader,
     state::{
         clusters::topology::Topology,
-        hosts::{self, engines},
+        hosts::{self, engines, shutdowns},
         nodes::leaders,
     },
 };
@@ -33,7 +33,7 @@ pub(crate) async fn members(app: &App, topology: &Topology, all: &[Host], is_ope
         true => leaders::replication(app, &topology.cluster).await?,
         false => Replication::Async,
     };
-    Ok(Members { cluster: topology.cluster.id.clone(), nodes, replication })
+    Ok(Members { cluster: topology.cluster.id.clone(), nodes, replication, leaving: shutdowns::leaving(app, topology) })
 }
 
 /// For operations: before they let clients in, and after they have shut them out. Returns when a running primary has followed.

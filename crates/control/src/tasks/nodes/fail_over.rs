@@ -148,6 +148,7 @@ async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<
     let measured = hosts::measure(app, topology.replicas().collect()).await?.0.nodes;
     // Only beside the old primary can a replica get what it lacks.
     let is_sync = app.leaders.key(&cluster.id).is_some_and(|value| !value.key.paused && value.key.replication != Replication::Async);
+    let may_take_over = |node: &&Node| (!is_sync || node.host == primary.host) && !hosts::shutdowns::is_under_way(app, &node.host);
     let candidate = |node: &'a Node| Candidate {
         node,
         seen: app.observed(&node.id),
@@ -160,7 +161,7 @@ async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<
         primary,
         outage,
         position: app.probes.last_position(&primary.id),
-        candidates: topology.replicas().filter(|node| !is_sync || node.host == primary.host).map(candidate).collect(),
+        candidates: topology.replicas().filter(may_take_over).map(candidate).collect(),
         max_loss_bytes: app.options.promote_max_lag_bytes,
         now: app.now(),
     })

@@ -12,7 +12,7 @@ use crate::{
             routes::{self, Lead},
             topology::{Topology, census},
         },
-        hosts,
+        hosts::{self, shutdowns},
         nodes::{
             leaders::{self, Stored},
             replication,
@@ -73,7 +73,8 @@ pub async fn all(app: &App) -> Result<()> {
             topology: topology.clone(),
             key,
             route: route.map(|route| (route.generation, route.held)),
-            outdated: outdated(app, topology),
+            outdated: without_clients(app, topology),
+            leaving: shutdowns::leaving(app, topology),
         };
         if stored.to_back_up.contains(id) || app.leaders.settled.lock().clusters.get(id) != Some(&standing) {
             open.push((id, route, standing));
@@ -170,15 +171,16 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
     let Some(generation) = route.filter(|route| !route.held || key.is_some()).map(|route| route.generation) else {
         return Ok(false);
     };
-    let lead = if cluster.wanted == Wanted::Running { Lead::Roles { without: outdated(app, &topology) } } else { Lead::Closed };
+    let lead = if cluster.wanted == Wanted::Running { Lead::Roles { without: without_clients(app, &topology) } } else { Lead::Closed };
     let (members, route) = (
         Arc::new(replication::members(app, &topology, all, cluster.wanted == Wanted::Running).await?),
         Arc::new(routes::route(&topology, &lead, generation, app.options.hold_ms)),
     );
     let are_told = join_all(told.iter().map(|host| tell(app, host, cluster, &members, &route))).await;
     let are_told = !are_told.into_iter().collect::<Result<Vec<bool>>>()?.contains(&false);
-    if stored.to_back_up.contains(id) && serves(app, &topology) {
-        back_up(app, cluster).await?;
+    // A backup would be interrupted with the first host.
+    if stored.to_back_up.contains(id) && serves(app, &topology) && !shutdowns::is_under_way(app, &None) {
+        back_up(app, cluster, stored.handed_over.contains(id)).await?;
     }
     let replication = leaders::replication(app, cluster).await?;
     let is_wanted = why_not(cluster, &nodes, stored.coordination.has_etcd()).is_none();
@@ -208,6 +210,21 @@ async fn let_in_again(app: &App, topology: &Topology) -> Result<()> {
         value.into_iter().for_each(|value| app.leaders.note(cluster, value));
     }
     Ok(())
+}
+
+/// The outdated nodes, and those whose host is shutting down if another node can take their clients.
+fn without_clients(app: &App, topology: &Topology) -> Vec<NodeId> {
+    let mut nodes = outdated(app, topology);
+    let leaving = shutdowns::leaving(app, topology);
+    if leaving.is_empty() || topology.cluster.is_sharded() {
+        return nodes;
+    }
+    let has_same_role = |node: &Node| topology.cluster.is_multi_primary() || !topology.is_primary(node);
+    let stays = |node: &Node| node.phase.is_none() && !leaving.contains(&node.id) && !nodes.contains(&node.id);
+    if topology.nodes.iter().any(|node| has_same_role(node) && stays(node) && app.observed(&node.id).serves()) {
+        nodes.extend(leaving);
+    }
+    nodes
 }
 
 fn outdated(app: &App, topology: &Topology) -> Vec<NodeId> {
@@ -251,14 +268,19 @@ async fn tell(app: &App, host: &Host, cluster: &Cluster, members: &Arc<Members>,
     Ok(true)
 }
 
-async fn back_up(app: &App, cluster: &Cluster) -> Result<()> {
+async fn back_up(app: &App, cluster: &Cluster, was_planned: bool) -> Result<()> {
+    let description = if was_planned { "after the promotion" } else { "after a failover" };
     let storage = copies::first_places(app, &cluster.id).await?.into_iter().take(1).map(|storage| storage.id).collect::<Vec<_>>();
     let mut tx = app.store.begin_write().await?;
-    match child_backup::begin_after_failover(app, &mut tx, cluster, &storage).await {
+    match child_backup::begin_for_new_primary(app, &mut tx, cluster, &storage, description).await {
         Err(e) if e.kind == Kind::Conflict => return Ok(()),
         begun => begun?,
     }
-    leaders::change_in(&mut tx, |stored: &mut Stored| _ = stored.to_back_up.remove(&cluster.id)).await?;
+    let forget = |stored: &mut Stored| {
+        stored.to_back_up.remove(&cluster.id);
+        stored.handed_over.remove(&cluster.id);
+    };
+    leaders::change_in(&mut tx, forget).await?;
     store::commit(tx).await?;
     app.runner.wake();
     Ok(())

@@ -75,7 +75,8 @@ async fn keep(app: &App, topology: &Topology, seen: &Cluster, holder: Option<&Vi
     for (node, _) in looks.iter().filter(|(_, seen)| is_idle && seen.shard.as_ref().is_some_and(|state| state.knows_former_nodes)) {
         app.agent.look(&ForgetNodes { plan: topology.plan(node)?, leaving: vec![] }).await?;
     }
-    let Some(node) = plan::nodes::shards::to_spread(seen, &looks).filter(|_| is_idle) else {
+    let may_move = is_idle && crate::state::hosts::shutdowns::leaving(app, topology).is_empty();
+    let Some(node) = plan::nodes::shards::to_spread(seen, &looks).filter(|_| may_move) else {
         unspread.remove(&seen.id);
         return Ok(());
     };

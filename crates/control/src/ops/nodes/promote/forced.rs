@@ -172,6 +172,7 @@ pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<
 async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss> {
     probe::look(app, topology).await?;
     let candidate = topology.node(node)?;
+    crate::state::hosts::shutdowns::refuse_promotion(app, candidate)?;
     candidate::may_force(candidate, &app.observed(node), app.probes.last_position(&topology.primary()?.id).as_ref(), app.now())
 }
 

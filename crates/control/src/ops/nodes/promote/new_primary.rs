@@ -10,6 +10,7 @@ use crate::{
             routes::{self, Lead},
             topology::Topology,
         },
+        nodes::leaders,
     },
 };
 use mainstay_model::{
@@ -71,6 +72,12 @@ pub(super) async fn back_up(
         }
         made => made.map(Some),
     }
+}
+
+/// The archive still moves now, while the old primary's host is there.
+pub(super) async fn back_up_later(app: &App, cluster: &ClusterId) -> Result<()> {
+    follow_with_archive(app, cluster).await?;
+    leaders::back_up_later(app, cluster).await
 }
 
 /// How long clients could not write.

@@ -1,0 +1,44 @@
+//! The hosts that have announced their shutdown. Nothing of this is stored, so no mark can outlast a reboot.
+
+use mainstay_model::{HostId, Time};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+
+/// The first host has no ID here.
+#[derive(Default)]
+pub(crate) struct Shutdowns(pub(crate) Mutex<HashMap<Option<HostId>, Shutdown>>);
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Shutdown {
+    pub since: Time,
+    /// A host that still answers after this time has not gone down.
+    pub until: Time,
+}
+
+impl Shutdown {
+    /// `back_at` is when the host last began to answer.
+    pub(crate) fn is_over(self, is_silent: bool, back_at: Option<Time>, now: Time) -> bool {
+        let is_back = back_at.is_some_and(|at| at > self.since);
+        is_back || !is_silent && now > self.until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shutdown_ends_when_the_host_is_back_or_has_not_gone_down() {
+        let shutdown = Shutdown { since: Time(10), until: Time(40) };
+        for (is_silent, back_at, now, is_over) in [
+            (false, None, 20, false),
+            (false, Some(5), 20, false),
+            (true, Some(5), 1000, false),
+            (false, Some(25), 26, true),
+            (true, Some(25), 1000, true),
+            (false, Some(5), 41, true),
+        ] {
+            assert_eq!(shutdown.is_over(is_silent, back_at.map(Time), Time(now)), is_over, "{is_silent} {back_at:?} {now}");
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! A host is about to shut down: its primaries are handed over by planned promotions, and the other hosts stop relying on its replicas.
+//!
+//! The host goes down whatever happens here, so a cluster that cannot be handed over is a sentence of the reply and no error.
+
+use crate::{
+    Actor, App,
+    ops::nodes::{promote, shards::promote as in_shard},
+    requests::{nodes, submit::submit_with},
+    state::{
+        clusters::topology::{Topology, census},
+        hosts::{self, shutdowns},
+        nodes::shards,
+    },
+};
+use futures::{StreamExt, stream};
+use mainstay_model::{
+    AuditEntry, AuditId, AuditResult, ClusterId, Error, ErrorCode, HostId, NodeId, OperationId, Result,
+    cluster::Wanted,
+    fleet::Host,
+    leader::{Key, Replication},
+    node::Node,
+};
+use mainstay_operations::{Lock, Status};
+use mainstay_store as store;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// More than the waits below add up to.
+pub const LONGEST: Duration = Duration::from_secs(360);
+/// Operations that are under way get so long from the announcement.
+const FOR_OPERATIONS: Duration = Duration::from_secs(30);
+/// No promotion begins later than this after the announcement.
+const LAST_BEGIN: Duration = Duration::from_secs(180);
+const FOR_PROMOTION: Duration = Duration::from_secs(120);
+const FOR_UNDO: Duration = Duration::from_secs(20);
+/// For the other hosts to learn of the new roles, and of the replicas that go.
+const FOR_HOSTS: Duration = Duration::from_secs(10);
+/// After the hand-over, Mainstay stops on the host within this time.
+const STOPS_WITHIN_SECONDS: i64 = 30;
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+/// Promotions at the same time. More of them would pause each one's clients for longer.
+const AT_ONCE: usize = 4;
+
+struct Announced<'a> {
+    app: &'a App,
+    host: &'a Host,
+    hosts: &'a [Host],
+    at: Instant,
+}
+
+/// `key` is `None` for the first host. Returns sentences for the host's journal.
+pub async fn hand_over(app: &App, key: Option<HostId>) -> Result<Vec<String>> {
+    let all = hosts::all(app).await?;
+    let host = all.iter().find(|host| host.key() == key).ok_or_else(|| Error::conflict(ErrorCode::HostRemoved, "this host was removed"))?;
+    let mut sentences = if app.agent.is_alone() {
+        vec!["no primary is handed over, as there is no other host".to_string()]
+    } else {
+        shutdowns::note(app, key.clone(), LONGEST.as_secs().cast_signed());
+        let announced = Announced { app, host, hosts: &all, at: Instant::now() };
+        let done = announced.all_clusters().await;
+        shutdowns::note(app, key, STOPS_WITHIN_SECONDS);
+        done?
+    };
+    if let Err(e) = audit(app, host, &sentences).await {
+        sentences.push(format!("the shutdown is not in the audit log: {e}"));
+    }
+    Ok(sentences)
+}
+
+impl Announced<'_> {
+    fn has_node(&self, topology: &Topology) -> bool {
+        topology.nodes.iter().any(|node| node.host == self.host.key())
+    }
+
+    async fn all_clusters(&self) -> Result<Vec<String>> {
+        let census = census(self.app).await?;
+        let mut each = vec![];
+        for topology in census.staying() {
+            // The operations of all clusters stop with the first host.
+            let is_concerned = self.host.key().is_none() || self.has_node(topology);
+            if is_concerned && !topology.cluster.setup.attached {
+                each.push(Box::pin(async move {
+                    let done = self.cluster(&topology.cluster.id).await;
+                    done.unwrap_or_else(|e| vec![format!("cluster {} was not handed over: {e}", topology.cluster.name)])
+                }));
+            }
+        }
+        let mut sentences = stream::iter(each).buffer_unordered(AT_ONCE).collect::<Vec<Vec<String>>>().await.concat();
+        if sentences.is_empty() {
+            sentences.push("no primary had to be handed over".into());
+        }
+        sentences.extend(self.wait_for_hosts().await?);
+        Ok(sentences)
+    }
+
+    async fn cluster(&self, id: &ClusterId) -> Result<Vec<String>> {
+        while self.at.elapsed() < FOR_OPERATIONS && is_worked_on(self.app, id).await? {
+            sleep(CHECK_EVERY).await;
+        }
+        let topology = shards::load(self.app, id).await?;
+        let mut sentences = vec![];
+        if topology.cluster.wanted != Wanted::Running || topology.cluster.is_multi_primary() {
+            return Ok(sentences);
+        }
+        for old in &topology.nodes {
+            if old.host == self.host.key() && topology.is_primary(old) {
+                let done = self.replace(id, &old.id).await;
+                sentences.push(done.unwrap_or_else(|e| format!("the primary {} was not handed over: {e}", old.name)));
+            }
+        }
+        Ok(sentences)
+    }
+
+    async fn replace(&self, id: &ClusterId, old: &NodeId) -> Result<String> {
+        let app = self.app;
+        let stored = store::clusters::get(&mut *app.store.read().await?, id).await?;
+        let topology = shards::load(app, id).await?;
+        let old = topology.node(old)?;
+        let new = self.successor(&topology, old).await?;
+        if let Some(why) = self.objection(&topology) {
+            return Err(Error::conflict(ErrorCode::NotAllowed, why));
+        }
+        let by = Actor { name: format!("shutdown of {}", self.host.name), ..Actor::mainstay() };
+        // A running backup must not keep the primary on a host that goes down.
+        let operation = if stored.is_sharded() {
+            let state = in_shard::State { cluster: id.clone(), node: new.id.clone(), force: false };
+            submit_with::<in_shard::PromoteInShard>(app, &by, &stored, &state, Lock::Joining).await?
+        } else {
+            let state = promote::State { backs_up_later: true, ..promote::State::new(id, &new.id, &old.id) };
+            submit_with::<promote::Promote>(app, &by, &stored, &state, Lock::Joining).await?
+        };
+        outcome(app, &operation, &by).await.map(|outcome| match outcome {
+            None => format!("{} has taken over from {}", new.name, old.name),
+            Some(why) => format!("the promotion of {} in place of {} ({operation}) {why}", new.name, old.name),
+        })
+    }
+
+    /// A promotion that a host leaves halfway would keep clients waiting until that host is back.
+    fn objection(&self, topology: &Topology) -> Option<String> {
+        if !topology.cluster.auto_failover {
+            return Some("automatic failover is turned off for its cluster".into());
+        }
+        if self.at.elapsed() > LAST_BEGIN {
+            return Some(format!("other clusters took more than {} s", LAST_BEGIN.as_secs()));
+        }
+        let is_needed = |host: &Host| host.key().is_none() || topology.nodes.iter().any(|node| node.host == host.key());
+        let mut others = self.hosts.iter().filter(|host| host.id != self.host.id && is_needed(host));
+        others.find(|host| shutdowns::is_under_way(self.app, &host.key())).map(|host| format!("host {} is shutting down too", host.name))
+    }
+
+    /// The first replica on another host that can be promoted without loss. Drained hosts come last, and other regions before them.
+    async fn successor<'t>(&self, topology: &'t Topology, old: &Node) -> Result<&'t Node> {
+        let mut replicas: Vec<&Node> = topology.replicas().collect();
+        replicas.retain(|node| node.host != old.host && node.phase.is_none() && topology.cluster.primary_of(&node.id) == Some(&old.id));
+        replicas.sort_by_key(|node| {
+            let host = self.hosts.iter().find(|host| host.key() == node.host);
+            (host.map(|host| (host.drained, host.region != self.host.region)), node.number)
+        });
+        let mut refusal = Error::conflict(ErrorCode::NoReplicaElsewhere, "it has no replica on another host");
+        for replica in replicas {
+            match nodes::promotion(self.app, topology, replica, false).await {
+                Ok(_) => return Ok(replica),
+                Err(e) => refusal = e,
+            }
+        }
+        Err(refusal)
+    }
+
+    /// The task `leaders` tells the hosts. Returns a sentence if it has not done so in time.
+    async fn wait_for_hosts(&self) -> Result<Option<String>> {
+        let began = Instant::now();
+        loop {
+            let census = census(self.app).await?;
+            let mut unsettled = vec![];
+            for topology in census.serving() {
+                if self.has_node(topology) && !topology.cluster.setup.attached && !is_settled(self.app, topology) {
+                    unsettled.push(topology.cluster.name.to_string());
+                }
+            }
+            if unsettled.is_empty() {
+                return Ok(None);
+            }
+            if began.elapsed() > FOR_HOSTS {
+                return Ok(Some(format!("other hosts may still rely on nodes of {} here, so clients may pause", unsettled.join(", "))));
+            }
+            sleep(CHECK_EVERY).await;
+        }
+    }
+}
+
+async fn is_worked_on(app: &App, cluster: &ClusterId) -> Result<bool> {
+    Ok(app.runner.blocker(cluster.as_str(), Lock::Joining).await?.is_some_and(|holder| holder.status != Status::Stuck))
+}
+
+/// `None` if the promotion has succeeded. One that takes too long is cancelled, so that it holds no clients while the host is down.
+async fn outcome(app: &App, operation: &OperationId, by: &Actor) -> Result<Option<String>> {
+    if timeout(FOR_PROMOTION, app.runner.wait(operation)).await.is_err() && app.runner.cancel(operation, &by.name).await.is_ok() {
+        let _ = timeout(FOR_UNDO, app.runner.wait(operation)).await;
+    }
+    let view = app.runner.get(operation).await?;
+    let why = view.error.map(|e| format!(": {e}")).unwrap_or_default();
+    Ok((view.status != Status::Succeeded).then(|| format!("has the status {}{why}", view.status.as_str())))
+}
+
+/// Whether all hosts have the cluster's roles and routes, and no leaving replica can confirm a write or take over.
+fn is_settled(app: &App, topology: &Topology) -> bool {
+    let leaving = shutdowns::leaving(app, topology);
+    // In strict mode the primary never gives up its last replica.
+    let does_without = |key: &Key| key.paused || key.replication == Replication::Strict || key.heirs.is_disjoint(&leaving);
+    let settled = app.leaders.settled.lock();
+    let Some(standing) = settled.clusters.get(&topology.cluster.id) else { return false };
+    standing.leaving == leaving
+        && standing.topology.cluster.primary == topology.cluster.primary
+        && standing.key.as_ref().is_none_or(does_without)
+}
+
+async fn audit(app: &App, host: &Host, sentences: &[String]) -> Result<()> {
+    let sentence = format!("host {} is shutting down: {}", host.name, sentences.join("; "));
+    let entry = AuditEntry {
+        id: AuditId::new(),
+        at: app.now(),
+        actor: Actor::mainstay().name,
+        action: "hostShutdown".into(),
+        project: None,
+        object_kind: "host".into(),
+        object_id: Some(host.id.to_string()),
+        object_name: Some(host.name.clone()),
+        result: AuditResult::Done,
+        from: None,
+        detail: serde_json::json!({ "sentence": sentence }),
+    };
+    let mut tx = app.store.begin_write().await?;
+    store::audit::append(&mut tx, &entry).await?;
+    store::commit(tx).await
+}

@@ -1,0 +1,75 @@
+//! `mainstay down --hand-over`: asks the control plane to promote replicas on other hosts in place of the primaries here. Other hosts
+//! call it on its port, and the first host on a socket of its own.
+
+use super::{data_dir, member};
+use crate::output::note;
+use async_trait::async_trait;
+use mainstay_control::{App, requests::hosts::shutdown};
+use mainstay_drivers::progress::Progress;
+use mainstay_model::{Error, ErrorCode, HostId, Result};
+use mainstay_rpc::{
+    Agent, Call, Out, Performer, Verb,
+    verbs::{CoversFirstHost, peers::HandOver},
+};
+use std::{path::Path, sync::Arc, time::Duration};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+const SOCKET: &str = "control.sock";
+const ANSWERS_WITHIN: Duration = Duration::from_secs(3);
+
+/// Says what happened. The host goes down in any case, so nothing is an error.
+pub(super) async fn run(data_dir: &Path) {
+    match ask(data_dir).await {
+        Ok(sentences) => sentences.into_iter().for_each(note),
+        Err(e) => note(format!("warning: the primaries on this host were not handed over: {e}")),
+    }
+}
+
+async fn ask(data_dir: &Path) -> Result<Vec<String>> {
+    if data_dir::holder(data_dir).is_none() {
+        return Err(Error::unavailable(ErrorCode::AgentUnreachable, "Mainstay is not running here"));
+    }
+    let silent = "the control plane does not answer";
+    // A standby that leads has joined too.
+    let is_agent = member::has_joined(data_dir) && !data_dir.join("server.json").exists();
+    let control = if is_agent { member::first_host(data_dir, silent)? } else { Agent::on_socket(data_dir::socket(data_dir, SOCKET)?)? };
+    // Any reply will do, a refusal too.
+    let reply = timeout(ANSWERS_WITHIN, control.look(&CoversFirstHost {})).await;
+    if reply.ok().is_none_or(|reply| reply.is_err_and(|e| e.code == ErrorCode::AgentUnreachable)) {
+        return Err(Error::unavailable(ErrorCode::AgentUnreachable, silent));
+    }
+    let late = |_| Error::timed_out(format!("the control plane has not finished within {} s", shutdown::LONGEST.as_secs()));
+    timeout(shutdown::LONGEST, control.look(&HandOver {})).await.map_err(late)?
+}
+
+/// The reply to [`HandOver`] from this host. `None` is the first host.
+pub(super) async fn perform(app: &App, host: Option<HostId>) -> Result<String> {
+    let sentences = Box::pin(shutdown::hand_over(app, host)).await?;
+    serde_json::to_string(&sentences).map_err(Error::internal)
+}
+
+/// Serves the socket of the first host until `stop`.
+pub(super) fn serve(app: Arc<App>, data_dir: &Path, stop: &CancellationToken) -> Result<()> {
+    let socket = data_dir::socket(data_dir, SOCKET)?;
+    let stopped = stop.clone().cancelled_owned();
+    tokio::spawn(async move {
+        if let Err(e) = mainstay_rpc::serve(&socket, Arc::new(ForFirstHost(app)), stopped).await {
+            tracing::error!("this host cannot hand its primaries over when it shuts down: {e}");
+        }
+    });
+    Ok(())
+}
+
+struct ForFirstHost(Arc<App>);
+
+#[async_trait]
+impl Performer for ForFirstHost {
+    fn admits(&self, verb: &str) -> bool {
+        verb == HandOver::NAME
+    }
+
+    async fn perform(&self, _: Call, _: Progress, _: Out) -> Result<String> {
+        perform(&self.0, None).await
+    }
+}
