@@ -136,6 +136,9 @@ pub struct Crash {
     pub at: Time,
     /// How it ended.
     pub detail: String,
+    /// Whether it ended while Mainstay was not running. `at` is then only when that was noticed.
+    #[serde(default)]
+    pub is_noticed_late: bool,
 }
 
 /// What a probe saw. Everything that could not be read is `None`, never a good-looking default.

@@ -113,7 +113,7 @@ impl FakeRuntime {
         let Some(process) = self.machine.lock().processes.get(id).filter(|p| p.runs()).cloned() else { return };
         if let Some(process) = self.machine.lock().processes.get_mut(id) {
             process.crashes += 1;
-            process.crash = Some(Crash { at: now(), detail: "signal 9".into() });
+            process.crash = Some(Crash { at: now(), detail: "signal 9".into(), is_noticed_late: false });
         }
         let again = process.restarted < process.spec.restarts;
         let _ = self.events.send(InstanceEvent::Exited { id: id.clone(), detail: "signal 9".into(), will_restart: again });

@@ -143,7 +143,8 @@ impl Agent {
                 };
                 tracing::warn!("{name} {detail}");
                 if self.runs(&local.id).await.unwrap_or(true) {
-                    self.leads.kills.lock().insert(local.id.clone(), Crash { at: (self.parts.clock)(), detail: detail.into() });
+                    let kill = Crash { at: (self.parts.clock)(), detail: detail.into(), is_noticed_late: false };
+                    self.leads.kills.lock().insert(local.id.clone(), kill);
                 }
                 let _ = self.kill(&local.id).await.inspect_err(|e| tracing::error!("{name} could not be killed: {e}"));
             }

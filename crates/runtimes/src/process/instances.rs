@@ -157,7 +157,7 @@ impl Core {
             None => (None, Some("stopped while Mainstay was not running".into())),
         };
         if let (Phase::Running, Some(how)) = (&record.phase, &gone) {
-            record.crashed(how);
+            record.crashed_earlier(how);
         }
         record.phase = record::awakened(record.phase, gone.as_deref());
         let adopted = held.is_some() && matches!(record.phase, Phase::Running | Phase::Stopping);

@@ -77,7 +77,13 @@ impl Record {
     /// Records that it ended by itself. The exact time is unknown, so now is used.
     pub fn crashed(&mut self, detail: &str) {
         self.crashes += 1;
-        self.crash = Some(Crash { at: procs::now(), detail: detail.into() });
+        self.crash = Some(Crash { at: procs::now(), detail: detail.into(), is_noticed_late: false });
+    }
+
+    /// The same for an end at an unknown time before this runtime was opened.
+    pub fn crashed_earlier(&mut self, detail: &str) {
+        self.crashed(detail);
+        self.crash.iter_mut().for_each(|crash| crash.is_noticed_late = true);
     }
 
     pub fn mark(&self) -> Mark {

@@ -35,7 +35,11 @@ pub(crate) async fn note_crash(app: &App, cluster: &Cluster, node: &Node, action
         return Ok(());
     }
     let seconds = app.now().seconds_since(crash.at).max(1.0).ceil();
-    let outcome = if action == CRASHED { format!("; running again within {seconds} s") } else { String::new() };
+    let outcome = match action {
+        CRASHED if crash.is_noticed_late => "; running again".to_string(),
+        CRASHED => format!("; running again within {seconds} s"),
+        _ => String::new(),
+    };
     let message = format!("{} {}{outcome}", node.name, crash.detail);
     let entry = AuditEntry {
         id: AuditId::new(),
