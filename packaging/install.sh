@@ -40,6 +40,7 @@ esac
 
 program=$prefix/bin/mainstay
 unit=/etc/systemd/system/mainstay.service
+shutdown_unit=/etc/systemd/system/mainstay-shutdown.service
 options=/etc/default/mainstay
 systemd=false
 if $root && [ -d /run/systemd/system ]; then
@@ -61,6 +62,9 @@ if $uninstall; then
         systemctl disable --now --quiet mainstay.service
         rm -f "$unit" /etc/mainstay/installation.json
         rmdir /etc/mainstay 2>/dev/null || true
+        # This stops no database: the unit acts only when the machine shuts down.
+        [ ! -f "$shutdown_unit" ] || systemctl stop mainstay-shutdown.service
+        rm -f "$unit" "$shutdown_unit"
         systemctl daemon-reload
         echo "Removed the service."
     fi
@@ -98,6 +102,8 @@ fi
 [ -e "$options" ] || put 644 mainstay.default "$options"
 sed "s|^ExecStart=/usr/bin/mainstay |ExecStart=$program |" mainstay.service >mainstay.service.new
 put 644 mainstay.service.new "$unit"
+sed "/^ExecStop=/s| /usr/bin/mainstay | $program |" mainstay-shutdown.service >mainstay.service.new
+put 644 mainstay.service.new "$shutdown_unit"
 rm -f mainstay.service.new
 systemctl daemon-reload
 systemctl enable --quiet mainstay.service

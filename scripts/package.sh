@@ -74,6 +74,7 @@ debian_package() {
   local root=$work/deb file=$dist/mainstay_${version}_$architecture.deb control
   put 755 "$binary" "$root/usr/bin/mainstay"
   put 644 packaging/mainstay.service "$root/usr/lib/systemd/system/mainstay.service"
+  put 644 packaging/mainstay-shutdown.service "$root/usr/lib/systemd/system/mainstay-shutdown.service"
   put 644 packaging/mainstay.default "$root/usr/share/mainstay/options"
   put 644 packaging/autoremove.conf "$root/etc/apt/apt.conf.d/01autoremove-mainstay"
   put 644 LICENSE "$root/usr/share/doc/mainstay/copyright"
@@ -102,6 +103,7 @@ archive() {
   put 755 "$binary" "$root/mainstay"
   script packaging/install.sh "$root/install.sh"
   put 644 packaging/mainstay.service "$root/mainstay.service"
+  put 644 packaging/mainstay-shutdown.service "$root/mainstay-shutdown.service"
   put 644 packaging/mainstay.default "$root/mainstay.default"
   put 644 LICENSE "$root/LICENSE"
   put 644 docs/run/running-as-a-service.md "$root/running-as-a-service.md"

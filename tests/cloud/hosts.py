@@ -20,7 +20,7 @@ Subsystem sftp internal-sftp
 """
 SUDOERS = 'Defaults env_reset, use_pty, secure_path="/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"\nroot ALL=(ALL) ALL\n'
 # Of the real machine, a test host does not see these.
-HIDDEN = ["lib/mainstay", "etc/default/mainstay", "etc/systemd/system/mainstay.service"]
+HIDDEN = ["lib/mainstay", "etc/default/mainstay", "etc/systemd/system/mainstay.service", "etc/systemd/system/mainstay-shutdown.service"]
 HIDDEN += [f"etc/ssh/ssh_host_{kind}_key{end}" for kind in ("rsa", "ecdsa") for end in ("", ".pub")]
 UID = 2000
 

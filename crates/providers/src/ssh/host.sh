@@ -72,6 +72,7 @@ roll_back() {
 add_service() {
     [ -e /etc/default/mainstay ] || printf '%s' "$2" >/etc/default/mainstay
     printf '%s' "$1" >/etc/systemd/system/mainstay.service
+    printf '%s' "$3" >/etc/systemd/system/mainstay-shutdown.service
     systemctl daemon-reload
 }
 

@@ -23,6 +23,7 @@ use tokio::{
 
 const SCRIPT: &str = include_str!("host.sh");
 const UNIT: &str = include_str!("../../../../packaging/mainstay.service");
+const SHUTDOWN_UNIT: &str = include_str!("../../../../packaging/mainstay-shutdown.service");
 const OPTIONS: &str = include_str!("../../../../packaging/mainstay.default");
 const UPLOAD: &str = "dd of=/usr/local/bin/mainstay.new bs=64k status=none";
 /// Also after an upgrade has replaced its file.
@@ -178,7 +179,8 @@ impl Remote for Machine {
             self.call("replace_program", &[own_sha256().await?]).await?;
         }
         let unit = UNIT.replace("ExecStart=/usr/bin/", "ExecStart=/usr/local/bin/");
-        if is_packaged { Ok(()) } else { self.call("add_service", &[&unit, OPTIONS]).await.map(drop) }
+        let shutdown_unit = SHUTDOWN_UNIT.replace(" /usr/bin/mainstay ", " /usr/local/bin/mainstay ");
+        if is_packaged { Ok(()) } else { self.call("add_service", &[&unit, OPTIONS, &shutdown_unit]).await.map(drop) }
     }
 
     async fn roll_back(&self) -> Result<()> {
