@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs, upgrades, removes and purges Mainstay's packages in a fresh Debian that is booted as a container.
 #
-#   tests/package/run.sh [package|adoption|trouble|archive|engines|ssh|hosts]...    all of them by default
+#   tests/package/run.sh [package|adoption|trouble|archive|engines|ssh|hosts|reboots]...    all of them by default
 #
 #   MAINSTAY_BINARY    the program to pack [default: target/release/mainstay]
 #   DEBIAN_SUITE       [default: bookworm]
@@ -178,6 +178,7 @@ test_package() {
   [ "$(service)" != "$mainstay" ] || fail "the upgrade did not restart Mainstay"
   while_writing "systemctl stop" in_ systemctl stop mainstay
   in_ systemctl start mainstay
+  while_writing "stopping the unit for shutdowns" in_ systemctl stop mainstay-shutdown
 
   while_writing "removal" packages remove -y mainstay
   is "removal stopped no database" "$(engine)" "$before"
@@ -190,6 +191,7 @@ test_package() {
   boot
   for _ in $(seq 60); do [ "$(sql 'SELECT count(*) FROM orders')" = 1000 ] && break; sleep 1; done
   is "databases start with the machine" "$(sql 'SELECT count(*) FROM orders')" 1000
+  says "and were stopped before it" "1 database and all endpoints stopped" in_ journalctl -u mainstay-shutdown
 
   says "a purge without an answer leaves the data" "stay in /var/lib/mainstay" packages purge -y mainstay
   is "and the database" "$(sql 'SELECT count(*) FROM orders')" 1000
@@ -269,6 +271,7 @@ test_archive() {
   is "the program is gone" "$(in_ sh -c 'command -v mainstay || true')" ""
   says "another prefix" "Installed /opt/mainstay/bin/mainstay" in_ /opt/download/install.sh --prefix /opt/mainstay
   is "runs from there" "$(in_ readlink "/proc/$(service)/exe")" /opt/mainstay/bin/mainstay
+  says "also at a shutdown" "/opt/mainstay/bin/mainstay down" in_ systemctl show -P ExecStop mainstay-shutdown
 
   in_ sh -c 'echo >>/opt/download/mainstay'
   in_ /opt/download/install.sh >"$work/damaged" 2>&1 && fail "a damaged file was installed"
@@ -389,6 +392,8 @@ test_ssh() {
   is "to the first host's program" "$(in_ sh -c "sha256sum </proc/$(service)/exe")" "$(on db1 sh -c 'sha256sum </usr/bin/mainstay')"
   [ "$(service)" != "$before" ] || fail "the upgrade did not restart Mainstay"
   is "and the rows are there" "$(sql 'SELECT count(*) FROM orders')" 1001
+  is "db3 is ready for a shutdown" "$(in_ systemctl is-active mainstay-shutdown)" active
+  says "with its own program" "/usr/local/bin/mainstay down" in_ systemctl show -P ExecStop mainstay-shutdown
   end_hosts
 }
 
@@ -419,6 +424,9 @@ test_hosts() {
   end_hosts
 }
 
+# shellcheck source=tests/package/reboots.sh
+. tests/package/reboots.sh
+
 make_system
 version=$("${MAINSTAY_BINARY:-target/release/mainstay}" --version | cut -d ' ' -f 2)
 for build in 1 2; do
@@ -427,7 +435,7 @@ for build in 1 2; do
 done
 mv "$work/dist/mainstay-$version.2"-*.tar.gz "$work/mainstay.tar.gz"
 rm -r "$work/dist"
-[ $# -gt 0 ] || set -- package adoption trouble archive engines ssh hosts
+[ $# -gt 0 ] || set -- package adoption trouble archive engines ssh hosts reboots
 for name; do "test_$name"; done
 echo
 echo "package test passed: $*"

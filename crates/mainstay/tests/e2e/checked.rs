@@ -68,6 +68,11 @@ impl Checked {
 
     /// The client on `b` uses that port in place of the endpoint's.
     pub fn with_port_on_b(fleet: &Fleet, cluster: &'static str, is_direct: bool, on_b: Option<u16>) -> Checked {
+        Checked::on_hosts(fleet, cluster, is_direct, on_b, &[0, 1, 2])
+    }
+
+    /// Clients use only the endpoints of these of the hosts `a`, `b` and `c`.
+    pub fn on_hosts(fleet: &Fleet, cluster: &'static str, is_direct: bool, on_b: Option<u16>, hosts: &[usize]) -> Checked {
         let (c, namespaces) = (fleet.m.credentials(cluster), fleet.namespaces());
         let (engine, promise) = match cluster {
             "postgres" => (Engine::Postgres, Promise::Sync),
@@ -77,7 +82,7 @@ impl Checked {
         let place =
             |host: usize, address: String| Place { address: address.parse().unwrap(), namespace: Some(namespaces[host].clone().into()) };
         let port = |host| on_b.filter(|_| host == 1).map_or(c.port.to_string(), |port| port.to_string());
-        let endpoints: Vec<_> = (0..3).map(|host| place(host, format!("10.77.0.{}:{}", host + 1, port(host)))).collect();
+        let endpoints: Vec<_> = hosts.iter().map(|&host| place(host, format!("10.77.0.{}:{}", host + 1, port(host)))).collect();
         let own = |n: &Value| {
             let host = ["a", "b", "c"].iter().position(|host| n["host"] == *host).unwrap();
             place(host, format!("{}:{}", n["address"].as_str().unwrap(), n["port"]))

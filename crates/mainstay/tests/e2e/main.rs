@@ -66,6 +66,7 @@ mod sessions;
 mod shard_faults;
 mod sharded;
 mod shards;
+mod shutdowns;
 mod snapshots;
 mod soak;
 mod ssh_hosts;
