@@ -60,11 +60,10 @@ put() {
 if $uninstall; then
     if $systemd && [ -f "$unit" ]; then
         systemctl disable --now --quiet mainstay.service
-        rm -f "$unit" /etc/mainstay/installation.json
-        rmdir /etc/mainstay 2>/dev/null || true
         # This stops no database: the unit acts only when the machine shuts down.
         [ ! -f "$shutdown_unit" ] || systemctl stop mainstay-shutdown.service
-        rm -f "$unit" "$shutdown_unit"
+        rm -f "$unit" "$shutdown_unit" /etc/mainstay/installation.json
+        rmdir /etc/mainstay 2>/dev/null || true
         systemctl daemon-reload
         echo "Removed the service."
     fi

@@ -2,8 +2,7 @@
 //! reached through it, as one on another host would be.
 
 use super::{
-    acme, data_dir, data_disk, finish, gateway, listeners, network, orphans,
-    acme, data_dir, finish, gateway, hand_over, network, orphans,
+    acme, data_dir, data_disk, finish, gateway, hand_over, listeners, network, orphans,
     seat::{BothKeys, Seat},
     tls,
 };

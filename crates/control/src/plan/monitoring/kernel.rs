@@ -72,7 +72,7 @@ fn problem(kind: AlertKind, cluster: &Cluster, node: &NodeHealth, report: &Kerne
 pub fn last_kill(cluster: &Cluster, node: &NodeHealth) -> Option<Crash> {
     let kill = node.seen.kernel.as_ref()?.memory_kills.last()?;
     let detail = format!("had a process killed by the kernel because {}; {}", kill.cause(), advice(cluster, kill));
-    Some(Crash { at: kill.at, detail })
+    Some(Crash { at: kill.at, detail, is_noticed_late: false })
 }
 
 fn advice(cluster: &Cluster, kill: &MemoryKill) -> String {
