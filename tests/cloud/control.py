@@ -66,9 +66,11 @@ class Control:
         password: str | None = None,
         nat: bool = False,
         architecture: str | None = None,
+        distribution: str = "debian",
     ) -> Json:
         keys = [authorized_key] if authorized_key else []
         setup = Setup(user, "ALL=(ALL) NOPASSWD:ALL" if sudo else None, keys, password=password, architecture=architecture, nat=nat)
+        setup.distribution = distribution
         address = next(self.world.hosts.addresses)
         host = self.world.hosts.boot(f"host-{address.rpartition('.')[2]}", address, setup, Filter())
         return {"address": address, "fingerprint": host.fingerprint(), "pid": host.namespaces[0].pid}

@@ -208,7 +208,7 @@ class Ec2(Api):
             machine = self.read(Machine("", account, "", region, plan, image, {}), root)
             self.runs[account, region, token], self.client_tokens[machine.id] = (parameters, root), token
             self.read_groups(account, region)
-            self.world.create(machine, user_data.decode(errors="replace"), self.filter_of(machine))
+            self.world.create(machine, user_data.decode(errors="replace"), self.filter_of(machine), "ubuntu-24.04")
         self.show(root.findall("instancesSet/item")[0])
         return root
 

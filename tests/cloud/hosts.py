@@ -26,6 +26,22 @@ UID = 2000
 
 
 @dataclass
+class Distribution:
+    groups: list[str]
+    ssh_unit: str
+    # The version of etcd-server in apt. None: there is no apt.
+    etcd_package: str | None
+
+
+DISTRIBUTIONS = {
+    "debian": Distribution(["users"], "ssh.service", "3.4.23-4+b4"),
+    "ubuntu-24.04": Distribution(["users", "admin"], "ssh.service", "3.4.30-1build1"),
+    "ubuntu-22.04": Distribution(["users", "admin"], "ssh.service", "3.3.25+dfsg-7ubuntu0.22.04.1"),
+    "rocky": Distribution(["users"], "sshd.service", None),
+}
+
+
+@dataclass
 class Setup:
     user: str
     sudo: str | None
@@ -35,21 +51,26 @@ class Setup:
     host_key: tuple[str, str] | None = None
     architecture: str | None = None
     nat: bool = False
+    distribution: str = "debian"
 
 
-def cloud_init(user_data: str) -> Setup:
+def cloud_init(user_data: str, distribution: str) -> Setup:
     head, _, rest = user_data.partition("\n")
     if head != "#cloud-config":
         raise ValueError("it does not begin with #cloud-config")
     config = json.loads(rest)
     [user] = config["users"]
     unknown = set(config) - {"users", "ssh_keys", "ssh_pwauth", "ssh_deletekeys"}
-    if unknown := unknown | set(user) - {"name", "shell", "sudo", "lock_passwd", "ssh_authorized_keys"}:
+    if unknown := unknown | set(user) - {"name", "shell", "sudo", "lock_passwd", "primary_group", "ssh_authorized_keys"}:
         raise ValueError(f"unknown keys {sorted(unknown)}")
     sudo = user.get("sudo")
     host_key = config["ssh_keys"]["ed25519_private"], config["ssh_keys"]["ed25519_public"]
     sudo = sudo[0] if isinstance(sudo, list) else sudo
-    return Setup(user["name"], sudo, user["ssh_authorized_keys"], user.get("shell", "/bin/sh"), host_key=host_key)
+    if user["name"] in DISTRIBUTIONS[distribution].groups and "primary_group" not in user:
+        # useradd cannot create a group with the user's name, and creates no user. The machine boots all the same.
+        return Setup("root", None, [], host_key=host_key, distribution=distribution)
+    shell = user.get("shell", "/bin/sh")
+    return Setup(user["name"], sudo, user["ssh_authorized_keys"], shell, host_key=host_key, distribution=distribution)
 
 
 @dataclass
@@ -113,6 +134,11 @@ class Host:
             (self.root / path).parent.mkdir(parents=True, exist_ok=True)
             os.mknod(self.root / path, stat.S_IFCHR)
 
+    def add_distribution(self, distribution: Distribution) -> None:
+        self.write("local/lib/mock/ssh_unit", distribution.ssh_unit)
+        policy = f"printf 'etcd-server:\\n  Installed: (none)\\n  Candidate: {distribution.etcd_package}\\n'"
+        self.write("local/bin/apt-cache", f"#!/bin/sh\n{policy if distribution.etcd_package else 'exit 127'}\n", 0o755)
+
     def fingerprint(self) -> str:
         return run("ssh-keygen", "-lf", self.root / "etc/ssh/ssh_host_ed25519_key.pub").split()[1]
 
@@ -143,6 +169,7 @@ class Hosts:
         host.add_user(setup)
         host.add_sshd(setup)
         host.add_system(name, setup.architecture)
+        host.add_distribution(DISTRIBUTIONS[setup.distribution])
         host.namespaces.append(own := Namespace())
         host.set_filter(filter)
         if setup.nat:

@@ -37,6 +37,8 @@ class Faults:
     sold_out: bool = False
     never_boots: bool = False
     wrong_host_key: bool = False
+    # In place of the one that the provider's image has.
+    distribution: str | None = None
 
     def is_limited(self) -> bool:
         self.rate_limit -= 1
@@ -99,12 +101,12 @@ class World:
         machine.is_bystander, machine.reserved_address = True, f"198.51.100.{len(self.machines) + 1}"
         return self.machines.setdefault(machine.id, machine)
 
-    def create(self, machine: Machine, user_data: str, filter: Filter) -> None:
+    def create(self, machine: Machine, user_data: str, filter: Filter, distribution: str = "debian") -> None:
         self.machines[machine.id] = machine
         machine.reserved_address, machine.late = next(self.hosts.addresses), self.faults.list_late
         if self.boots and not self.faults.never_boots:
             try:
-                setup = cloud_init(user_data)
+                setup = cloud_init(user_data, self.faults.distribution or distribution)
                 setup.host_key = None if self.faults.wrong_host_key else setup.host_key
                 self.hosts.boot(machine.name or machine.id, machine.reserved_address, setup, filter)
             except (ValueError, KeyError, TypeError, RuntimeError) as error:
