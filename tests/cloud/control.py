@@ -36,7 +36,9 @@ class Control:
         return json_reply(404, {"error": "no such call"})
 
     def state(self) -> Json:
-        world, shown = self.world, ("id", "name", "address", "labels", "state", "gone", "is_bystander")
+        world = self.world
+        shown: tuple[str, ...] = ("id", "name", "address", "labels", "state", "gone", "is_bystander")
+        shown += ("root_keys", "placement")
         rules = [{"ports": rule.ports or rule.protocol, "sources": rule.networks} for rule in self.api.inbound_rules()]
         return {
             "machines": [{name: getattr(machine, name) for name in shown} for machine in world.machines.values()],
@@ -45,6 +47,8 @@ class Control:
             "violations": world.violations,
             "validated": world.validated,
             "firewall": [rule for at, rule in enumerate(rules) if rule not in rules[:at]],
+            "ssh_keys": [key["name"] for key in world.ssh_keys[OWN].values()],
+            "placement_groups": [group["name"] for group in world.placement_groups[OWN].values()],
             "requests": world.requests,
         }
 

@@ -5,7 +5,7 @@ import time
 
 from hetzner_offers import ARM_PLAN, IMAGES, LOCATIONS, PLAN, PRICING, REGION, SERVER_TYPES, SOLD_OUT_PLAN
 from network import Filter, Rule
-from rest import Call, Rest, Route, are_ports, is_network
+from rest import Call, Rest, Route, are_ports, is_network, key_fingerprint
 from web import Json
 from world import CREATED, OTHER, OWN, PAGE, STARTING_SECONDS, Machine, Refusal, World
 
@@ -20,9 +20,12 @@ TARGET = {"type!": {"server", "label_selector"}, "server": {"id!": int}, "label_
 FIREWALL = {"name!": str, "labels": dict, "rules": [RULE], "apply_to": [TARGET]}
 SERVER = {
     **{"name!": str, "server_type!": str, "image!": str, "location": str, "user_data": str, "labels": dict},
-    **{"start_after_create": bool, "automount": bool, "ssh_keys": [str], "volumes": [int], "networks": [int]},
+    **{"start_after_create": bool, "automount": bool, "ssh_keys": [str], "volumes": [int], "networks": [int], "placement_group": int},
     **{"firewalls": [{"firewall!": int}], "public_net": {"enable_ipv4": bool, "enable_ipv6": bool, "ipv4": None, "ipv6": None}},
 }
+SSH_KEY = {"name!": str, "public_key!": str, "labels": dict}
+PLACEMENT_GROUP = {"name!": str, "type!": {"spread"}, "labels": dict}
+GROUP_SIZE = 10
 
 
 def named(items: list[Json], name: str) -> list[Json]:
@@ -62,6 +65,12 @@ class Hetzner(Rest):
             Route("GET /firewalls/{id}", lambda call: {"firewall": self.one(self.shown_firewalls(call), call)}),
             Route("POST /firewalls", self.create_firewall, body=FIREWALL, status=201, name="firewall"),
             Route("POST /firewalls/{id}/actions/set_rules", self.set_rules, body={"rules!": [RULE]}, status=201, name="firewall"),
+            Route("GET /ssh_keys", lambda call: self.listed(call, list(world.ssh_keys[call.account].values())), LABELLED),
+            Route("POST /ssh_keys", self.create_key, body=SSH_KEY, status=201),
+            Route("DELETE /ssh_keys/{id}", lambda call: self.delete(world.ssh_keys, call), status=204),
+            Route("GET /placement_groups", lambda call: self.listed(call, self.groups(call.account)), f"{LABELLED} type"),
+            Route("POST /placement_groups", self.create_group, body=PLACEMENT_GROUP, status=201),
+            Route("DELETE /placement_groups/{id}", self.delete_group, status=204),
             Route("GET /volumes", lambda call: self.listed(call, self.volumes[call.account]), f"{LABELLED} status"),
             Route("GET /primary_ips", self.primary_ips, f"{LABELLED} ip"),
             Route("GET /floating_ips", lambda call: self.listed(call, []), LABELLED),
@@ -129,6 +138,9 @@ class Hetzner(Rest):
     def action(self, account: str, id: str) -> Json:
         end, action = self.found(self.actions.get((account, id)))
         done = time.monotonic() >= end
+        if done and action["command"] == self.world.faults.failing_action:
+            error = {"code": "action_failed", "message": "Action failed"}
+            return action | {"status": "error", "progress": 100, "finished": CREATED, "error": error}
         return action | {"status": "success" if done else "running", "progress": 100 * done, "finished": CREATED if done else None}
 
     def server(self, machine: Machine) -> Json:
@@ -159,13 +171,17 @@ class Hetzner(Rest):
         images = [image for image in named(IMAGES, body["image"]) if plans and image["architecture"] == plans[0]["architecture"]]
         offers = [offer for plan in plans for offer in plan["locations"] if region in (offer["name"], str(offer["id"]))]
         firewalls = [str(each["firewall"]) for each in body.get("firewalls", [])]
+        keys = [key for name in body.get("ssh_keys", []) for key in named(list(self.world.ssh_keys[call.account].values()), name)]
+        groups = [group for group in self.groups(call.account) if group["id"] == body.get("placement_group")]
         known = {
+            "ssh_keys": len(keys) == len(body.get("ssh_keys", [])),
+            "placement_group": groups or "placement_group" not in body,
             "server_type": plans,
             "image": images,
             "location": offers,
             "firewalls": set(firewalls) <= set(self.firewalls[call.account]),
         }
-        for field, is_known in (known | {name: not body.get(name) for name in ("ssh_keys", "volumes", "networks")}).items():
+        for field, is_known in (known | {name: not body.get(name) for name in ("volumes", "networks")}).items():
             if not is_known:
                 raise self.invalid(field, "not found", violation=False)
         if any(machine.name == body["name"] for machine in self.world.present(call.account)):
@@ -174,11 +190,60 @@ class Hetzner(Rest):
             raise Refusal(403, "resource_limit_exceeded", "server limit reached", details={"limits": [{"name": "server_limit"}]})
         if self.world.faults.sold_out or not offers[0]["available"]:
             raise Refusal(412, "resource_unavailable", "error during placement")
+        if groups and len(groups[0]["servers"]) >= GROUP_SIZE:
+            raise Refusal(422, "placement_group_member_limit_reached", f"placement group contains already {GROUP_SIZE} servers")
         id = str(next(self.ids))
         machine = Machine(id, call.account, body["name"], offers[0]["name"], plans[0]["name"], str(images[0]["id"]), labels, firewalls)
+        machine.root_keys, machine.placement = [key["public_key"] for key in keys], groups[0]["name"] if groups else None
         self.world.create(machine, body.get("user_data", ""), self.filter_of(machine))
         first, then = (self.start_action(call.account, each, "server", id, STARTING_SECONDS) for each in ("create_server", "start_server"))
-        return {"server": self.server(machine), "action": first, "next_actions": [then], "root_password": "mock-root-password"}
+        password = None if keys else "mock-root-password"
+        reply = {"server": self.server(machine), "action": first, "next_actions": [then], "root_password": password}
+        self.fail_to_start(machine)
+        return reply
+
+    def fail_to_start(self, machine: Machine) -> None:
+        """A server that could not be created disappears. One that could not be started stays, and is paid for."""
+        if self.world.faults.failing_action == "create_server":
+            self.world.destroy(machine)
+        elif self.world.faults.failing_action == "start_server":
+            machine.is_off = True
+            if host := self.world.hosts.booted.get(machine.reserved_address):
+                host.power_off()
+
+    def add(self, items: dict[str, Json], call: Call, is_full: bool, fields: Json) -> Json:
+        if any(each["name"] == call.body["name"] for each in items.values()):
+            raise Refusal(409, "uniqueness_error", "name is already used", details={"fields": [{"name": "name"}]})
+        if is_full:
+            raise Refusal(403, "resource_limit_exceeded", "project limit reached", details={"limits": [{"name": "project_limit"}]})
+        id = next(self.ids)
+        return items.setdefault(str(id), {"id": id, "name": call.body["name"], "labels": self.labels(call), "created": CREATED} | fields)
+
+    def delete(self, items: dict[str, dict[str, Json]], call: Call) -> None:
+        self.found(items[call.account].pop(call.id, None))
+
+    def create_key(self, call: Call) -> Json:
+        keys, line = self.world.ssh_keys[call.account], call.body["public_key"]
+        if not (fingerprint := key_fingerprint(line)):
+            raise self.invalid("public_key", "is not a public key")
+        if any(key["fingerprint"] == fingerprint for key in keys.values()):
+            raise Refusal(409, "uniqueness_error", "SSH key is already used", details={"fields": [{"name": "public_key"}]})
+        return {"ssh_key": self.add(keys, call, self.world.faults.key_quota, {"public_key": line, "fingerprint": fingerprint})}
+
+    def groups(self, account: str) -> list[Json]:
+        def servers(group: Json) -> list[int]:
+            return [int(machine.id) for machine in self.world.present(account) if machine.placement == group["name"]]
+
+        return [group | {"servers": servers(group)} for group in self.world.placement_groups[account].values()]
+
+    def create_group(self, call: Call) -> Json:
+        groups = self.world.placement_groups[call.account]
+        return {"placement_group": self.add(groups, call, self.world.faults.group_quota, {"type": "spread", "servers": []})}
+
+    def delete_group(self, call: Call) -> None:
+        if self.one(self.groups(call.account), call)["servers"]:
+            raise Refusal(422, "resource_in_use", "A placement group with servers must never be deleted.", violation=True)
+        self.delete(self.world.placement_groups, call)
 
     def destroy(self, call: Call) -> Json:
         self.world.destroy(self.machine(call.account, call.id))

@@ -1,5 +1,7 @@
 """What the two JSON APIs share: routes, tokens, faults, validation and paging."""
 
+import base64
+import hashlib
 import json
 import re
 import time
@@ -67,6 +69,11 @@ def is_network(text: str) -> bool:
         return bool(ip_network(text))
     except ValueError:
         return False
+
+
+def key_fingerprint(line: str) -> str | None:
+    found = re.fullmatch(r"ssh-\S+ (AAAA(?:[A-Za-z0-9+/=]{4})+)( .*)?", line)
+    return hashlib.md5(base64.b64decode(found[1])).digest().hex(":") if found else None
 
 
 class Rest(Api):

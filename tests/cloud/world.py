@@ -39,6 +39,10 @@ class Faults:
     wrong_host_key: bool = False
     # In place of the one that the provider's image has.
     distribution: str | None = None
+    key_quota: bool = False
+    # Hetzner: no more placement groups; the command of an action that fails after the order was accepted.
+    group_quota: bool = False
+    failing_action: str | None = None
 
     def is_limited(self) -> bool:
         self.rate_limit -= 1
@@ -61,6 +65,10 @@ class Machine:
     labels: dict[str, str]
     firewalls: list[str] = field(default_factory=list)
     is_bystander: bool = False
+    # The keys of root. Without one, Hetzner and DigitalOcean mail a password that has expired, and packages fail in chfn.
+    root_keys: list[str] = field(default_factory=list)
+    # Its spread group or zone. Machines without one may all be on one physical server.
+    placement: str | None = None
     reserved_address: str = ""
     born: float = 0
     late: float = 0
@@ -90,6 +98,9 @@ class World:
         self.violations: list[str] = []
         self.requests: list[str] = []
         self.validated = 0
+        # By account and ID.
+        self.ssh_keys: dict[str, dict[str, Json]] = {OWN: {}, OTHER: {}}
+        self.placement_groups: dict[str, dict[str, Json]] = {OWN: {}, OTHER: {}}
 
     def present(self, account: str) -> list[Machine]:
         return [machine for machine in self.machines.values() if machine.account == account and not machine.gone]
