@@ -5,7 +5,7 @@ from uuid import uuid4
 
 from digitalocean_offers import APPLICATIONS, DISTRIBUTIONS, PLAN, REGION, REGIONS, SIZES, SOLD_OUT_PLAN
 from network import Filter, Rule
-from rest import Call, Rest, Route, are_ports, is_network
+from rest import Call, Rest, Route, are_ports, is_network, key_fingerprint
 from web import Json, Reply, Request
 from world import CREATED, OTHER, OWN, Machine, Refusal, World
 
@@ -47,6 +47,9 @@ class DigitalOcean(Rest):
         self.tags: dict[str, set[str]] = {OWN: set(), OTHER: set()}
         routes = [
             Route("GET /v2/account", self.account),
+            Route("GET /v2/account/keys", self.list_keys, PAGED),
+            Route("POST /v2/account/keys", self.create_key, body={"name!": str, "public_key!": str}, status=201),
+            Route("DELETE /v2/account/keys/{ssh_key_identifier}", self.delete_key, status=204),
             Route("GET /v2/regions", lambda call: self.listed(call, list(REGIONS.values())), PAGED),
             Route("GET /v2/sizes", lambda call: self.listed(call, list(SIZES.values())), PAGED),
             Route("GET /v2/images", self.images, f"{PAGED} type private tag_name"),
@@ -84,15 +87,36 @@ class DigitalOcean(Rest):
     def invalid(self, field: str, message: str, violation: bool = True) -> Refusal:
         return Refusal(422, "unprocessable_entity", message, violation)
 
-    def listed(self, call: Call, items: list[Json]) -> Json:
+    def listed(self, call: Call, items: list[Json], key: str = "") -> Json:
         shown, page, last = call.page(items)
         pages = ({"first": 1, "prev": page - 1} if page > 1 else {}) | ({"next": page + 1, "last": last} if page < last else {})
         links = {"pages": {name: call.link(number) for name, number in pages.items()}} if pages else {}
-        return {call.request.path.rpartition("/")[2]: shown, "links": links, "meta": {"total": len(items)}}
+        return {key or call.request.path.rpartition("/")[2]: shown, "links": links, "meta": {"total": len(items)}}
 
     def account(self, call: Call) -> Json:
         account = {"uuid": call.account, "email": "owner@example.com", "email_verified": True, "status": "active", "status_message": ""}
         return {"account": account | {"droplet_limit": 25, "floating_ip_limit": 3}}
+
+    def keys(self, call: Call) -> dict[str, Json]:
+        if self.world.faults.no_key_scopes:
+            raise Refusal(*self.read_only)
+        return self.world.ssh_keys[call.account]
+
+    def list_keys(self, call: Call) -> Json:
+        return self.listed(call, list(self.keys(call).values()), "ssh_keys")
+
+    def create_key(self, call: Call) -> Json:
+        keys, fingerprint, id = self.keys(call), key_fingerprint(call.body["public_key"]), next(self.ids)
+        if not fingerprint:
+            raise self.invalid("public_key", "Key invalid type, we support 'ssh-rsa' and 'ssh-ed25519'")
+        if any(key["fingerprint"] == fingerprint for key in keys.values()):
+            raise self.invalid("public_key", "SSH Key is already in use on your account", violation=False)
+        if self.world.faults.key_quota:
+            raise self.invalid("", "You have reached the limit of SSH keys", violation=False)
+        return {"ssh_key": keys.setdefault(str(id), call.body | {"id": id, "fingerprint": fingerprint})}
+
+    def delete_key(self, call: Call) -> None:
+        self.found(self.keys(call).pop(call.id, None))
 
     def images(self, call: Call) -> Json:
         images = {"distribution": DISTRIBUTIONS, "application": APPLICATIONS}.get(call.get("type") or "", DISTRIBUTIONS + APPLICATIONS)
@@ -126,8 +150,9 @@ class DigitalOcean(Rest):
             raise self.invalid("user_data", "User data may not exceed 64 KiB.")
         if body.get("public_networking") is False:
             raise self.invalid("public_networking", "The mock has only droplets with a public address.")
-        known = {"region": region in REGIONS, "size": body["size"] in SIZES, "image": image_named(body["image"])}
-        for field, is_known in (known | {name: not body.get(name) for name in ("ssh_keys", "volumes", "vpc_uuid")}).items():
+        keys = [self.keys(call).get(str(id), {}).get("public_key", "") for id in body.get("ssh_keys", [])]
+        known = {"region": region in REGIONS, "size": body["size"] in SIZES, "image": image_named(body["image"]), "ssh_keys": all(keys)}
+        for field, is_known in (known | {name: not body.get(name) for name in ("volumes", "vpc_uuid")}).items():
             if not is_known:
                 raise self.invalid(field, f"You specified an invalid {field} for Droplet creation.", violation=False)
         if self.world.faults.quota:
@@ -136,14 +161,18 @@ class DigitalOcean(Rest):
             raise self.invalid("size", "Size is not available in this region.", violation=False)
         self.add_tags(call.account, tags)
         labels = {tag.partition(":")[0]: tag.partition(":")[2] for tag in tags}
-        machine = Machine(str(next(self.ids)), call.account, body["name"], region, body["size"], str(body["image"]), labels)
+        machine = Machine(str(next(self.ids)), call.account, body["name"], region, body["size"], str(body["image"]), labels, root_keys=keys)
         self.world.create(machine, body.get("user_data", ""), self.filter_of(machine))
         action = next(self.ids)
         link = {"id": action, "rel": "create", "href": f"http://{call.request.headers['Host']}/v2/actions/{action}"}
         return {"droplet": self.droplet(machine), "links": {"actions": [link]}}
 
     def destroy(self, call: Call) -> None:
-        self.world.destroy(self.machine(call.account, call.id))
+        machine = self.machine(call.account, call.id)
+        self.world.faults.pending_events -= 1
+        if machine.state == "starting" or self.world.faults.pending_events >= 0:
+            raise self.invalid("", "Droplet already has a pending event.", violation=False)
+        self.world.destroy(machine)
 
     def destroy_by_tag(self, _: Call) -> None:
         raise Refusal(403, "forbidden", "Droplets must never be deleted by tag.", violation=True)

@@ -43,6 +43,9 @@ class Faults:
     # Hetzner: no more placement groups; the command of an action that fails after the order was accepted.
     group_quota: bool = False
     failing_action: str | None = None
+    # DigitalOcean: the token has no scope ssh_key; so many deletions meet a pending event.
+    no_key_scopes: bool = False
+    pending_events: int = 0
 
     def is_limited(self) -> bool:
         self.rate_limit -= 1
