@@ -38,7 +38,7 @@ class Control:
     def state(self) -> Json:
         world = self.world
         shown: tuple[str, ...] = ("id", "name", "address", "labels", "state", "gone", "is_bystander")
-        shown += ("root_keys", "placement")
+        shown += ("root_keys", "placement", "is_encrypted", "cpu_credits")
         rules = [{"ports": rule.ports or rule.protocol, "sources": rule.networks} for rule in self.api.inbound_rules()]
         return {
             "machines": [{name: getattr(machine, name) for name in shown} for machine in world.machines.values()],

@@ -18,6 +18,7 @@ REGIONS = [REGION, "eu-west-1", "us-east-1"]
 PLANS = ["t3.small", PLAN, "m7i.large", SOLD_OUT_PLAN, ARM_PLAN]
 CALLS = {"RunInstances": "create", "TerminateInstances": "destroy", "CreateSecurityGroup": "firewall"}
 CALLS |= {f"{verb}SecurityGroup{side}": "firewall" for verb in ("Authorize", "Revoke") for side in ("Ingress", "Egress")}
+NEEDS_GROUP = {"RunInstances", "AuthorizeSecurityGroupIngress"}
 PAGED = {"DescribeInstances": "reservationSet", "DescribeVolumes": "volumeSet", "DescribeSecurityGroups": "securityGroupInfo"}
 STATES = {"starting": ("0", "pending"), "running": ("16", "running"), "off": ("80", "stopped"), "gone": ("48", "terminated")}
 # moto does not know the values of these.
@@ -107,6 +108,10 @@ class Ec2(Api):
             return self.describe(account, region, parameters, tree)
         if secret == READ_ONLY_TOKEN:
             raise Refusal(403, "UnauthorizedOperation", "You are not authorized to perform this operation.")
+        if action in NEEDS_GROUP and take(self.world.faults.unknown_group, CALLS[action]):
+            raise Refusal(400, "InvalidGroup.NotFound", "The security group does not exist")
+        if action == "AuthorizeSecurityGroupIngress":
+            self.count_rules(account, region, parameters)
         if action == "RunInstances":
             return self.run(account, region, parameters)
         root = self.moto.ask(account, region, parameters)
@@ -119,6 +124,15 @@ class Ec2(Api):
         if "SecurityGroup" in action:
             self.read_groups(account, region)
         return root
+
+    def count_rules(self, account: str, region: str, parameters: Parameters) -> None:
+        """Each source of a port range is a rule."""
+        groups = [group for group in self.groups.get((account, region), []) if group.findtext("groupId") == parameters.get("GroupId")]
+        sources = [source for group in groups for rule in rules_in(group, "ipPermissions") for source in rule.networks]
+        sources += [text for name, text in parameters.items() if name.endswith(("CidrIp", "CidrIpv6"))]
+        ipv6 = sum(":" in source for source in sources)
+        if max(ipv6, len(sources) - ipv6) > self.world.faults.rule_quota:
+            raise Refusal(400, "RulesPerSecurityGroupLimitExceeded", "The maximum number of rules per security group has been reached.")
 
     def describe(self, account: str, region: str, parameters: Parameters, tree: Json) -> Element:
         action, start = parameters["Action"], parameters.get("NextToken", "page=0").removeprefix("page=")
@@ -204,13 +218,25 @@ class Ec2(Api):
                 raise Refusal(400, "IdempotentParameterMismatch", "Arguments on this idempotent request are inconsistent.")
         else:
             self.refuse_run(plan, image)
+            credits = parameters.get("CreditSpecification.CpuCredits")
+            if credits and not plan.startswith("t"):
+                raise Refusal(400, "InstanceCreditSpecification.NotSupported", f"{plan} has no CPU credits.", violation=True)
             root = self.moto.ask(account, region, parameters)
             machine = self.read(Machine("", account, "", region, plan, image, {}), root)
+            machine.placement = self.zone(account, region, parameters)
+            machine.is_encrypted = parameters.get("BlockDeviceMapping.1.Ebs.Encrypted") == "true"
+            machine.cpu_credits = credits or ("unlimited" if plan.startswith("t") else None)
             self.runs[account, region, token], self.client_tokens[machine.id] = (parameters, root), token
             self.read_groups(account, region)
             self.world.create(machine, user_data.decode(errors="replace"), self.filter_of(machine), "ubuntu-24.04")
         self.show(root.findall("instancesSet/item")[0])
         return root
+
+    def zone(self, account: str, region: str, parameters: Parameters) -> str:
+        """Left to itself, EC2 may choose the same one each time."""
+        if subnet := parameters.get("NetworkInterface.1.SubnetId"):
+            return self.moto.ask(account, region, {"Action": "DescribeSubnets", "SubnetId.1": subnet}).findtext(".//availabilityZone", "")
+        return parameters.get("Placement.AvailabilityZone", f"{region}a")
 
     def refuse_run(self, plan: str, image: str) -> None:
         if plan not in PLANS:

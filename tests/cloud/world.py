@@ -46,6 +46,9 @@ class Faults:
     # DigitalOcean: the token has no scope ssh_key; so many deletions meet a pending event.
     no_key_scopes: bool = False
     pending_events: int = 0
+    # EC2: so many calls of each name do not know the security group yet; the quota of inbound rules for each IP version.
+    unknown_group: dict[str, int] = field(default_factory=dict)
+    rule_quota: int = 60
 
     def is_limited(self) -> bool:
         self.rate_limit -= 1
@@ -72,6 +75,9 @@ class Machine:
     root_keys: list[str] = field(default_factory=list)
     # Its spread group or zone. Machines without one may all be on one physical server.
     placement: str | None = None
+    # EC2 only.
+    is_encrypted: bool = False
+    cpu_credits: str | None = None
     reserved_address: str = ""
     born: float = 0
     late: float = 0
