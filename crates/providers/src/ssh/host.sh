@@ -43,7 +43,8 @@ replace_host_key() {
     ssh-keygen -y -f $key.new >$key.pub
     sync $key.new
     mv -f $key.new $key
-    systemctl try-reload-or-restart ssh.service
+    # The unit is ssh on Debian and Ubuntu, and sshd on Red Hat's family.
+    systemctl try-reload-or-restart ssh.service || systemctl try-reload-or-restart sshd.service
 }
 
 prepare_upload() {

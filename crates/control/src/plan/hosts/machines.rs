@@ -17,6 +17,8 @@ use std::{
 
 /// Not root, whose password has expired at providers that send one by mail.
 pub const USER: &str = "admin";
+/// Without it, useradd creates a group with the user's name, and fails on Ubuntu, which has one.
+const PRIMARY_GROUP: &str = "users";
 pub const SSH_PORT: u16 = 22;
 /// Of this program, as `uname -m` has it.
 pub const ARCH: &str = if cfg!(target_arch = "aarch64") { "aarch64" } else { "x86_64" };
@@ -58,7 +60,8 @@ pub fn announced(first: IpAddr, reached: IpAddr) -> Option<IpAddr> {
 /// It brings only keys. The host key is replaced after the first connection, because user data stays readable.
 pub fn cloud_config(logins: &[String], host_key: &Secret, public: &PublicKey) -> Secret {
     let user = serde_json::json!({
-        "name": USER, "shell": "/bin/bash", "sudo": "ALL=(ALL) NOPASSWD:ALL", "lock_passwd": true, "ssh_authorized_keys": logins,
+        "name": USER, "primary_group": PRIMARY_GROUP, "shell": "/bin/bash", "sudo": "ALL=(ALL) NOPASSWD:ALL", "lock_passwd": true,
+        "ssh_authorized_keys": logins,
     });
     let keys = serde_json::json!({ "ed25519_private": host_key.reveal(), "ed25519_public": public.line });
     let config = serde_json::json!({ "users": [user], "ssh_keys": keys, "ssh_deletekeys": true, "ssh_pwauth": false });
