@@ -44,6 +44,28 @@ pub struct NewMachine {
     pub firewall: String,
     /// A cloud-config.
     pub user_data: Secret,
+    /// Its group or zone; see [`Spread`].
+    pub placement: Option<String>,
+    /// A public key whose private key nobody has. Some providers give root an expired password unless the order names a key.
+    pub root_key: String,
+}
+
+/// An order that the provider has accepted.
+#[derive(Debug, Clone)]
+pub struct AcceptedOrder {
+    pub remote_id: String,
+    /// The IDs of what the provider does afterwards, for [`Provider::has_started`].
+    pub actions: Vec<String>,
+}
+
+/// How a provider keeps machines on different physical servers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Spread {
+    /// The machines of a group are apart. A group takes so many, and is created with the first one.
+    Groups(usize),
+    /// Machines in different zones are apart.
+    Zones(Vec<String>),
+    Unsupported,
 }
 
 /// A machine as the provider shows it now.
@@ -90,8 +112,26 @@ pub trait Provider: Send + Sync {
     /// Disks and addresses in all regions that have the label of this installation and belong to no machine, such as `volume 17`.
     async fn leftovers(&self) -> Result<Vec<String>>;
 
-    /// Sends at most one request that may create a machine, with labels and firewall, and returns its ID.
-    async fn create(&self, new: &NewMachine) -> Result<String>;
+    async fn spread(&self, region: &str, plan: &str) -> Result<Spread>;
+
+    /// What is known to hinder an order of so many machines, while the firewall has these rules. Each machine needs one more source.
+    /// What may be no obstacle is returned as a warning.
+    async fn check_order(&self, _rules: &[FirewallRule], _machines: usize) -> Result<Vec<String>> {
+        Ok(vec![])
+    }
+
+    /// Sends at most one request that may create a machine, with labels and firewall.
+    async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder>;
+
+    /// Whether the actions of an order have ended well. The error `MachineSilent` says that one has failed.
+    async fn has_started(&self, _actions: &[String]) -> Result<bool> {
+        Ok(true)
+    }
+
+    /// Deletes the groups and SSH keys that `create` has added and that no machine needs any more.
+    async fn clean_up(&self) -> Result<()> {
+        Ok(())
+    }
 
     /// Asks for that. A machine that is gone, or on its way, is a success.
     async fn destroy(&self, region: &str, remote_id: &str) -> Result<()>;

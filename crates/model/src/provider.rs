@@ -112,6 +112,15 @@ pub struct Machine {
     pub remote_id: Option<String>,
     /// Set once the provider has shown it with an address.
     pub address: Option<IpAddr>,
+    /// The spread group or the zone that it was ordered in.
+    #[serde(default)]
+    pub placement: Option<String>,
+    /// The provider's IDs for creating and starting it.
+    #[serde(default)]
+    pub actions: Vec<String>,
+    /// Whether the provider has said that one of these failed.
+    #[serde(default)]
+    pub has_failed_to_start: bool,
     /// Whether it has become a host.
     pub is_set_up: bool,
     pub created_at: Time,

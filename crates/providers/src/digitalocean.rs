@@ -5,10 +5,12 @@ use crate::{
     names::{self, GIB, MIB, SOLD_OUT, X86_64},
 };
 use async_trait::async_trait;
-use mainstay_drivers::provider::{FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine, Provider, ProviderSpec};
+use mainstay_drivers::provider::{
+    AcceptedOrder, FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine, Provider, ProviderSpec, Spread,
+};
 use mainstay_logins::sigv4::encoded;
 use mainstay_model::{
-    Result,
+    Error, ErrorCode, Result,
     provider::{MachinePlan, Price, ProviderRegion},
 };
 use reqwest::Method;
@@ -97,6 +99,20 @@ struct Firewall {
     name: String,
 }
 
+#[derive(Deserialize)]
+struct SshKey {
+    id: u64,
+    name: String,
+}
+
+/// DigitalOcean's refusal does not name the scope that a token lacks.
+fn name_key_scopes(e: Error) -> Error {
+    match e.code {
+        ErrorCode::ProviderCredentials => e.context("the token needs the scopes ssh_key:read, ssh_key:create and ssh_key:delete"),
+        _ => e,
+    }
+}
+
 fn read_refusal(status: u16, body: &[u8]) -> Refusal {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let code = body["id"].as_str().unwrap_or_default();
@@ -181,6 +197,31 @@ impl DigitalOcean {
         json!({ "name": name, "tags": [self.tag], "inbound_rules": inbound, "outbound_rules": outbound })
     }
 
+    /// Those of this installation. Keys have no tags, and their names are not unique.
+    async fn keys(&self) -> Result<Vec<u64>> {
+        let name = names::ssh_key_name(&self.installation);
+        let keys: Vec<SshKey> = self.api.list("/v2/account/keys", "ssh_keys", &[]).await?;
+        Ok(keys.into_iter().filter(|key| key.name == name).map(|key| key.id).collect())
+    }
+
+    /// A key that is registered already stays as it is.
+    async fn ensure_key(&self, public_key: &str) -> Result<u64> {
+        if let Some(id) = self.keys().await?.pop() {
+            return Ok(id);
+        }
+        let body = json!({ "name": names::ssh_key_name(&self.installation), "public_key": public_key });
+        let reply = self.api.write(Method::POST, "/v2/account/keys", Some(&body)).await?;
+        let created = self.api.http.accept(reply)?;
+        Ok(self.api.read::<SshKey>(&created, "ssh_key")?.id)
+    }
+
+    async fn delete_keys(&self) -> Result<()> {
+        for id in self.keys().await? {
+            self.api.delete(&format!("/v2/account/keys/{id}")).await?;
+        }
+        Ok(())
+    }
+
     async fn create_tag(&self) -> Result<()> {
         match self.api.write(Method::POST, "/v2/tags", Some(&json!({ "name": self.tag }))).await? {
             // The API does not describe its reply for a tag that exists. If there is no tag, the firewall is refused.
@@ -241,15 +282,33 @@ impl Provider for DigitalOcean {
         Ok(volumes.iter().map(|volume| format!("volume {}", volume.id)).collect())
     }
 
-    async fn create(&self, new: &NewMachine) -> Result<String> {
+    async fn spread(&self, _: &str, _: &str) -> Result<Spread> {
+        Ok(Spread::Unsupported)
+    }
+
+    async fn check_order(&self, _: &[FirewallRule], _: usize) -> Result<Vec<String>> {
+        self.keys().await.map_err(name_key_scopes)?;
+        Ok(vec![])
+    }
+
+    async fn clean_up(&self) -> Result<()> {
+        let _lock = self.api.http.lock_orders().await;
+        if self.find(None).await?.is_empty() { self.delete_keys().await.map_err(name_key_scopes) } else { Ok(()) }
+    }
+
+    async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder> {
         let image = self.image(&new.region, &new.plan.architecture).await.map_err(not_ordered)?;
         let image = image.parse::<u64>().map_or_else(|_| json!(image), Value::from);
+        let _lock = self.api.http.lock_orders().await;
+        let key = self.ensure_key(&new.root_key).await.map_err(name_key_scopes);
+        let key = key.map_err(|e| not_ordered(e.context("the SSH key for new machines could not be registered")))?;
         let body = json!({
             "name": names::machine_name(&self.installation, new),
             "region": new.region,
             "size": new.plan.name,
             "image": image,
             "tags": [self.tag, format!("{MACHINE_LABEL}:{}", new.id)],
+            "ssh_keys": [key],
             "user_data": new.user_data.reveal(),
         });
         self.api.create_machine("/v2/droplets", "droplet", &new.region, &body).await
@@ -257,7 +316,14 @@ impl Provider for DigitalOcean {
 
     async fn destroy(&self, _: &str, remote_id: &str) -> Result<()> {
         let path = format!("/v2/droplets/{}", names::numeric_id(remote_id)?);
-        self.api.http.accept_unless(Cause::NotFound, self.api.write(Method::DELETE, &path, None).await?).map(drop)
+        let mut reply = self.api.write(Method::DELETE, &path, None).await?;
+        // The droplet has a pending event, such as its creation. The caller asks again.
+        if let Err(refusal) = &mut reply
+            && refusal.status == 422
+        {
+            refusal.cause = Cause::Busy;
+        }
+        self.api.http.accept_unless(Cause::NotFound, reply).map(drop)
     }
 
     async fn set_firewall(&self, _: &str, rules: &[FirewallRule]) -> Result<String> {

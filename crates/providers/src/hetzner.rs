@@ -1,12 +1,16 @@
 //! Hetzner Cloud. One firewall serves all locations.
 
+mod orders;
+
 use crate::{
     http::{Cause, Http, JsonApi, Refusal, not_ordered},
     names::{self, AARCH64, GIB, SOLD_OUT, X86_64},
 };
 use async_trait::async_trait;
 use jiff::Timestamp;
-use mainstay_drivers::provider::{FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine, Provider, ProviderSpec};
+use mainstay_drivers::provider::{
+    AcceptedOrder, FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine, Provider, ProviderSpec, Spread,
+};
 use mainstay_model::{
     Error, ErrorCode, Result,
     provider::{MachinePlan, Price, ProviderRegion},
@@ -155,7 +159,7 @@ fn read_refusal(status: u16, body: &[u8]) -> Refusal {
     let code = body["error"]["code"].as_str().unwrap_or_default();
     let cause = match code {
         "token_readonly" => Some(Cause::Permission),
-        "resource_limit_exceeded" => Some(Cause::Quota),
+        "resource_limit_exceeded" | "placement_group_member_limit_reached" => Some(Cause::Quota),
         "resource_unavailable" | "placement_error" => Some(Cause::SoldOut),
         "not_found" if status == 404 => Some(Cause::NotFound),
         "uniqueness_error" => Some(Cause::Exists),
@@ -319,10 +323,16 @@ impl Provider for Hetzner {
         Ok(all)
     }
 
-    async fn create(&self, new: &NewMachine) -> Result<String> {
+    async fn spread(&self, _: &str, _: &str) -> Result<Spread> {
+        Ok(Spread::Groups(orders::GROUP_SIZE))
+    }
+
+    async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder> {
         let firewall = names::numeric_id(&new.firewall)?;
         let image = self.image(&new.region, &new.plan.architecture).await.map_err(not_ordered)?;
-        let body = json!({
+        let _lock = self.api.http.lock_orders().await;
+        let key = self.ensure_key(&new.root_key).await.map_err(not_ordered)?;
+        let mut body = json!({
             "name": names::machine_name(&self.installation, new),
             "location": new.region,
             "server_type": new.plan.name,
@@ -330,9 +340,23 @@ impl Provider for Hetzner {
             "labels": { INSTALLATION_LABEL: self.installation, MACHINE_LABEL: new.id.as_str() },
             "firewalls": [{ "firewall": firewall }],
             "public_net": { "enable_ipv4": true, "enable_ipv6": false },
+            "ssh_keys": [key],
             "user_data": new.user_data.reveal(),
         });
+        if let Some(group) = &new.placement {
+            body["placement_group"] = json!(self.ensure_group(group).await.map_err(not_ordered)?);
+        }
         self.api.create_machine("/servers", "server", &new.region, &body).await
+    }
+
+    async fn has_started(&self, actions: &[String]) -> Result<bool> {
+        self.have_succeeded(actions).await
+    }
+
+    async fn clean_up(&self) -> Result<()> {
+        let _lock = self.api.http.lock_orders().await;
+        self.delete_empty_groups().await?;
+        if self.find(None).await?.is_empty() { self.delete_keys().await } else { Ok(()) }
     }
 
     async fn destroy(&self, region: &str, remote_id: &str) -> Result<()> {
@@ -381,6 +405,7 @@ mod tests {
             (401, "unauthorized", Cause::Credentials),
             (401, "token_readonly", Cause::Permission),
             (403, "resource_limit_exceeded", Cause::Quota),
+            (422, "placement_group_member_limit_reached", Cause::Quota),
             (403, "maintenance", Cause::Busy),
             (404, "not_found", Cause::NotFound),
             (404, "", Cause::Other),

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use mainstay_drivers::{
     outgoing::{Outgoing, Route, host_and_port},
-    provider::ProviderSpec,
+    provider::{AcceptedOrder, ProviderSpec},
     proxy,
 };
 use mainstay_model::{
@@ -131,6 +131,11 @@ impl Http {
         let key = format!("{} {}", self.spec.account.id, region.unwrap_or_default());
         let lock = LOCKS.lock().entry(key).or_default().clone();
         lock.lock_owned().await
+    }
+
+    /// Keeps this process from deleting a key or a group that an order is about to name.
+    pub async fn lock_orders(&self) -> OwnedMutexGuard<()> {
+        self.lock_firewall(Some("(orders)")).await
     }
 
     pub async fn send(&self, request: &Request) -> Result<Reply> {
@@ -365,10 +370,23 @@ impl JsonApi {
         self.send(Effect::Write, method, self.http.url(self.base, path)?, body).await
     }
 
-    /// Returns the ID of the object `key` of the reply.
-    pub async fn create_machine(&self, path: &str, key: &str, region: &str, body: &Value) -> Result<String> {
+    /// What is gone already is a success.
+    pub async fn delete(&self, path: &str) -> Result<()> {
+        self.http.accept_unless(Cause::NotFound, self.write(Method::DELETE, path, None).await?).map(drop)
+    }
+
+    /// Returns the ID of the object `key` of the reply, and those of Hetzner's actions.
+    pub async fn create_machine(&self, path: &str, key: &str, region: &str, body: &Value) -> Result<AcceptedOrder> {
         let reply = self.send(Effect::CreateMachine, Method::POST, self.http.url(self.base, path)?, Some(body)).await?;
-        self.http.created(reply, region, |body| Some(serde_json::from_slice::<Value>(body).ok()?[key]["id"].as_u64()?.to_string()))
+        let id_of = |object: &Value| object["id"].as_u64().map(|id| id.to_string());
+        let mut actions = vec![];
+        let remote_id = self.http.created(reply, region, |body| {
+            let body: Value = serde_json::from_slice(body).ok()?;
+            actions.extend(id_of(&body["action"]));
+            actions.extend(body["next_actions"].as_array().into_iter().flatten().filter_map(id_of));
+            id_of(&body[key])
+        })?;
+        Ok(AcceptedOrder { remote_id, actions })
     }
 
     pub fn read<T: DeserializeOwned>(&self, body: &[u8], key: &str) -> Result<T> {

@@ -39,6 +39,11 @@ pub fn firewall_name(installation: &str) -> String {
     format!("mainstay-{installation}")
 }
 
+/// Of the one key that all orders of an installation name.
+pub fn ssh_key_name(installation: &str) -> String {
+    format!("mainstay-{installation}")
+}
+
 pub fn port_range(ports: &RangeInclusive<u16>) -> String {
     if ports.start() == ports.end() { ports.start().to_string() } else { format!("{}-{}", ports.start(), ports.end()) }
 }
@@ -88,7 +93,16 @@ mod tests {
     fn new_machine(name: &str) -> NewMachine {
         let (architecture, price, unavailable) = (X86_64.into(), None, None);
         let plan = MachinePlan { name: "small".into(), cpus: 1, memory_bytes: GIB, storage_bytes: GIB, architecture, price, unavailable };
-        NewMachine { id: MachineId::new(), name: name.into(), region: "r".into(), plan, firewall: "1".into(), user_data: Secret::new("") }
+        NewMachine {
+            id: MachineId::new(),
+            name: name.into(),
+            region: "r".into(),
+            plan,
+            firewall: "1".into(),
+            user_data: Secret::new(""),
+            placement: None,
+            root_key: String::new(),
+        }
     }
 
     #[test]

@@ -55,10 +55,13 @@ pub async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Qu
         }
         (None, Some(order)) if address.is_none() && region.is_none() => {
             let order = providers::order(&c, dto::MachineOrder { no_etcd: no_etcd || order.no_etcd, ..order })?;
-            let mut ordered = machines::plan(&s.app, &order, 1, Some(&name)).await?;
+            let mut ordered = machines::plan(&s.app, &order, 1, Some(&name), &machines::Apart::FromAll).await?;
             let state = add_host::State { labels: fleet::labels(labels)?, ..ordered.hosts.remove(0) };
             if q.is_true("dry_run") {
-                return would(&state, &[ordered.sentence, format!("it joins as host {}", state.name)]).planned(&s).await;
+                return would(&state, &[ordered.sentence, format!("it joins as host {}", state.name)])
+                    .warning(ordered.warnings)
+                    .planned(&s)
+                    .await;
             }
             (state.clone(), add::submit(&s.app, &c.actor, &c.project.id, &state).await?)
         }

@@ -96,10 +96,10 @@ pub async fn add(
         if b.host.is_some() || b.size.is_some() {
             return Err(Error::invalid("machine", "a new machine takes the place of host and size; leave those out").into());
         }
-        let (state, sentence) = nodes::plan_on_machine(&s.app, &cluster, b.shard, &super::providers::order(&c, order)?).await?;
+        let (state, sentence, warnings) = nodes::plan_on_machine(&s.app, &cluster, b.shard, &super::providers::order(&c, order)?).await?;
         if q.is_true("dry_run") {
             let would = Would::of::<OnMachines<add_node::AddNode>>(format!("a node is added to {}, on a new machine", cluster.name));
-            return would.also(sentence).locking(cluster.id.as_str()).planned(&s).await;
+            return would.also(sentence).warning(warnings).locking(cluster.id.as_str()).planned(&s).await;
         }
         return accepted(&s, &nodes::add_on_machine(&s.app, &c.actor, &cluster, &state).await?, Some(("node", state.then.node.as_str())))
             .await;

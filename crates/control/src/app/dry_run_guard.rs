@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use mainstay_drivers::{
     progress::Progress,
-    provider::{FirewallRule, FoundMachine, NewMachine, Provider, ProviderSpec, Providers},
+    provider::{AcceptedOrder, FirewallRule, FoundMachine, NewMachine, Provider, ProviderSpec, Providers, Spread},
     ssh::{Joining, MachineFacts, PublicKey, Remote, SignIn, Ssh},
 };
 use mainstay_model::{
@@ -57,9 +57,13 @@ forward! {
         fn get(region: &str, remote_id: &str) -> Option<FoundMachine>;
         fn leftovers() -> Vec<String>;
         fn has_firewall(region: &str) -> bool;
+        fn spread(region: &str, plan: &str) -> Spread;
+        fn check_order(rules: &[FirewallRule], machines: usize) -> Vec<String>;
+        fn has_started(actions: &[String]) -> bool;
     }
     changes {
-        fn create(new: &NewMachine) -> String;
+        fn create(new: &NewMachine) -> AcceptedOrder;
+        fn clean_up() -> ();
         fn destroy(region: &str, remote_id: &str) -> ();
         fn set_firewall(region: &str, rules: &[FirewallRule]) -> String;
     }

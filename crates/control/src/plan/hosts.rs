@@ -4,4 +4,5 @@ pub mod builds;
 pub mod disk_use;
 pub mod machines;
 pub mod placement;
+pub mod spread;
 pub mod tunnels;

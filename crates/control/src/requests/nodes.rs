@@ -144,20 +144,24 @@ pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, at: Where<'_>, siz
     Ok((state.node.clone(), submit::<add_node::AddNode>(app, by, cluster, &state).await?))
 }
 
-/// For a node on a machine that is rented for it. Returns also what that costs.
+/// For a node on a machine that is rented for it. Returns also what that costs, and the warnings.
 pub async fn plan_on_machine(
     app: &App,
     cluster: &Cluster,
     shard: Option<u32>,
     order: &machines::Order,
-) -> Result<(on_machines::State<add_node::State>, String)> {
+) -> Result<(on_machines::State<add_node::State>, String, Vec<String>)> {
     state::clusters::running(cluster)?;
     several_nodes(app, cluster).await?;
     if !build::is_pinned(&cluster.version) || engines::stays_together(app, cluster).await? {
         let why = format!("{} runs on packages, which a new machine does not have; {}", cluster.name, engines::BY_HAND);
         return Err(Error::conflict(ErrorCode::EngineNotInstalled, why));
     }
-    let machines::Ordered { hosts, plan, sentence } = machines::plan(app, order, 1, None).await?;
+    let in_shard = shard_for(cluster, shard)?;
+    let nodes = Topology::load(app, &cluster.id).await?.nodes;
+    let copies = nodes.into_iter().filter(|node| in_shard.is_none_or(|shard| shard.nodes.contains(&node.id)));
+    let apart = machines::Apart::FromHosts(copies.filter_map(|node| node.host).collect());
+    let machines::Ordered { hosts, plan, sentence, warnings } = machines::plan(app, order, 1, None, &apart).await?;
     let is_smaller = cluster.setup.plan.as_ref().is_some_and(|own| plan.memory_bytes < own.memory_bytes);
     let sentence =
         if is_smaller { format!("{sentence}; it has less memory than the other nodes, also if it becomes the primary") } else { sentence };
@@ -167,7 +171,7 @@ pub async fn plan_on_machine(
         None => None,
     };
     let then = new_node(app, cluster, hosts.first().map(|host| host.host.clone()), shard, size).await?;
-    Ok((on_machines::State { hosts, nodes: vec![], is_placed: false, then }, sentence))
+    Ok((on_machines::State { hosts, nodes: vec![], is_placed: false, then }, sentence, warnings))
 }
 
 pub async fn add_on_machine(app: &App, by: &Actor, cluster: &Cluster, state: &on_machines::State<add_node::State>) -> Result<OperationId> {

@@ -30,7 +30,16 @@ fn provider(app: &App) -> Arc<dyn Provider> {
 async fn new_machine(provider: &dyn Provider) -> NewMachine {
     let plan = provider.plans("here").await.unwrap().remove(0);
     let user_data = Secret::new("#cloud-config {}");
-    NewMachine { id: MachineId::new(), name: "db2".into(), region: "here".into(), plan, firewall: "firewall".into(), user_data }
+    NewMachine {
+        id: MachineId::new(),
+        name: "db2".into(),
+        region: "here".into(),
+        plan,
+        firewall: "firewall".into(),
+        user_data,
+        placement: None,
+        root_key: String::new(),
+    }
 }
 
 fn recorded(world: &World) -> String {
@@ -43,12 +52,13 @@ async fn a_dry_run_reads_from_a_provider_and_changes_nothing() {
     let desk = world.desk().await.unwrap();
     let provider = provider(&desk.app);
     let new = new_machine(&*provider).await;
-    let remote_id = provider.create(&new).await.unwrap();
+    let remote_id = provider.create(&new).await.unwrap().remote_id;
     let before = recorded(&world);
 
     assert_eq!(until_effect(provider.find(None)).await.unwrap().unwrap().len(), 1);
     assert!(until_effect(provider.create(&new)).await.is_none());
     assert!(until_effect(provider.destroy("here", &remote_id)).await.is_none());
+    assert!(until_effect(provider.clean_up()).await.is_none());
     assert!(until_effect(provider.set_firewall("here", &[])).await.is_none());
     assert_eq!(recorded(&world), before);
 

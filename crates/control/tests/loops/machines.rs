@@ -22,7 +22,7 @@ use mainstay_control::{
         clusters::create,
         hosts::{
             self, add,
-            machines::{self, Order, Ordered},
+            machines::{self, Apart, Order, Ordered},
             provider_accounts, remove, upgrade,
         },
         nodes,
@@ -45,7 +45,7 @@ async fn open(world: &World, app: &App) -> Result<()> {
 
 async fn order(app: &App, count: usize) -> Result<Ordered> {
     let order = Order { provider: "cloud".into(), region: "here".into(), plan: "small".into(), price_per_month: None, no_etcd: true };
-    machines::plan(app, &order, count, None).await
+    machines::plan(app, &order, count, None, &Apart::InRowsOf(count)).await
 }
 
 async fn add_host(app: &App) -> Result<OperationId> {

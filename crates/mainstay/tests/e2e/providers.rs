@@ -7,6 +7,7 @@ use crate::{
 };
 use mainstay_testkit::until;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 macro_rules! for_each_provider {
     ($($test:ident),*) => {
@@ -41,8 +42,12 @@ fn a_host_comes_and_goes(kind: &'static str) {
     assert!(c.cli(&format!("host add db2 {} --dry-run", c.order()))["summary"][0].as_str().unwrap().contains(&cost));
     assert_eq!(c.state()["created"], 0);
 
-    c.control("faults", json!({ "rate_limit": 2 }));
-    let host = c.cli(&format!("host add db2 {}", c.order()));
+    // Only EC2 has the second fault. Its image is Ubuntu's, and DigitalOcean's stays Debian's.
+    let distribution = (kind == "hetzner").then_some("rocky");
+    c.control("faults", json!({ "rate_limit": 2, "unknown_group": { "firewall": 4, "create": 2 }, "distribution": distribution }));
+    let no_etcd = if kind == "hetzner" { "--no-etcd" } else { "" };
+    let host = c.cli(&format!("host add db2 {} {no_etcd}", c.order()));
+    check_order_details(&c, kind);
     assert_eq!((&host["status"], &host["region"], &host["machine"]["plan"]), (&json!("ready"), &json!(c.fact("region")), &plan["name"]));
     let own = format!("{FIRST}/32");
     let between = json!({ "ports": "8421-8424", "sources": [own, format!("{}/32", host["address"].as_str().unwrap())] });
@@ -59,12 +64,52 @@ fn a_host_comes_and_goes(kind: &'static str) {
     let removed = c.say("host remove db2 --yes");
     assert!(removed.err.contains(&cost) && removed.json()["ssh_key_left"].is_null() && !has_key(), "{removed:?}");
     assert_eq!(c.cli("provider machines")[0]["status"], "no_host");
+    c.control("faults", json!({ "pending_events": 2 }));
     c.cli("provider destroy-machine db2 --yes");
     c.has(0);
+    nothing_is_left(&c);
     c.cli("provider remove cloud --yes");
     assert!(!c.m.log().contains(c.fact("token")) && !c.cli("audit list").to_string().contains(c.fact("token")));
     if !c.is_described() {
         mainstay_testkit::skipped("the requests were not checked against the provider's description; see tests/cloud/description.py");
+    }
+}
+
+/// Of the only machine, and of the plan for a second one.
+fn check_order_details(c: &Cloud, kind: &str) {
+    let machine = c.running().remove(0);
+    if kind == "ec2" {
+        assert_eq!((&machine["is_encrypted"], &machine["cpu_credits"]), (&json!(true), &json!("standard")));
+    } else {
+        let keys = machine["root_keys"].as_array().unwrap();
+        assert!(keys.len() == 1 && keys[0] != c.cli("host ssh-key")["public_key"], "{machine}");
+    }
+    let plan = c.cli(&format!("host add db3 {} --dry-run", c.order()));
+    let (field, text) = match kind {
+        "hetzner" => ("summary", "different physical servers"),
+        "ec2" => ("summary", "different availability zones"),
+        _ => ("warnings", "may share a physical server"),
+    };
+    assert!(plan[field].to_string().contains(text), "{plan}");
+}
+
+#[track_caller]
+fn nothing_is_left(c: &Cloud) {
+    let state = c.state();
+    assert_eq!((&state["ssh_keys"], &state["placement_groups"]), (&json!([]), &json!([])));
+}
+
+/// The faults that only this provider has, and what the error says.
+fn own_refusals(kind: &str) -> Vec<(Value, &'static str)> {
+    match kind {
+        "hetzner" => vec![
+            (json!({ "key_quota": true }), "SSH key for new machines could not be registered"),
+            (json!({ "group_quota": true }), "placement group for new machines could not be created"),
+            (json!({ "failing_action": "create_server" }), "could not create or start the machine (action_failed"),
+            (json!({ "failing_action": "start_server" }), "could not create or start the machine (action_failed"),
+        ],
+        "digitalocean" => vec![(json!({ "key_quota": true }), "limit of SSH keys"), (json!({ "no_key_scopes": true }), "ssh_key:read")],
+        _ => vec![],
     }
 }
 
@@ -87,6 +132,12 @@ fn refusals_leave_no_machine(kind: &'static str) {
         c.control("faults", json!({ fault: true }));
         refused(add(), &[text]);
         c.has(0);
+    }
+    for (faults, text) in own_refusals(kind) {
+        c.control("faults", faults);
+        refused(add(), &[text]);
+        c.has(0);
+        nothing_is_left(&c);
     }
 
     c.control("faults", json!({}));
@@ -148,6 +199,9 @@ fn kills_and_lost_replies_leave_the_exact_number(kind: &'static str) {
     c.cli(&format!("host add unheard {}", c.order()));
     c.has(3);
     assert_eq!(c.state()["created"], 3);
+    let placements: BTreeSet<String> = c.running().iter().filter_map(|machine| machine["placement"].as_str().map(String::from)).collect();
+    let expected = [("hetzner", 1), ("digitalocean", 0), ("ec2", 3)];
+    assert!(expected.contains(&(kind, placements.len())), "one group, or three zones: {placements:?}");
 
     c.control("faults", json!({ "never_boots": true, "drop_reply": { "destroy": 1 } }));
     let operation = begin(&c, "undone");
@@ -167,6 +221,26 @@ fn kills_and_lost_replies_leave_the_exact_number(kind: &'static str) {
     c.cli("host remove unheard --destroy --yes");
     c.has(0);
     assert_eq!(c.state()["created"], 4);
+}
+
+#[test]
+fn a_full_security_group_still_closes_removed_addresses() {
+    let Some(c) = Cloud::with_provider("ec2", &["--endpoint-address", FIRST]) else { return };
+    c.cli("cluster create shop --engine postgres --allow 198.51.100.1");
+    c.cli(&format!("host add db2 {} --no-etcd", c.order()));
+    let sources = || -> Vec<Value> {
+        c.state()["firewall"].as_array().unwrap().iter().flat_map(|rule| rule["sources"].as_array().unwrap().clone()).collect()
+    };
+    let is_open = |last: u8| sources().contains(&json!(format!("198.51.100.{last}/32")));
+    assert!(is_open(1));
+    c.control("faults", json!({ "rule_quota": sources().len() }));
+    c.cli("cluster allow shop --set 198.51.100.2 --yes");
+    until("one address has replaced the other", || is_open(2) && !is_open(1));
+
+    c.cli("cluster allow shop --set 198.51.100.3,198.51.100.4 --yes");
+    let alert = until("it is told", || c.cli("alert list").as_array().unwrap().iter().find(|a| a["kind"] == "firewall_outdated").cloned());
+    assert!(alert["sentence"].as_str().unwrap().contains("Service Quotas") && !is_open(2), "{alert}");
+    c.has(1);
 }
 
 #[test]

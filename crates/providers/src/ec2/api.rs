@@ -10,8 +10,14 @@ use mainstay_model::Result;
 use reqwest::{Method, Url};
 use roxmltree::{Document, Node};
 use sha2::{Digest, Sha256};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 const VERSION: &str = "2016-11-15";
+const UNKNOWN_GROUP: &str = "InvalidGroup.NotFound";
+/// How long a new security group may stay unknown to other calls.
+const GROUP_TIMEOUT: Duration = Duration::from_secs(60);
+const GROUP_POLL: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub struct Query {
@@ -76,6 +82,18 @@ impl Api {
         let url = self.http.url(&format!("https://ec2.{region}.amazonaws.com"), "/")?;
         let headers = [("content-type", "application/x-www-form-urlencoded; charset=utf-8".to_owned())];
         self.http.send(&self.signed(effect, "ec2", region, url, &headers, query.form)).await
+    }
+
+    /// For a query that names a security group. EC2 has done nothing while it does not know the group, so an order may be repeated too.
+    pub async fn send_with_group(&self, effect: Effect, region: &str, query: Query) -> Result<Reply> {
+        let deadline = Instant::now() + GROUP_TIMEOUT;
+        loop {
+            let reply = self.send(effect, region, query.clone()).await?;
+            if Instant::now() >= deadline || !reply.as_ref().is_err_and(|refusal| refusal.code == UNKNOWN_GROUP) {
+                return Ok(reply);
+            }
+            sleep(GROUP_POLL).await;
+        }
     }
 
     /// The items of `set` on all pages, as `read` reads them. An item that it cannot read is an error.
@@ -143,7 +161,7 @@ pub fn read_refusal(status: u16, body: &[u8]) -> Refusal {
         "InvalidInstanceID.NotFound" | "InvalidAMIID.NotFound" | "InvalidAMIID.Unavailable" => Some(Cause::NotFound),
         "IdempotentParameterMismatch" | "InvalidGroup.Duplicate" => Some(Cause::Exists),
         // A new security group is not visible everywhere at once.
-        "InvalidGroup.NotFound" => Some(Cause::Busy),
+        UNKNOWN_GROUP => Some(Cause::Busy),
         code if code.starts_with("Insufficient") && code.ends_with("Capacity") => Some(Cause::SoldOut),
         code if code.ends_with("LimitExceeded") => Some(Cause::Quota),
         _ => None,

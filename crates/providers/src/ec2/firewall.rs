@@ -5,15 +5,24 @@ use super::{
     api::{Query, items, parse, text},
 };
 use crate::{
-    http::{Cause, Effect},
+    http::{Cause, Effect, Refusal},
     names,
 };
 use mainstay_drivers::provider::{FirewallRule, INSTALLATION_LABEL};
 use mainstay_model::{Error, ErrorCode, Result};
 use roxmltree::Node;
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
-const ATTEMPTS: u32 = 4;
+/// Their pauses add up to about a minute, which a new group may need to be listed.
+const ATTEMPTS: u32 = 12;
+/// Of inbound rules in a group, for IPv4 and for IPv6 each, unless the account has a higher quota.
+const DEFAULT_QUOTA: usize = 60;
+const GROUP_FULL: &str = "RulesPerSecurityGroupLimitExceeded";
+const MAKE_ROOM: &str =
+    "shorten the clusters' allow-lists, or raise \"Inbound or outbound rules per security group\" in the Service Quotas of Amazon VPC";
 const IPV4: &str = "IpRanges.1.CidrIp";
 const IPV6: &str = "Ipv6Ranges.1.CidrIpv6";
 /// The list and its field in a reply, and the parameter in a request.
@@ -52,6 +61,22 @@ fn wanted_permissions(rules: &[FirewallRule]) -> BTreeSet<Permission> {
         }
     }
     all
+}
+
+/// How many rules count against the quota, with so many more for IPv4.
+fn needed_rules(wanted: &BTreeSet<Permission>, more: usize) -> usize {
+    let ipv6 = wanted.iter().filter(|permission| permission.parameter == IPV6).count();
+    ipv6.max(wanted.len() - ipv6 + more)
+}
+
+/// It is no error, because Mainstay has no permission to read the account's quota.
+pub(super) fn quota_warning(rules: &[FirewallRule], machines: usize) -> Option<String> {
+    let needed = needed_rules(&wanted_permissions(rules), machines);
+    (needed > DEFAULT_QUOTA).then(|| {
+        format!(
+            "the security group needs {needed} inbound rules, and the order fails with EC2's default quota of {DEFAULT_QUOTA}; {MAKE_ROOM}"
+        )
+    })
 }
 
 fn read_permissions(group: Node, set: &str) -> Option<BTreeSet<Permission>> {
@@ -126,9 +151,17 @@ impl Ec2 {
             found => found,
         };
         let Some(group) = group else { return Ok(None) };
-        for query in changes(&group, wanted) {
-            match self.api.send(Effect::Write, region, query).await? {
+        let mut queries: VecDeque<Query> = changes(&group, wanted).into();
+        let mut was_full = false;
+        while let Some(query) = queries.pop_front() {
+            match self.api.send_with_group(Effect::Write, region, query.clone()).await? {
                 Ok(_) => {}
+                // The old rules go first then. They must not stay open, also if the new ones never fit.
+                Err(refusal) if refusal.code == GROUP_FULL && !was_full => {
+                    was_full = true;
+                    queries.push_back(query);
+                }
+                Err(refusal) if refusal.code == GROUP_FULL => return Err(self.group_full(region, wanted, &refusal)),
                 Err(refusal) if matches!(refusal.code.as_str(), "InvalidPermission.Duplicate" | "InvalidPermission.NotFound") => {
                     return Ok(None);
                 }
@@ -136,6 +169,17 @@ impl Ec2 {
             }
         }
         Ok(Some(group.id))
+    }
+
+    fn group_full(&self, region: &str, wanted: &BTreeSet<Permission>, refusal: &Refusal) -> Error {
+        let message = format!(
+            "the security group of provider {} in {region} needs {} inbound rules, which is over the account's quota ({}), so new \
+             addresses are not let in",
+            self.api.http.name(),
+            needed_rules(wanted, 0),
+            refusal.code
+        );
+        Error::conflict(ErrorCode::ProviderQuota, message).with_hint(MAKE_ROOM)
     }
 
     async fn default_vpc(&self, region: &str) -> Result<Option<String>> {
@@ -181,6 +225,14 @@ mod tests {
     #[test]
     fn equal_rules_need_no_request() {
         assert!(forms("10.1.2.3/8").is_empty());
+    }
+
+    #[test]
+    fn each_ip_version_has_its_own_quota() {
+        let sources = (1..=58).flat_map(|n| [format!("192.0.2.{n}/32"), format!("2001:db8::{n}/128")]).collect();
+        let rules = [FirewallRule { ports: 22..=22, sources }];
+        assert_eq!(quota_warning(&rules, 2), None);
+        assert!(quota_warning(&rules, 3).unwrap().contains("needs 61 inbound rules"));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 mod api;
 mod firewall;
 mod prices;
+mod zones;
 
 use crate::{
     http::{Cause, Effect, Http, not_ordered},
@@ -12,7 +13,9 @@ use api::{Api, Query, child, items, parse, text};
 use async_trait::async_trait;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use futures::future::try_join_all;
-use mainstay_drivers::provider::{FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine, Provider, ProviderSpec};
+use mainstay_drivers::provider::{
+    AcceptedOrder, FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine, Provider, ProviderSpec, Spread,
+};
 use mainstay_model::{
     Result,
     provider::{MachinePlan, ProviderRegion},
@@ -60,6 +63,11 @@ struct Image {
 
 fn disk_gib(cpus: u64) -> u64 {
     cpus.saturating_mul(20).max(40)
+}
+
+/// The families T2, T3, T4g and so on, but not Trn1. Other plans refuse an order that mentions CPU credits.
+fn has_cpu_credits(plan: &str) -> bool {
+    plan.strip_prefix('t').is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
 }
 
 /// `Some(None)` for a region that is not enabled.
@@ -227,12 +235,20 @@ impl Provider for Ec2 {
         Ok(all)
     }
 
-    async fn create(&self, new: &NewMachine) -> Result<String> {
+    async fn spread(&self, region: &str, plan: &str) -> Result<Spread> {
+        self.zones(region, plan).await.map(Spread::Zones)
+    }
+
+    async fn check_order(&self, rules: &[FirewallRule], machines: usize) -> Result<Vec<String>> {
+        Ok(firewall::quota_warning(rules, machines).into_iter().collect())
+    }
+
+    async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder> {
         let image = self.find_image(&new.region, &new.plan.architecture).await.map_err(not_ordered)?;
         let root_device = image.root_device.ok_or_else(|| self.api.http.unreadable("the image has no root device"))?;
         let name = names::machine_name(&self.installation, new);
         let tags = [("Name", name.as_str()), (INSTALLATION_LABEL, self.installation.as_str()), (MACHINE_LABEL, new.id.as_str())];
-        let query = Query::new("RunInstances")
+        let mut query = Query::new("RunInstances")
             .with("ClientToken", new.id.as_str())
             .with("ImageId", &image.id)
             .with("InstanceType", &new.plan.name)
@@ -249,10 +265,20 @@ impl Provider for Ec2 {
             .with("BlockDeviceMapping.1.Ebs.VolumeType", "gp3")
             .with("BlockDeviceMapping.1.Ebs.VolumeSize", &disk_gib(new.plan.cpus).to_string())
             .with("BlockDeviceMapping.1.Ebs.DeleteOnTermination", "true")
+            .with("BlockDeviceMapping.1.Ebs.Encrypted", "true")
             .tags(1, "instance", &tags)
             .tags(2, "volume", &tags);
-        let reply = self.api.send(Effect::CreateMachine, &new.region, query).await?;
-        self.api.http.created(reply, &new.region, |body| parse(body, |root| text(root, "instancesSet/item/instanceId")))
+        if has_cpu_credits(&new.plan.name) {
+            // The default, `unlimited`, bills CPU time on top of the plan's price.
+            query = query.with("CreditSpecification.CpuCredits", "standard");
+        }
+        if let Some(zone) = &new.placement {
+            let subnet = self.default_subnet(&new.region, zone).await.map_err(not_ordered)?;
+            query = query.with("NetworkInterface.1.SubnetId", &subnet);
+        }
+        let reply = self.api.send_with_group(Effect::CreateMachine, &new.region, query).await?;
+        let remote_id = self.api.http.created(reply, &new.region, |body| parse(body, |root| text(root, "instancesSet/item/instanceId")))?;
+        Ok(AcceptedOrder { remote_id, actions: vec![] })
     }
 
     async fn destroy(&self, region: &str, remote_id: &str) -> Result<()> {
@@ -272,6 +298,11 @@ impl Provider for Ec2 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_burstable_plans_have_cpu_credits() {
+        assert_eq!(["t3.small", "t4g.medium", "trn1.2xlarge", "m7i.large"].map(has_cpu_credits), [true, true, false, false]);
+    }
 
     #[test]
     fn only_stable_debian_images_count() {

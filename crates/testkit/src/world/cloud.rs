@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use mainstay_control::{App, app::agents::Network, requests::hosts::join};
 use mainstay_drivers::{
     progress::Progress,
-    provider::{FirewallRule, FoundMachine, NewMachine, Provider, ProviderSpec, Providers},
+    provider::{AcceptedOrder, FirewallRule, FoundMachine, NewMachine, Provider, ProviderSpec, Providers, Spread},
     ssh::{Joining, MachineFacts, PublicKey, Remote, SignIn, Ssh},
 };
 use mainstay_model::{
@@ -86,7 +86,11 @@ impl Provider for FakeCloud {
         Ok(vec![])
     }
 
-    async fn create(&self, new: &NewMachine) -> Result<String> {
+    async fn spread(&self, _: &str, _: &str) -> Result<Spread> {
+        Ok(Spread::Unsupported)
+    }
+
+    async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder> {
         self.faults.before("provider.create").await?;
         let config: serde_json::Value =
             serde_json::from_str(new.user_data.reveal().trim_start_matches("#cloud-config")).map_err(Error::internal)?;
@@ -97,7 +101,7 @@ impl Provider for FakeCloud {
         let facts = MachineFacts { architecture: plan.architecture, glibc: Some("2.41".into()), has_systemd: true, ..Default::default() };
         let host_key = config["ssh_keys"]["ed25519_private"].as_str().unwrap_or_default().into();
         machines.push(FakeMachine { found, is_gone: false, host_key, facts });
-        self.faults.after("provider.create").map(|()| (machines.len() - 1).to_string())
+        self.faults.after("provider.create").map(|()| AcceptedOrder { remote_id: (machines.len() - 1).to_string(), actions: vec![] })
     }
 
     async fn destroy(&self, _: &str, remote_id: &str) -> Result<()> {

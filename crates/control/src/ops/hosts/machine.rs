@@ -5,7 +5,7 @@ use crate::{
     plan::hosts::machines::{SSH_PORT, USER, cloud_config},
     state::hosts::{firewalls, providers, ssh},
 };
-use mainstay_drivers::provider::{FoundMachine, NewMachine, Provider};
+use mainstay_drivers::provider::{AcceptedOrder, FoundMachine, NewMachine, Provider};
 use mainstay_model::{Error, ErrorCode, Kind, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin, provider::Machine};
 use mainstay_operations::{Cx, Tx};
 use mainstay_store as store;
@@ -88,7 +88,7 @@ async fn key(app: &App, id: &MachineId, kind: &str) -> Result<Secret> {
 /// Whether a machine that was asked for may still appear in the provider's answers.
 fn may_appear(app: &App, machine: &Machine) -> bool {
     let is_recent = |at| app.now().seconds_since(at) < app.options.machine_timeout.as_secs_f64();
-    machine.address.is_none() && machine.requested_at.is_some_and(is_recent)
+    machine.address.is_none() && !machine.has_failed_to_start && machine.requested_at.is_some_and(is_recent)
 }
 
 /// The row once it is known whether the provider has made a machine for it. `remote_id` is `None` if it has not.
@@ -116,20 +116,25 @@ async fn settled(cx: &Cx<App>, provider: &dyn Provider, id: &MachineId) -> Resul
 
 pub(crate) async fn create(cx: &Cx<App>, id: &MachineId) -> Result<()> {
     let app = &*cx.world;
-    let Machine { provider: account, name, region, plan, .. } = row(app, id).await?;
+    let Machine { provider: account, name, region, plan, placement, .. } = row(app, id).await?;
     let (provider, boot_key) = (providers::open(app, &account).await?, key(app, id, BOOT_KEY).await?);
     let mut logins = vec![ssh::public_key(app).await?.line];
     logins.extend(store::providers::get(&mut *app.store.read().await?, &account).await?.ssh_keys);
     let firewall = firewalls::update(app, &account, &region, firewalls::Send::IfNeeded).await?;
     let user_data = cloud_config(&logins, &boot_key, &app.ssh.public_key(&boot_key)?);
-    let (new, mut unanswered) = (NewMachine { id: id.clone(), name, region, plan, firewall, user_data }, vec![]);
+    // Not Mainstay's own key, which `host remove` could not take from root.
+    let root_key = app.ssh.public_key(&app.ssh.new_key()?)?.line;
+    let new = NewMachine { id: id.clone(), name, region, plan, firewall, user_data, placement, root_key };
+    let mut unanswered = vec![];
     while settled(cx, &*provider, id).await?.remote_id.is_none() {
         if let Some(Error { code, message, .. }) = unanswered.get(MAX_REQUESTS - 1).cloned() {
             return Err(Error::failed(code, message));
         }
         change(app, id, |machine| machine.requested_at = Some(app.now())).await?;
         match provider.create(&new).await {
-            Ok(remote_id) => drop(change(app, id, |machine| machine.remote_id = Some(remote_id)).await?),
+            Ok(AcceptedOrder { remote_id, actions }) => {
+                change(app, id, |machine| (machine.remote_id, machine.actions) = (Some(remote_id), actions)).await?;
+            }
             Err(e) if e.is_transient() && e.kind != Kind::TooMany => unanswered.push(e),
             Err(refused) => return change(app, id, |machine| machine.requested_at = None).await.and(Err(refused)),
         }
@@ -143,11 +148,29 @@ async fn login(app: &App, machine: &Machine, host_key: &str) -> Result<SshLogin>
     Ok(SshLogin { user: USER.into(), host, port: SSH_PORT, fingerprint })
 }
 
+/// A provider may fail to create or start a machine after it has accepted the order.
+async fn wait_for_actions(app: &App, provider: &dyn Provider, machine: &Machine, waiting: &Waiting<'_>) -> Result<()> {
+    loop {
+        let why = match provider.has_started(&machine.actions).await {
+            Ok(true) => return Ok(()),
+            Ok(false) => Error::failed(ErrorCode::MachineSilent, "the provider has not started it"),
+            Err(e) if e.code == ErrorCode::MachineSilent => {
+                change(app, &machine.id, |machine| machine.has_failed_to_start = true).await?;
+                return Err(e.context(format!("machine {}", machine.name)));
+            }
+            Err(e) if e.is_transient() => e,
+            Err(e) => return Err(e),
+        };
+        waiting.pause(&format!("waiting for machine {} to boot", machine.name), why).await?;
+    }
+}
+
 /// Returns when commands run on it. Until then, its address may be that of another machine, and its user may be missing.
 pub(crate) async fn boot(cx: &Cx<App>, id: &MachineId) -> Result<()> {
     let (app, waiting) = (&*cx.world, Waiting::new(cx, 2));
     let mut machine = row(app, id).await?;
     let (provider, sentence) = (providers::open(app, &machine.provider).await?, format!("waiting for machine {} to boot", machine.name));
+    wait_for_actions(app, &*provider, &machine, &waiting).await?;
     while machine.address.is_none() {
         match provider.get(&machine.region, machine.remote_id.as_deref().unwrap_or_default()).await {
             Ok(Some(FoundMachine { address: Some(address), .. })) => {
@@ -231,6 +254,10 @@ pub(crate) async fn destroy(cx: &Cx<App>, id: &MachineId) -> Result<()> {
         waiting.pause(&format!("waiting for machine {name} to be destroyed"), why).await?;
     }
     if machine.requested_at.is_none() || provider.has_firewall(&machine.region).await? {
+        // They cost nothing, and the next machine that is destroyed takes them along.
+        if let Err(e) = provider.clean_up().await {
+            tracing::warn!(inside = e.inside, "an unused SSH key or placement group of Mainstay may be left at the provider: {e}");
+        }
         return Ok(());
     }
     let why =

@@ -11,7 +11,7 @@ use crate::{
     requests::{
         self,
         backups::{pitr, schedules},
-        hosts::machines::{self, Order, Ordered},
+        hosts::machines::{self, Apart, Order, Ordered},
     },
     state::{
         clusters::{self, Deployment, MAX_REPLICAS, gateways, plans},
@@ -138,6 +138,7 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
         Some(order) => (Some(on_new_machines(app, &mut deployment, new, order).await?), closed_to_clients(app, new)),
         None => (None, on_hosts(app, project, &mut deployment, new, &set).await?),
     };
+    warnings.extend(ordered.iter().flat_map(|ordered| ordered.warnings.clone()));
     warnings.extend(installs(app, new, mode, download).await?);
     if mode == Mode::MultiPrimary {
         warnings.extend(multi_primary::too_few(replicas + 1));
@@ -173,7 +174,9 @@ async fn on_new_machines(app: &App, deployment: &mut Deployment, new: &NewCluste
         return Err(Error::invalid("machines", "new machines take the place of hosts and plan; leave those out"));
     }
     deployment.shards.map_or(Ok(()), |shards| clusters::check_shards(app, shards))?;
-    let ordered = machines::plan(app, order, (deployment.shards.unwrap_or(1) * (deployment.replicas + 1)) as usize, None).await?;
+    let copies = deployment.replicas as usize + 1;
+    let count = deployment.shards.unwrap_or(1) as usize * copies;
+    let ordered = machines::plan(app, order, count, None, &Apart::InRowsOf(copies)).await?;
     deployment.plan = Some(ordered.plan.node_size());
     Ok(ordered)
 }

@@ -10,15 +10,15 @@ use crate::{
         },
         submit::{subject_of, submission},
     },
-    plan,
+    plan::{self, hosts::spread},
     requests::{self, hosts::add},
     state::{
         clusters::topology::nodes_on,
-        hosts::{self, providers},
+        hosts::{self, firewalls, providers},
     },
 };
 use futures::future::join_all;
-use mainstay_drivers::provider::FoundMachine;
+use mainstay_drivers::provider::{FoundMachine, Spread};
 use mainstay_model::{
     Error, ErrorCode, HostId, Kind, MachineId, NodeId, OperationId, ProjectId, Result,
     error::shown,
@@ -44,10 +44,21 @@ pub struct Ordered {
     pub plan: MachinePlan,
     /// What is rented, and its price.
     pub sentence: String,
+    pub warnings: Vec<String>,
+}
+
+/// Which machines should be on different physical servers.
+pub enum Apart {
+    /// So many new ones in a row: the nodes of a new cluster, or of each of its shards.
+    InRowsOf(usize),
+    /// The new ones, and those of these hosts.
+    FromHosts(Vec<HostId>),
+    /// All, as any of them may get nodes of the same cluster.
+    FromAll,
 }
 
 /// Everything that can be known before paying. Without a name, the machines get names of their own.
-pub async fn plan(app: &App, order: &Order, machines: usize, name: Option<&str>) -> Result<Ordered> {
+pub async fn plan(app: &App, order: &Order, machines: usize, name: Option<&str>, apart: &Apart) -> Result<Ordered> {
     let account = providers::resolve(app, &order.provider).await?;
     check_limit(&account, &providers::machines(app).await?, machines)?;
     hosts::all(app).await?.iter().try_for_each(refuse_private)?;
@@ -68,21 +79,69 @@ pub async fn plan(app: &App, order: &Order, machines: usize, name: Option<&str>)
         account.name,
         Price::in_words(plan.price.as_ref(), machines)
     );
-    let host = |name: String| {
-        let (id, host, provider, (requested_at, remote_id, address)) =
-            (MachineId::new(), HostId::new(), account.id.clone(), Default::default());
-        let (plan, region, created_at) = (plan.clone(), region.clone(), app.now());
-        let machine = Machine { id, provider, name, region, plan, host, requested_at, remote_id, address, is_set_up: false, created_at };
-        add_host::State {
-            host: machine.host.clone(),
-            name: machine.name.clone(),
-            region: fleet::word("region", &machine.region).ok(),
-            installs_etcd: add::installs_etcd(app, order.no_etcd),
-            machine: Some(machine),
-            ..Default::default()
-        }
+    let new_host = |name| host_to_add(app, order, unordered(app, &account, name, &region, &plan));
+    let hosts: Vec<_> = names.into_iter().map(new_host).collect();
+    let warnings = provider.check_order(&firewalls::rules(app).await?, machines).await?;
+    let spread = provider.spread(&region, &plan.name).await?;
+    let mut ordered = Ordered { hosts, plan, sentence, warnings };
+    let mut existing = providers::machines(app).await?;
+    existing.retain(|machine| machine.provider == account.id && machine.region == region);
+    match keep_apart(&spread, &mut ordered.hosts, &existing, apart) {
+        Some(true) => ordered.sentence = format!("{}; {}", ordered.sentence, spread::promise(&spread)),
+        Some(false) => ordered.warnings.push(spread::warning(&spread, &account.name, &region)),
+        None => {}
+    }
+    Ok(ordered)
+}
+
+fn unordered(app: &App, account: &Account, name: String, region: &str, plan: &MachinePlan) -> Machine {
+    Machine {
+        id: MachineId::new(),
+        provider: account.id.clone(),
+        name,
+        region: region.into(),
+        plan: plan.clone(),
+        host: HostId::new(),
+        requested_at: None,
+        remote_id: None,
+        address: None,
+        placement: None,
+        actions: vec![],
+        has_failed_to_start: false,
+        is_set_up: false,
+        created_at: app.now(),
+    }
+}
+
+fn host_to_add(app: &App, order: &Order, machine: Machine) -> add_host::State {
+    add_host::State {
+        host: machine.host.clone(),
+        name: machine.name.clone(),
+        region: fleet::word("region", &machine.region).ok(),
+        installs_etcd: add::installs_etcd(app, order.no_etcd),
+        machine: Some(machine),
+        ..Default::default()
+    }
+}
+
+/// Gives the new machines their groups or zones. Returns what [`spread::are_apart`] says of them.
+fn keep_apart(how: &Spread, hosts: &mut [add_host::State], existing: &[Machine], apart: &Apart) -> Option<bool> {
+    let is_peer = |machine: &&Machine| match apart {
+        Apart::InRowsOf(_) => false,
+        Apart::FromHosts(hosts) => hosts.contains(&machine.host),
+        Apart::FromAll => true,
     };
-    Ok(Ordered { hosts: names.into_iter().map(host).collect(), plan, sentence })
+    let peers: Vec<_> = existing.iter().filter(is_peer).map(|machine| machine.placement.clone()).collect();
+    let taken: Vec<_> = existing.iter().map(|machine| machine.placement.clone()).collect();
+    let machines: Vec<&mut Machine> = hosts.iter_mut().filter_map(|host| host.machine.as_mut()).collect();
+    let new: Vec<_> = machines.iter().map(|machine| machine.id.clone()).collect();
+    let copies = if let Apart::InRowsOf(copies) = apart { *copies } else { new.len() };
+    let order = spread::Order { new: &new, copies: copies.max(1), peers: &peers, taken: &taken };
+    let placements = spread::place(how, &order);
+    for (machine, placement) in machines.into_iter().zip(&placements) {
+        machine.placement.clone_from(placement);
+    }
+    spread::are_apart(how, &order, &placements)
 }
 
 fn refuse_private(host: &Host) -> Result<()> {

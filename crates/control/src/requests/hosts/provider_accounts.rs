@@ -166,6 +166,9 @@ pub async fn check(app: &App, account: &Account) -> Result<Vec<(&'static str, Re
     calls.push(("image", provider.image(&region, ARCH).await));
     calls.push(("machines", provider.find(None).await.map(|all| format!("{} of this installation", count(all.len(), "machine")))));
     calls.push(("disks and addresses", provider.leftovers().await.map(|all| format!("{} without a machine", all.len()))));
+    let obstacles = |warnings: Vec<String>| if warnings.is_empty() { "no obstacle is known".to_string() } else { warnings.join(". ") };
+    let rules = crate::state::hosts::firewalls::rules(app).await?;
+    calls.push(("orders", provider.check_order(&rules, 1).await.map(obstacles)));
     let firewall = |exists| format!("{} in {region}", if exists { "exists" } else { "comes with the first machine" });
     calls.push(("firewall", provider.has_firewall(&region).await.map(firewall)));
     Ok(calls)

@@ -9,6 +9,7 @@ use crate::{
         hosts::{self, providers},
     },
 };
+use mainstay_drivers::provider::FirewallRule;
 use mainstay_model::{ProviderId, Result};
 use std::collections::BTreeSet;
 
@@ -25,11 +26,16 @@ pub(crate) enum Send {
     IfDue,
 }
 
+/// What the firewalls should let in now.
+pub(crate) async fn rules(app: &App) -> Result<Vec<FirewallRule>> {
+    let (hosts, machines, census) = (hosts::all(app).await?, providers::machines(app).await?, census(app).await?);
+    Ok(plan::hosts::machines::firewall(&hosts, &machines, census.clusters()))
+}
+
 /// Returns the ID of the firewall.
 pub(crate) async fn update(app: &App, provider: &ProviderId, region: &str, send: Send) -> Result<String> {
     let (mut all, key) = (app.firewalls.lock().await, (provider.clone(), region.to_string()));
-    let (hosts, machines, census) = (hosts::all(app).await?, providers::machines(app).await?, census(app).await?);
-    let rules = plan::hosts::machines::firewall(&hosts, &machines, census.clusters());
+    let rules = rules(app).await?;
     let is_current = |last: &&Firewall| match (&last.result, app.now().seconds_since(last.at)) {
         (Ok(_), age) => send != Send::Always && age < REFRESH_SECONDS,
         (Err(_), age) => send == Send::IfDue && age < RETRY_SECONDS,
