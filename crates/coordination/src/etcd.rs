@@ -5,7 +5,7 @@
 
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Result,
-    leader::{Key, Versioned},
+    leader::{Key, Versioned, etcd_flaw},
 };
 use std::{
     sync::atomic::{AtomicI64, AtomicUsize, Ordering},
@@ -141,13 +141,8 @@ fn alarm(errors: &[String]) -> Option<String> {
 }
 
 fn doubt(version: &str, members: usize) -> Option<String> {
-    let numbers: Vec<u32> = version.split(['.', '-']).map_while(|number| number.parse().ok()).collect();
-    match numbers[..] {
-        [3, 5, 0..=2, ..] => Some(format!("etcd {version} can corrupt its data; upgrade it to 3.5.20 or later")),
-        _ if numbers[..] < [3, 4, 23][..] => Some(format!("etcd {version} is too old; upgrade it to 3.4.23 or later")),
-        _ if members < 3 => Some(format!("etcd has only {members} of the three members that it needs to survive the loss of one")),
-        _ => None,
-    }
+    let too_few = || format!("etcd has only {members} of the three members that it needs to survive the loss of one");
+    etcd_flaw(version).or_else(|| (members < 3).then(too_few))
 }
 
 fn read(pair: Pair) -> Option<(ClusterId, Versioned)> {

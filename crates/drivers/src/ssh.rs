@@ -40,6 +40,16 @@ pub struct MachineFacts {
     pub host: Option<HostId>,
 }
 
+/// The etcd that a machine has, or can get.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MachineEtcd {
+    /// The version of the installed program.
+    pub installed: Option<String>,
+    pub has_apt: bool,
+    /// The version that apt would install. `None` also while apt has no lists of packages.
+    pub package: Option<String>,
+}
+
 #[derive(Debug, Clone)]
 pub struct Joining {
     pub server: IpAddr,
@@ -68,6 +78,8 @@ pub trait Remote: Send + Sync {
     fn addresses(&self) -> (IpAddr, IpAddr);
 
     async fn facts(&self) -> Result<MachineFacts>;
+
+    async fn etcd(&self) -> Result<MachineEtcd>;
 
     /// Lets the key sign in as this user.
     async fn authorize(&self, key: &PublicKey) -> Result<()>;

@@ -8,6 +8,16 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
+/// Why failover cannot rely on this version of etcd, if it cannot. The version may be that of a package, such as `3.3.25+dfsg-7`.
+pub fn etcd_flaw(version: &str) -> Option<String> {
+    let numbers: Vec<u32> = version.split(['.', '-', '+', '~']).map_while(|number| number.parse().ok()).collect();
+    match numbers[..] {
+        [3, 5, 0..=2, ..] => Some(format!("etcd {version} can corrupt its data; upgrade it to 3.5.20 or later")),
+        _ if numbers[..] < [3, 4, 23][..] => Some(format!("etcd {version} is too old; upgrade it to 3.4.23 or later")),
+        _ => None,
+    }
+}
+
 /// When a write is acknowledged: `async` (when the primary has it); `sync` (when a replica on another host has it too; without
 /// such a replica the primary continues alone after 3 seconds); `strict` (the same, but writes wait for a replica).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     progress::Progress,
     provider::{AcceptedOrder, FirewallRule, FoundMachine, NewMachine, Provider, ProviderSpec, Providers, Spread},
-    ssh::{Joining, MachineFacts, PublicKey, Remote, SignIn, Ssh},
+    ssh::{Joining, MachineEtcd, MachineFacts, PublicKey, Remote, SignIn, Ssh},
 };
 use mainstay_model::{
     HostId, Result, Secret,
@@ -89,6 +89,7 @@ forward! {
     impl Remote for Box<dyn Remote>;
     reads {
         fn facts() -> MachineFacts;
+        fn etcd() -> MachineEtcd;
         fn log() -> String;
     }
     changes {

@@ -50,6 +50,10 @@ fn what_cannot_become_a_host_is_refused_and_stays_as_it_is() {
     refused(c.say(&format!("host add db2 {}", login("ada", &plain))), &["sudo without a password"]);
     let arm = c.control("host", json!({ "authorized_key": key, "architecture": "aarch64" }));
     refused(c.say(&format!("host add db2 {}", login("root", &arm))), &["aarch64", "host token"]);
+    for (distribution, why) in [("ubuntu-22.04", "3.3.25+dfsg"), ("rocky", "neither etcd nor apt")] {
+        let host = c.control("host", json!({ "authorized_key": key, "distribution": distribution }));
+        refused(c.say(&format!("host add db2 {}", login("root", &host))), &[why, "engine install --from", "--no-etcd"]);
+    }
     let file = c.m.dir.join(".ssh/id_ed25519.pub");
     refused(c.say(&format!("host add db2 {} --key-file {}", login("root", &other), file.display())), &["private key"]);
 

@@ -25,6 +25,19 @@ facts() {
     echo "time=$(date +%s)"
 }
 
+etcd_facts() {
+    for file in /usr/local/bin/etcd /usr/bin/etcd; do
+        if [ -e $file ]; then
+            $file --version 2>/dev/null | sed -n 's/^etcd Version: /installed=/p'
+            break
+        fi
+    done
+    if policy=$(LC_ALL=C apt-cache policy etcd-server 2>/dev/null); then
+        echo "apt=yes"
+        printf '%s\n' "$policy" | sed -n 's/^ *Candidate: \([0-9]\)/package=\1/p'
+    fi
+}
+
 authorize() {
     umask 077
     mkdir -p ~/.ssh

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use mainstay_drivers::{
     progress::Progress,
-    ssh::{Joining, MachineFacts, PublicKey, Remote},
+    ssh::{Joining, MachineEtcd, MachineFacts, PublicKey, Remote},
 };
 use mainstay_logins::ssh::Connection;
 use mainstay_model::{Error, ErrorCode, HostId, Result, Secret, fleet::SshLogin};
@@ -154,6 +154,12 @@ impl Remote for Machine {
         })?;
         let unread = || Error::conflict(ErrorCode::MachineUnfit, format!("{login} does not run commands: {}", last_lines(&output, 0)));
         facts(&output, own, jiff::Timestamp::now().as_second()).ok_or_else(unread)
+    }
+
+    async fn etcd(&self) -> Result<MachineEtcd> {
+        let output = self.call("etcd_facts", &[]).await?;
+        let value = |prefix: &str| output.lines().find_map(|line| line.trim().strip_prefix(prefix)).map(|value| last_lines(value, 0));
+        Ok(MachineEtcd { installed: value("installed="), has_apt: value("apt=").is_some(), package: value("package=") })
     }
 
     async fn authorize(&self, key: &PublicKey) -> Result<()> {

@@ -6,7 +6,7 @@ use mainstay_control::{App, app::agents::Network, requests::hosts::join};
 use mainstay_drivers::{
     progress::Progress,
     provider::{AcceptedOrder, FirewallRule, FoundMachine, NewMachine, Provider, ProviderSpec, Providers, Spread},
-    ssh::{Joining, MachineFacts, PublicKey, Remote, SignIn, Ssh},
+    ssh::{Joining, MachineEtcd, MachineFacts, PublicKey, Remote, SignIn, Ssh},
 };
 use mainstay_model::{
     Error, ErrorCode, HostId, Result, Secret, Time,
@@ -161,6 +161,10 @@ impl Remote for Connected {
 
     async fn facts(&self) -> Result<MachineFacts> {
         Ok(self.with(|machine| machine.facts.clone()))
+    }
+
+    async fn etcd(&self) -> Result<MachineEtcd> {
+        Ok(MachineEtcd { has_apt: true, ..Default::default() })
     }
 
     async fn authorize(&self, _: &PublicKey) -> Result<()> {

@@ -83,7 +83,13 @@ impl Operation for AddHost {
                 (s.address, s.ssh) = (login.host.parse().ok(), Some(login));
                 Ok(())
             }
-            Effect::Install => install(cx, &*s.connect(app).await?, &s.name).await,
+            Effect::Install => {
+                let remote = s.connect(app).await?;
+                if s.installs_etcd {
+                    check_etcd(app, &*remote).await.map_err(|e| e.context(&s.name))?;
+                }
+                install(cx, &*remote, &s.name).await
+            }
             Effect::Join => join(cx, s).await,
             Effect::Etcd => install_etcd(cx, Some(&s.host)).await,
             Effect::Open => hosts::change(app, &s.host, |host| (host.drained, host.ssh) = (false, s.ssh.clone())).await,
@@ -127,6 +133,11 @@ impl Operation for AddHost {
     }
 }
 
+pub(crate) async fn check_etcd(app: &App, remote: &dyn Remote) -> Result<()> {
+    let has_build = builds::known(app).await?.iter().any(|build| build.installed && build.name == "etcd");
+    plan::hosts::machines::check_etcd(&remote.etcd().await?, has_build)
+}
+
 /// The build of the first host if it has one, so that all members have one version, and else the machine's package.
 async fn install_etcd(cx: &Cx<App>, host: Option<&HostId>) -> Result<()> {
     let build = builds::known(&cx.world).await?.into_iter().find(|build| build.installed && build.name == "etcd");
@@ -135,7 +146,8 @@ async fn install_etcd(cx: &Cx<App>, host: Option<&HostId>) -> Result<()> {
         (Some(build), Some(_)) => act_on(cx, host, InstallBuild { id: build.id }).await.map(drop),
         (None, _) => act_on(cx, host, InstallEtcd {}).await.map(drop),
     };
-    let (place, hint) = (if host.is_some() { "new" } else { "first" }, "install etcd-server yourself, or do without it with --no-etcd");
+    let place = if host.is_some() { "new" } else { "first" };
+    let hint = "download it from etcd.io and run `mainstay engine install --from FILE`, or do without it with --no-etcd";
     installed.map_err(|e| e.context(format!("etcd, which failover needs, could not be installed on the {place} host")).with_hint(hint))
 }
 

@@ -2,12 +2,13 @@
 
 use mainstay_drivers::{
     provider::FirewallRule,
-    ssh::{MachineFacts, PublicKey},
+    ssh::{MachineEtcd, MachineFacts, PublicKey},
 };
 use mainstay_model::{
     Error, ErrorCode, Result, Secret, build,
     cluster::Cluster,
     fleet::{AGENT_PORT, Host, TUNNEL_PORT, is_public},
+    leader::etcd_flaw,
     provider::Machine,
 };
 use std::{
@@ -50,6 +51,20 @@ pub fn check(facts: &MachineFacts, architecture: &str) -> Result<()> {
         _ => return Ok(()),
     };
     Err(Error::conflict(ErrorCode::MachineUnfit, format!("Mainstay cannot be installed on this machine: {why}")))
+}
+
+/// An error unless the machine has, or will get, an etcd that failover can rely on. An installed program is used before a build.
+pub fn check_etcd(etcd: &MachineEtcd, has_build: bool) -> Result<()> {
+    let by_build = "download etcd from etcd.io and run `mainstay engine install --from FILE` first";
+    let why = match &etcd.installed {
+        Some(version) => etcd_flaw(version).map(|flaw| format!("its {flaw}")),
+        None if has_build => None,
+        None if !etcd.has_apt => Some(format!("it has neither etcd nor apt; {by_build}")),
+        None => etcd.package.as_deref().and_then(etcd_flaw).map(|flaw| format!("its package of {flaw}: {by_build}")),
+    };
+    let Some(why) = why else { return Ok(()) };
+    let message = format!("this machine cannot run etcd, which failover needs: {why}, or do without it with --no-etcd");
+    Err(Error::conflict(ErrorCode::MachineUnfit, message))
 }
 
 /// The address that a machine announces, if it is reached at `reached`. `None`: the one from which it reaches the first host.
@@ -121,6 +136,24 @@ mod tests {
         ] {
             let why = check(&facts, "x86_64").err().map(|e| e.message);
             assert!(why.is_some() == word.is_some() && why.iter().zip(word).all(|(why, word)| why.contains(word)), "{facts:?}: {why:?}");
+        }
+    }
+
+    #[test]
+    fn etcd_must_be_new_enough_wherever_it_comes_from() {
+        for (installed, has_apt, package, has_build, word) in [
+            (None, true, Some("3.4.23-4+b4"), false, None),
+            (None, true, None, false, None),
+            (None, true, Some("3.3.25+dfsg-7ubuntu0.22.04.1"), false, Some("too old")),
+            (None, true, Some("3.3.25+dfsg-7ubuntu0.22.04.1"), true, None),
+            (None, false, None, false, Some("neither etcd nor apt")),
+            (None, false, None, true, None),
+            (Some("3.5.21"), false, None, false, None),
+            (Some("3.5.1"), true, Some("3.5.21-1"), true, Some("corrupt")),
+        ] {
+            let etcd = MachineEtcd { installed: installed.map(String::from), has_apt, package: package.map(String::from) };
+            let why = check_etcd(&etcd, has_build).err().map(|e| e.message);
+            assert!(why.is_some() == word.is_some() && why.iter().zip(word).all(|(why, word)| why.contains(word)), "{etcd:?}: {why:?}");
         }
     }
 

@@ -118,6 +118,9 @@ pub async fn plan(app: &App, wish: Wish, access: Access) -> Result<Planned> {
     }
     let (address, installs_etcd) =
         (given.or(plan::hosts::machines::announced(known.unwrap_or(here), there)), installs_etcd(app, wish.no_etcd));
+    if installs_etcd {
+        add_host::check_etcd(app, &*reached.remote).await?;
+    }
     let mut summary = vec![format!("Mainstay is installed on {} as a service, and joins as host {name}", access.login)];
     summary.extend(
         (!reached.has_own_key).then(|| "Mainstay's SSH key is added there; the key or password that you gave is not stored".into()),
