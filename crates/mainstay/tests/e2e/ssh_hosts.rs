@@ -125,6 +125,7 @@ fn the_program_is_uploaded_upgraded_and_rolled_back() {
     let key = usual_key(&c);
     let [b, d] = [(); 2].map(|()| c.control("host", json!({ "authorized_key": key })));
     refused(c.say(&format!("host add b {} --address 203.0.113.200", login("root", &b))), &["does not answer at 203.0.113.200"]);
+    assert_eq!(run_on(&b, "grep . ~root/.ssh/authorized_keys"), key, "Mainstay's key is gone, and the user's stays");
     assert_eq!(c.cli("host list").as_array().unwrap().len(), 1);
     for (name, host) in [("b", &b), ("d", &d)] {
         assert_eq!(c.cli(&format!("host add {name} {}", login("root", host)))["status"], "ready");

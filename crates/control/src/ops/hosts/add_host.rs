@@ -31,6 +31,9 @@ pub struct State {
     /// `None`: the one from which it reaches the first host.
     pub address: Option<IpAddr>,
     pub installs_etcd: bool,
+    /// Whether the request has added Mainstay's key to the machine. A key that a person has put there is not taken away.
+    #[serde(default)]
+    pub adds_key: bool,
 }
 
 impl State {
@@ -48,13 +51,13 @@ impl State {
 }
 
 steps! {
-    FirstEtcd = effect("first_etcd", "Install etcd on the first host, if it has none", no_undo("it does not run")),
+    FirstEtcd = effect("first_etcd", "Install etcd on the first host, if it has none", undo),
     Record = db("record", "Record the machine", undo),
     Firewall = effect("firewall", "Set up the provider's firewall", no_undo("it costs nothing")),
     Create = effect("create", "Create the machine", undo),
     Boot = effect("boot", "Wait until the machine has booted", no_undo("only looks")),
     HostKey = effect("host_key", "Replace the machine's SSH host key", no_undo("destroyed with the machine")),
-    Install = effect("install", "Check the machine, and install Mainstay", no_undo("it does not run")),
+    Install = effect("install", "Check the machine, and install Mainstay", undo),
     Join = effect("join", "Join the machine, and wait until it answers", undo),
     Etcd = effect("etcd", "Install etcd on the new host", no_undo("it does not run")),
     Open = effect("open", "Allow nodes on the host", no_undo("removed with the host")),
@@ -71,7 +74,7 @@ impl Operation for AddHost {
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let app = &*cx.world;
-        match step {
+        let done = match step {
             Effect::FirstEtcd => install_etcd(cx, None).await,
             Effect::Firewall => {
                 firewalls::update(app, &s.machine()?.provider, &s.machine()?.region, firewalls::Send::Always).await.map(drop)
@@ -83,17 +86,14 @@ impl Operation for AddHost {
                 (s.address, s.ssh) = (login.host.parse().ok(), Some(login));
                 Ok(())
             }
-            Effect::Install => {
-                let remote = s.connect(app).await?;
-                if s.installs_etcd {
-                    check_etcd(app, &*remote).await.map_err(|e| e.context(&s.name))?;
-                }
-                install(cx, &*remote, &s.name).await
-            }
+            Effect::Install => check_and_install(cx, s).await,
             Effect::Join => join(cx, s).await,
             Effect::Etcd => install_etcd(cx, Some(&s.host)).await,
             Effect::Open => hosts::change(app, &s.host, |host| (host.drained, host.ssh) = (false, s.ssh.clone())).await,
-        }
+        };
+        let hint =
+            "while the machine cannot be reached, Mainstay's key (`mainstay host ssh-key`) stays in that user's ~/.ssh/authorized_keys";
+        done.map_err(|e| if s.adds_key && e.code == ErrorCode::SshUnreachable { e.with_hint(hint) } else { e })
     }
 
     async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
@@ -104,6 +104,10 @@ impl Operation for AddHost {
         match step {
             UndoEffect::Create => machine::destroy(cx, s.machine_id()?).await,
             UndoEffect::Join => leave(cx, s).await,
+            // Either may be the first step. What they have installed stays, as it does not run.
+            UndoEffect::FirstEtcd => take_key_back(&cx.world, s).await,
+            UndoEffect::Install if s.installs_etcd => Ok(()),
+            UndoEffect::Install => take_key_back(&cx.world, s).await,
         }
     }
 
@@ -131,6 +135,14 @@ impl Operation for AddHost {
     fn output(&self, s: &State) -> impl Serialize {
         output::OfHost { host: s.host.clone() }
     }
+}
+
+async fn check_and_install(cx: &Cx<App>, s: &State) -> Result<()> {
+    let remote = s.connect(&cx.world).await?;
+    if s.installs_etcd {
+        check_etcd(&cx.world, &*remote).await.map_err(|e| e.context(&s.name))?;
+    }
+    install(cx, &*remote, &s.name).await
 }
 
 pub(crate) async fn check_etcd(app: &App, remote: &dyn Remote) -> Result<()> {
@@ -185,6 +197,18 @@ async fn leave(cx: &Cx<App>, s: &State) -> Result<()> {
         && let Err(e) = async { s.connect(&cx.world).await?.leave(&s.host).await }.await
     {
         tracing::warn!(inside = e.inside, "Mainstay may still run on {}, which is no host: {e}", s.name);
+    }
+    Ok(())
+}
+
+/// A machine that cannot be reached keeps the key, and the log says what to do. So does one that another request has made a host.
+pub(crate) async fn take_key_back(app: &App, s: &State) -> Result<()> {
+    let Some(login) = s.ssh.as_ref().filter(|_| s.adds_key) else { return Ok(()) };
+    if hosts::all(app).await?.iter().any(|host| host.id != s.host && host.ssh.as_ref() == Some(login)) {
+        return Ok(());
+    }
+    if let Some(why) = ssh::revoke(app, login).await? {
+        tracing::warn!("{} has not become a host, and {why}", s.name);
     }
     Ok(())
 }

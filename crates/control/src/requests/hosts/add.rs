@@ -127,8 +127,17 @@ pub async fn plan(app: &App, wish: Wish, access: Access) -> Result<Planned> {
     );
     summary.extend(known.is_none().then(|| format!("other hosts reach the first host at {here} from now on")));
     let warnings = reached.facts.host.iter().map(|_| "the machine was a host before, here or in another installation".into()).collect();
-    let state =
-        add_host::State { host: HostId::new(), name, region, labels, machine: None, ssh: Some(access.login), address, installs_etcd };
+    let state = add_host::State {
+        host: HostId::new(),
+        name,
+        region,
+        labels,
+        machine: None,
+        ssh: Some(access.login),
+        address,
+        installs_etcd,
+        adds_key: !reached.has_own_key,
+    };
     Ok(Planned { state, summary, warnings, reached, first_address: known.is_none().then_some(here) })
 }
 
@@ -159,11 +168,25 @@ pub async fn add(
     if let Some(login) = &state.ssh {
         authorize(app, login, &reached).await?;
     }
+    let submitted = set_address_and_submit(app, by, project, &state, first_address).await;
+    if submitted.is_err() {
+        add_host::take_key_back(app, &state).await?;
+    }
+    submitted
+}
+
+async fn set_address_and_submit(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    state: &add_host::State,
+    first_address: Option<IpAddr>,
+) -> Result<OperationId> {
     if let Some(address) = first_address {
         hosts::change(app, &hosts::first(app).await?.id, |first| _ = first.address.get_or_insert(address)).await?;
         app.signals.host_address_set.notify_one();
     }
-    submit(app, by, project, &state).await
+    submit(app, by, project, state).await
 }
 
 pub async fn submit(app: &App, by: &Actor, project: &ProjectId, state: &add_host::State) -> Result<OperationId> {
