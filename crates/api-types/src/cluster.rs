@@ -271,6 +271,10 @@ pub struct DeleteCluster {
     /// Keep the existing backups without a time limit. Requires `skip_final_backup`.
     #[serde(default)]
     pub keep_backups: bool,
+    /// Afterwards, destroy the cluster's rented machines that hold nothing else. Only for administrators. Default: they stay, and are
+    /// paid for.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub destroy: bool,
     /// Permanently delete a cluster that is in the recycle bin, with all its backups.
     #[serde(default)]
     pub now: bool,

@@ -9,6 +9,18 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
+/// How to remove a node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveNode {
+    /// Name of the node, as confirmation. Required unless `dry_run` is set.
+    #[serde(default)]
+    pub confirm: Option<String>,
+    /// Afterwards, remove its host and destroy that host's rented machine, which must hold nothing else. Only for administrators.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub destroy: bool,
+}
+
 /// A node of a cluster: one database server.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Node {

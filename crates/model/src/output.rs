@@ -34,6 +34,8 @@ results! {
     Reindexed { cluster: ClusterId; indexes: u64 }
     Resynced { cluster: ClusterId; nodes: Vec<NodeId> }
     NodeMoved { cluster: ClusterId; node: Option<NodeId> }
+    /// The machines are as in `ClusterDeleted`.
+    NodeRemoved { cluster: ClusterId, node: NodeId; destroyed_machines: Vec<String>, kept_machines: Vec<String> }
     PitrSet { cluster: ClusterId; backup: Option<BackupId> }
     ExtensionSet { cluster: ClusterId, extension: String; restart_needed: bool }
     DatabaseSet { cluster: ClusterId, database: String; created: bool, backup: Option<BackupId> }
@@ -62,8 +64,15 @@ results! {
         notes: Vec<String>,
         to_allow_writes: Option<String>
     }
-    /// `stays` lists the storages that refused a deletion, and why.
-    ClusterDeleted { cluster: ClusterId; backup: Option<BackupId>, stays: BTreeMap<StorageId, String> }
+    /// `stays` lists the storages that refused a deletion, and why. `destroyed_machines` has names, and `kept_machines` a sentence for each
+    /// rented machine that is still paid for.
+    ClusterDeleted {
+        cluster: ClusterId;
+        backup: Option<BackupId>,
+        stays: BTreeMap<StorageId, String>,
+        #[serde(skip_serializing_if = "Vec::is_empty")] destroyed_machines: Vec<String>,
+        #[serde(skip_serializing_if = "Vec::is_empty")] kept_machines: Vec<String>
+    }
     ClusterPurged { cluster: ClusterId; stays: BTreeMap<StorageId, String> }
     ClusterUndeleted { restore: RestoreId, cluster: ClusterId; address: Option<String>, address_before: String }
     BackupDeleted { backup: BackupId; stays: BTreeMap<StorageId, String> }

@@ -208,7 +208,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         list_nodes(id) -> list<Node>: Get "/clusters/{id}/nodes", "List nodes", VIEWER => list;
         add_node(id) with AddNode -> operation(OfNode): Post "/clusters/{id}/nodes", "Add a node", ADMIN dry guarded => add;
         show_node(id, node) -> reply<Node>: Get "/clusters/{id}/nodes/{node}", "Show a node", VIEWER => show;
-        remove_node(id, node) with Confirm -> operation(OfNode): Delete "/clusters/{id}/nodes/{node}",
+        remove_node(id, node) with RemoveNode -> operation(NodeRemoved): Delete "/clusters/{id}/nodes/{node}",
             "Remove a node", ADMIN dry guarded => remove;
         promote_node(id, node) with PromoteNode -> operation(Promoted): Post "/clusters/{id}/nodes/{node}/promote",
             "Promote a replica to primary", ADMIN dry guarded => promote;

@@ -28,7 +28,10 @@ use mainstay_control::{
             move_endpoint, reindex, rotate_password,
             start_stop::{restart, start, stop},
         },
-        hosts::on_machines::OnMachines,
+        hosts::{
+            on_machines::OnMachines,
+            with_machines::{Machines, WithMachines},
+        },
         nodes::resync,
     },
     plan::monitoring::activity::Event,
@@ -38,7 +41,7 @@ use mainstay_control::{
             create::{self, NewCluster},
             impact, settings, test_copies,
         },
-        hosts::machines,
+        hosts::destruction,
         monitoring::activity,
         nodes,
     },
@@ -164,32 +167,45 @@ pub async fn delete(
     headers: HeaderMap,
     Body(b): Body<dto::DeleteCluster>,
 ) -> Answer {
+    if b.now && b.destroy {
+        return Err(Error::invalid("destroy", "a cluster in the recycle bin has no machines; see `mainstay provider machines`").into());
+    }
     if b.now {
         return retention::purge(&s, &c, &id, &q, &headers, b).await;
     }
     let cluster = on_cluster::find(&s, &c, &id).await?;
     still(&headers, &[&on_cluster::tag(&cluster)])?;
     let dto::DeleteCluster { skip_final_backup, delete_backups, keep_backups, .. } = b;
-    let how = Deletion { skip_final_backup, delete_backups, keep_backups, confirm: b.confirm.clone() };
+    let machines = if b.destroy { Some(destruction::with_cluster(&s.app, &c.actor, &cluster).await?) } else { None };
+    let how = Deletion { skip_final_backup, delete_backups, keep_backups, machines, confirm: b.confirm.clone() };
     if q.is_true("dry_run") {
         clusters::may_delete(&s.app, &cluster, &how).await?;
-        return would_delete(&s, &cluster, &b).await;
+        return would_delete(&s, &cluster, &b, how.machines.as_ref()).await;
     }
-    let lacks = deletion_warnings(&s, &cluster, &b).await?;
+    let lacks = deletion_warnings(&s, &cluster, &b, how.machines.as_ref()).await?;
     Ok(super::answers::warned(accepted(&s, &clusters::delete(&s.app, &c.actor, &cluster, how).await?, None).await?, lacks))
 }
 
-async fn deletion_warnings(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> mainstay_model::Result<Vec<String>> {
+async fn deletion_warnings(
+    s: &Shared,
+    cluster: &Cluster,
+    b: &dto::DeleteCluster,
+    machines: Option<&Machines>,
+) -> mainstay_model::Result<Vec<String>> {
     let note = engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| !b.skip_final_backup);
-    let nodes: Vec<_> =
-        mainstay_store::nodes::of_cluster(&mut *s.app.store.read().await?, &cluster.id).await?.into_iter().map(|node| node.id).collect();
     let lacks = note.map(|note| format!("the final backup is made of the running cluster. {note}"));
     let groups = impact::broken_groups(&s.app, cluster).await?;
-    let idle = machines::left_idle(&s.app, &nodes).await?;
+    let idle = match machines {
+        Some(Machines { destroyed, kept }) if destroyed.is_empty() && kept.is_empty() => {
+            vec![format!("no machine is destroyed, as no node of {} is on one that Mainstay rents", cluster.name)]
+        }
+        Some(machines) => machines.kept.clone(),
+        None => clusters::idle_machines(&s.app, cluster).await?,
+    };
     Ok(lacks.into_iter().chain(groups).chain(idle).collect())
 }
 
-async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> Answer {
+async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster, machines: Option<&Machines>) -> Answer {
     let there = impact::restorable(&s.app, &cluster.id).await?;
     let last = u64::from(!b.skip_final_backup);
     let (left, removed) = if b.delete_backups { (last, there) } else { (there + last, 0) };
@@ -197,7 +213,13 @@ async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> 
     idle.extend(b.skip_final_backup.then_some("final_backup"));
     idle.extend((!b.delete_backups).then_some("remove_backups"));
     let what = if cluster.setup.attached { "is no longer backed up; it keeps running" } else { "and all its nodes are deleted" };
-    let would = Would::of::<cluster::DeleteCluster>(format!("cluster {} {what}", cluster.name)).without(&idle);
+    let summary = format!("cluster {} {what}", cluster.name);
+    let destroyed = machines.map(destruction::summary).unwrap_or_default();
+    let would = match destroyed.is_empty() {
+        true => Would::of::<cluster::DeleteCluster>(summary),
+        false => Would::of::<WithMachines<cluster::DeleteCluster>>(summary),
+    };
+    let would = destroyed.into_iter().fold(would, Would::also).without(&idle);
     if cluster.setup.attached {
         return would
             .warning(impact::broken_groups(&s.app, cluster).await?)
@@ -208,7 +230,7 @@ async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> 
             .await;
     }
     would
-        .warning(deletion_warnings(s, cluster, b).await?)
+        .warning(deletion_warnings(s, cluster, b, machines).await?)
         .also(what_is_made(b))
         .also(what_stays(s, b, left, removed))
         .number("connections_cut", impact::sessions(&s.app, &cluster.id, false).await)

@@ -21,7 +21,7 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     ops::{
         clusters::start_stop::restart_node,
-        hosts::on_machines::OnMachines,
+        hosts::{on_machines::OnMachines, with_machines::WithMachines},
         nodes::{
             add_node, move_node,
             promote::{self, forced},
@@ -36,7 +36,7 @@ use mainstay_control::{
     },
     requests::{
         clusters::{impact, resize},
-        hosts::machines,
+        hosts::{destruction, machines},
         nodes::{self, Promotion},
     },
     state::{
@@ -167,10 +167,14 @@ pub async fn remove(
     Path((id, node)): Named,
     q: Query,
     headers: HeaderMap,
-    Body(b): Body<dto::Confirm>,
+    Body(b): Body<dto::RemoveNode>,
 ) -> Answer {
     let (cluster, topology) = seen(&s, &c, &id, &node, &headers).await?;
-    let idle = machines::left_idle(&s.app, std::slice::from_ref(&nodes::find(&topology, &node)?.id)).await?;
+    let leaving = nodes::find(&topology, &node)?;
+    let (destroyed, warnings) = match b.destroy {
+        true => destruction::with_node(&s.app, &c.actor, leaving).await.map(|(machines, warnings)| (Some(machines), warnings))?,
+        false => (None, machines::left_idle(&s.app, std::slice::from_ref(&leaving.id)).await?),
+    };
     if q.is_true("dry_run") {
         let node = nodes::removable(&s.app, &topology, &node).await?;
         let left = impact::replicas_without(&topology, &node.id);
@@ -178,8 +182,15 @@ pub async fn remove(
         let alone = cluster.shard_of(&node.id).filter(|_| left == 0);
         let alone = alone.map(|shard| format!("shard {} has no replica then, so nothing takes over if its primary fails", shard.number));
         let only_copy = nodes::lost_writes(&s.app, &node.id, &node.name);
-        return Would::of::<remove_node::RemoveNode>(format!("node {} and its data are deleted", node.name))
-            .warning(only_copy.into_iter().chain(alone).chain(idle).collect())
+        let summary = format!("node {} and its data are deleted", node.name);
+        let would = match &destroyed {
+            Some(machines) => {
+                destruction::summary(machines).into_iter().fold(Would::of::<WithMachines<remove_node::RemoveNode>>(summary), Would::also)
+            }
+            None => Would::of::<remove_node::RemoveNode>(summary),
+        };
+        return would
+            .warning(only_copy.into_iter().chain(alone).chain(warnings).collect())
             .number("connections_cut", clients)
             .number("replicas_left", Some(left))
             .number("backups_left", Some(impact::restorable(&s.app, &cluster.id).await?))
@@ -187,7 +198,8 @@ pub async fn remove(
             .planned(&s)
             .await;
     }
-    Ok(warned(accepted(&s, &nodes::remove(&s.app, &c.actor, &cluster, &node, b.confirm.as_deref()).await?, None).await?, idle))
+    let operation = nodes::remove_with(&s.app, &c.actor, &cluster, &node, b.confirm.as_deref(), destroyed).await?;
+    Ok(warned(accepted(&s, &operation, None).await?, warnings))
 }
 
 pub async fn promote(

@@ -7,3 +7,4 @@ pub mod machine;
 pub mod on_machines;
 pub mod remove_engine;
 pub mod upgrade_hosts;
+pub mod with_machines;

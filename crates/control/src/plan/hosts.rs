@@ -1,6 +1,7 @@
 //! Decisions about hosts: their machines, disks and engine builds.
 
 pub mod builds;
+pub mod destruction;
 pub mod disk_use;
 pub mod machines;
 pub mod placement;

@@ -17,7 +17,7 @@ pub mod test_copies;
 pub mod tls;
 pub mod upgrades;
 
-pub use deletion::{Deletion, delete, may_delete};
+pub use deletion::{Deletion, delete, idle_machines, may_delete};
 pub use endpoint::{elsewhere, is_in_place, may_move_endpoint, move_endpoint};
 pub use login::{Login, credentials, credentials_of};
 

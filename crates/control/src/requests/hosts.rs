@@ -3,6 +3,7 @@
 pub mod add;
 pub mod builds;
 pub mod coordination;
+pub mod destruction;
 pub mod disk_use;
 pub mod disks;
 pub mod engines;

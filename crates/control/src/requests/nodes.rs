@@ -6,7 +6,10 @@ use crate::{
     Actor, App, app,
     ops::{
         clusters::start_stop::restart_node,
-        hosts::on_machines,
+        hosts::{
+            on_machines,
+            with_machines::{self, Machines, WithMachines},
+        },
         nodes::{
             add_node, move_node,
             promote::{self, forced},
@@ -268,13 +271,28 @@ pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Res
 }
 
 pub async fn remove(app: &App, by: &Actor, cluster: &Cluster, node: &str, confirm: Option<&str>) -> Result<OperationId> {
+    remove_with(app, by, cluster, node, confirm, None).await
+}
+
+/// The same, and then its machine is destroyed as planned.
+pub async fn remove_with(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    node: &str,
+    confirm: Option<&str>,
+    machines: Option<Machines>,
+) -> Result<OperationId> {
     let topology = shards::load(app, &cluster.id).await?;
     let node = removable(app, &topology, node).await?;
     app.agent.agent(node.host.as_ref())?;
     app::confirmed(confirm, &node.name)?;
     let state =
         remove_node::State { cluster: cluster.id.clone(), node: node.id.clone(), peer: topology.peer(node)?, ends_read_only: false };
-    submit_to::<remove_node::RemoveNode>(app, by, cluster, &state, multi_primary::instead_of(app, &topology, &node.id)).await
+    let instead = multi_primary::instead_of(app, &topology, &node.id);
+    let Some(machines) = machines else { return submit_to::<remove_node::RemoveNode>(app, by, cluster, &state, instead).await };
+    let state = with_machines::State { first: state, machines };
+    submit_to::<WithMachines<remove_node::RemoveNode>>(app, by, cluster, &state, instead).await
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -2,6 +2,7 @@
 
 pub mod builds;
 pub(crate) mod disk_use;
+pub mod duties;
 pub mod engines;
 pub(crate) mod firewalls;
 pub(crate) mod forget_host;

@@ -6,22 +6,26 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_control::{
-    App,
+    Actor, App,
     ops::{
-        clusters::create_cluster::CreateCluster,
+        clusters::{create_cluster::CreateCluster, delete::cluster::DeleteCluster},
         hosts::{
             add_host::AddHost,
             destroy_machine::DestroyMachine,
             on_machines::{self, OnMachines},
             upgrade_hosts::UpgradeHosts,
+            with_machines::WithMachines,
         },
-        nodes::add_node::{self, AddNode},
+        nodes::{
+            add_node::{self, AddNode},
+            remove_node::RemoveNode,
+        },
     },
     plan,
     requests::{
-        clusters::create,
+        clusters::{self, Deletion, create},
         hosts::{
-            self, add,
+            self, add, destruction,
             machines::{self, Apart, Order, Ordered},
             provider_accounts, remove, upgrade,
         },
@@ -149,6 +153,82 @@ impl Story for Rented {
             (_, false) => has(world, app, &[0, 1]).await,
         }
     }
+}
+
+fn administrator() -> Actor {
+    Actor { administrator: true, ..somebody() }
+}
+
+async fn planned_deletion(app: &App) -> Result<Deletion> {
+    let machines = destruction::with_cluster(app, &administrator(), &cluster(app, "shop").await?).await?;
+    // The world's one agent cannot stream a backup from one host to another.
+    Ok(Deletion { machines: Some(machines), skip_final_backup: true, confirm: Some("shop".into()), ..Deletion::default() })
+}
+
+/// Its machine is destroyed with it.
+#[derive(Clone, Copy)]
+pub enum Vacated {
+    Cluster,
+    Node,
+}
+
+#[async_trait(?Send)]
+impl Story for Vacated {
+    fn kind(&self) -> &'static str {
+        match self {
+            Vacated::Cluster => WithMachines::<DeleteCluster>::KIND,
+            Vacated::Node => WithMachines::<RemoveNode>::KIND,
+        }
+    }
+
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        let rented = if matches!(self, Vacated::Cluster) { Rented::Cluster } else { Rented::Node };
+        rented.prepare(world, desk).await?;
+        desk.done(&rented.submit(&desk.app).await?).await.map(drop)
+    }
+
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let shop = cluster(app, "shop").await?;
+        match self {
+            Vacated::Cluster => clusters::delete(app, &administrator(), &shop, planned_deletion(app).await?).await,
+            Vacated::Node => {
+                let topology = state::clusters::topology::Topology::load(app, &shop.id).await?;
+                let (machines, _) = destruction::with_node(app, &administrator(), nodes::find(&topology, "shop-2")?).await?;
+                nodes::remove_with(app, &administrator(), &shop, "shop-2", Some("shop-2"), Some(machines)).await
+            }
+        }
+    }
+
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        match (succeeded, world.cloud.running().is_empty()) {
+            (true, true) => has(world, app, &[0, 1]).await,
+            (true, false) => wrong("the machine is left"),
+            (false, _) => Ok(()),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_machine_that_gets_a_duty_after_the_request_stays() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    let app = &*desk.app;
+    Vacated::Cluster.prepare(&world, &desk).await.unwrap();
+    let shop = cluster(app, "shop").await.unwrap();
+    let owner = Actor { administrator: false, ..somebody() };
+    assert!(destruction::with_cluster(app, &owner, &shop).await.unwrap_err().message.contains("only an administrator"));
+    let how = planned_deletion(app).await.unwrap();
+    assert_eq!(how.machines.as_ref().unwrap().destroyed.len(), 1);
+
+    let mut host = hosts::resolve(app, "cloud-here-1").await.unwrap();
+    host.standby = true;
+    let mut tx = app.store.begin_write().await.unwrap();
+    mainstay_store::hosts::put(&mut tx, &host).await.unwrap();
+    mainstay_store::commit(tx).await.unwrap();
+    let view = ended(&app.runner, &clusters::delete(app, &administrator(), &shop, how).await.unwrap()).await.unwrap();
+    assert_eq!(view.status, Status::Succeeded, "{:?}", view.error);
+    assert!(format!("{:?}", view.output).contains("cloud-here-1 stays, because it is a standby"), "{:?}", view.output);
+    has(&world, app, &[1]).await.unwrap();
 }
 
 async fn opened() -> (World, Desk) {

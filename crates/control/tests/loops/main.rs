@@ -177,6 +177,8 @@ loops! {
     machine_add_host: machines::Rented::Host;
     machine_add_node: machines::Rented::Node;
     machine_create_cluster: machines::Rented::Cluster;
+    machine_delete_cluster: machines::Vacated::Cluster;
+    machine_remove_node: machines::Vacated::Node;
     machine_destroy: machines::Rented::Destroy;
     machine_upgrade: machines::Rented::Upgrade;
     engine_install: builds::Install;

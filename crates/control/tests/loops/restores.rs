@@ -256,7 +256,7 @@ async fn a_backup_is_not_deleted_while_it_is_restored() {
     world.outside.faults.reached("engine.capture").await;
     assert_eq!(backups::delete(app, &by, &backup).await.unwrap_err().code, "backup_in_use");
     let how =
-        |delete_backups| clusters::Deletion { skip_final_backup: true, delete_backups, keep_backups: false, confirm: Some("shop".into()) };
+        |delete_backups| clusters::Deletion { skip_final_backup: true, delete_backups, confirm: Some("shop".into()), ..Default::default() };
     assert_eq!(clusters::delete(app, &by, &shop, how(true)).await.unwrap_err().code, "backup_in_use");
     desk.done(&clusters::delete(app, &by, &shop, how(false)).await.unwrap()).await.unwrap();
     let deleted = mainstay_store::clusters::get(&mut app.store.read().await.unwrap(), &shop.id).await.unwrap();

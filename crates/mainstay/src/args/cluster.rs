@@ -335,6 +335,7 @@ Examples:
   mainstay cluster delete shop
   mainstay cluster delete shop --skip-final-backup                  earlier backups are kept for 15 days
   mainstay cluster delete shop --skip-final-backup --delete-backups no backup is kept
+  mainstay cluster delete shop --destroy                            also destroy its rented machines
   mainstay cluster delete shop --now                                permanently delete a cluster in the recycle bin")]
 pub struct Delete {
     /// Cluster name or ID
@@ -349,6 +350,9 @@ pub struct Delete {
     /// Keep earlier backups without a time limit
     #[arg(long, requires = "skip_final_backup", conflicts_with = "delete_backups")]
     pub keep_backups: bool,
+    /// Afterwards, destroy its rented machines that hold nothing else [default: they stay, and are paid for]
+    #[arg(long, conflicts_with = "now")]
+    pub destroy: bool,
     /// Permanently delete a cluster in the recycle bin, with all its backups
     #[arg(long, conflicts_with_all = ["skip_final_backup", "delete_backups", "keep_backups"])]
     pub now: bool,

@@ -199,16 +199,16 @@ async fn delete(s: &Session, a: Delete) -> Outcome {
         skip_final_backup: a.skip_final_backup,
         delete_backups: a.delete_backups,
         keep_backups: a.keep_backups,
+        destroy: a.destroy,
         now: false,
         confirm: Some(cluster.name.clone()),
     };
     let ask = routes::delete_cluster(&a.name, &body);
     s.confirm(&ask, &cluster.name).await?;
-    if s.perform(ask).await?.is_none() {
-        return Ok(Exit::Done);
-    }
+    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
     let gone = get(s, &cluster.id).await?;
     s.show(&gone)?;
+    super::provider::note_machines(&done.destroyed_machines, &done.kept_machines);
     if gone.recoverability.to.is_some() {
         note(format!("to recreate the cluster: mainstay cluster undelete {}", cluster.name));
     }

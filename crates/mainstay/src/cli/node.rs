@@ -8,7 +8,7 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{
-    AddNode, Confirm, Node, NodeMetrics, PlaceNode, PromoteNode,
+    AddNode, Confirm, Node, NodeMetrics, PlaceNode, PromoteNode, RemoveNode,
     output::{ForcedPromotion, NodeMoved},
     routes,
 };
@@ -72,17 +72,17 @@ async fn remove(s: &Session, a: &One, destroy: bool, keep_machine: bool) -> Outc
     let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
     let hosts = s.list(routes::list_hosts()).await?;
     let rented = hosts.into_iter().find(|host| host.name == node.host && host.machine.is_some() && host.node_count == 1 && !host.first);
-    if destroy && (rented.is_none() || s.common.no_wait) {
-        let why = if rented.is_none() { "the last node on a rented machine" } else { "a command that waits; leave --no-wait out" };
-        return Err(Failure::usage(format!("--destroy is only for {why}; nothing was changed")));
+    if destroy && rented.is_none() {
+        return Err(Failure::usage("--destroy is only for the last node on a rented machine; nothing was changed"));
     }
-    let ask = routes::remove_node(&a.cluster, &a.node, &confirmation(&node));
+    let ask = routes::remove_node(&a.cluster, &a.node, &RemoveNode { confirm: Some(node.name.clone()), destroy });
     s.confirm(&ask, &node.name).await?;
-    if s.perform(ask).await?.is_some() {
+    if let Some(done) = s.result(ask).await? {
         s.show(&cluster::get(s, &a.cluster).await?)?;
         note(format!("node {} removed", node.name));
-        if let Some(rented) = rented.filter(|_| !keep_machine)
-            && (destroy || host::offer_to_destroy(s, &rented).await?)
+        provider::note_machines(&done.destroyed_machines, &done.kept_machines);
+        if let Some(rented) = rented.filter(|_| !keep_machine && !destroy)
+            && host::offer_to_destroy(s, &rented).await?
         {
             let ask = host::removal(&rented, false, true);
             s.warn(&ask).await?;

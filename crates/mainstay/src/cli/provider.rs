@@ -162,6 +162,16 @@ impl Row for MachinePlan {
     }
 }
 
+/// What has become of the rented machines of a cluster or a node.
+pub(super) fn note_machines(destroyed: &[String], kept: &[String]) {
+    for name in destroyed {
+        note(format!("machine {} destroyed, and its host removed", crate::output::clean(name)));
+    }
+    for sentence in kept {
+        note(format!("still paid for: {}", crate::output::clean(sentence)));
+    }
+}
+
 impl Row for Machine {
     const NONE: &'static str = "no machines";
     const HEADER: &'static [&'static str] = &["machine", "provider", "region", "plan", "address", "per month", "status"];

@@ -257,6 +257,7 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     c.m.psql("shop", "create table t as select generate_series(1, 100) i");
     c.cli(&format!("node add shop {}", c.order()));
     c.has(3);
+    assert!(c.state()["placement_groups"].as_array().unwrap().len() == 1 && c.running().iter().all(|m| m["placement"].is_string()));
     until("it survives a host", || survives(&c.m, "shop"));
 
     let address = c.running()[0]["address"].as_str().unwrap().to_string();
@@ -276,6 +277,26 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     assert!(c.say("cluster delete shop --yes --skip-final-backup").err.contains("per month"));
     c.has(2);
     assert!(c.cli("provider machines").as_array().unwrap().iter().all(|machine| machine["status"] == "idle"));
+
+    // Of two machines, one has a node of another cluster.
+    let [shared, own] = ["1", "2"].map(|number| format!("cloud-{}-{number}", c.fact("region")));
+    c.cli(&format!("cluster create blog --engine postgres --replicas 1 --host {shared},{own}"));
+    c.cli(&format!("cluster create wiki --engine postgres --host {shared}"));
+    c.m.psql("blog", "create table t as select 1 i");
+    let plan = c.cli("cluster delete blog --destroy --dry-run");
+    let line = plan["summary"][1].as_str().unwrap();
+    assert!(line.contains(&own) && line.contains("per month") && plan["warnings"].to_string().contains(&shared), "{plan}");
+    c.cli("cluster protect blog on");
+    refused(c.say("cluster delete blog --destroy --yes"), &["protect"]);
+    c.cli("cluster protect blog off --yes");
+    let deleted = c.say("cluster delete blog --destroy --yes");
+    assert!(deleted.code == 0 && deleted.err.contains(&format!("still paid for: machine {shared} stays")), "{deleted:?}");
+    c.has(1);
+    c.cli("cluster delete wiki --destroy --skip-final-backup --yes");
+    c.has(0);
+    nothing_is_left(&c);
+    c.cli("cluster undelete blog");
+    assert_eq!(c.m.psql("blog", "select count(*) from t"), "1");
     let log = c.m.log();
     assert!(!log.contains("ERROR") && !log.contains("was removed"), "{log}");
 }

@@ -1,11 +1,23 @@
 //! Reads a storage's place from its row.
 
 use mainstay_drivers::storage::Place;
-use mainstay_model::{Error, Result, Time};
+use mainstay_model::{Error, Result, Time, host};
 use mainstay_store::storages::StorageRow;
 
 pub fn place_of(row: &StorageRow) -> Result<Place> {
     serde_json::from_value(row.place.clone()).map_err(Error::internal)
+}
+
+/// The host and port to connect to.
+pub fn address(place: &Place) -> Option<(String, u16)> {
+    let (url, default) = match place {
+        Place::Local { .. } | Place::Snapshot { .. } => return None,
+        Place::Sftp(p) => return Some((p.host.clone(), p.port)),
+        Place::S3(p) => (&p.endpoint, if p.endpoint.starts_with("https://") { 443 } else { 80 }),
+        Place::Borg(p) => (Some(&p.repository).filter(|r| r.starts_with("ssh://"))?, 22),
+    };
+    let (host, port) = host::with_port("host", host::of_url(url)).ok()?;
+    Some((host, port.unwrap_or(default)))
 }
 
 /// The time of a storage that shows its bucket as it was.

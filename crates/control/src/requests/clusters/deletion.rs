@@ -2,8 +2,11 @@
 
 use crate::{
     Actor, App, app,
-    ops::clusters::delete::{cluster, final_backup},
-    requests::submit::submit,
+    ops::{
+        clusters::delete::{cluster, final_backup},
+        hosts::with_machines::{self, Machines, WithMachines},
+    },
+    requests::{hosts::machines, submit::submit},
     state::{
         backups,
         clusters::{alive, unprotected},
@@ -23,6 +26,8 @@ pub struct Deletion {
     /// Without a final backup: the earlier ones stay without an end, and not as long as the cluster can be
     /// brought back.
     pub keep_backups: bool,
+    /// The rented machines that are destroyed afterwards, as planned. `None`: all stay.
+    pub machines: Option<Machines>,
     /// The typed name.
     pub confirm: Option<String>,
 }
@@ -67,6 +72,22 @@ pub async fn delete(app: &App, by: &Actor, cluster: &Cluster, how: Deletion) -> 
         nodes: vec![],
         backup: None,
         stays: Default::default(),
+        kept_machines: vec![],
     };
-    submit::<cluster::DeleteCluster>(app, by, cluster, &state).await
+    let kept_machines = match how.machines {
+        Some(machines) if machines.destroyed.is_empty() => machines.kept,
+        Some(machines) => {
+            let state = with_machines::State { first: state, machines };
+            return submit::<WithMachines<cluster::DeleteCluster>>(app, by, cluster, &state).await;
+        }
+        None => idle_machines(app, cluster).await?,
+    };
+    submit::<cluster::DeleteCluster>(app, by, cluster, &cluster::State { kept_machines, ..state }).await
+}
+
+/// A sentence for each rented machine that has no node without the cluster.
+pub async fn idle_machines(app: &App, cluster: &Cluster) -> Result<Vec<String>> {
+    let nodes = mainstay_store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+    let leaving: Vec<_> = nodes.into_iter().map(|node| node.id).collect();
+    machines::left_idle(app, &leaving).await
 }

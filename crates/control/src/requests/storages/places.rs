@@ -1,5 +1,6 @@
 //! Validates the address and credentials of a storage. Errors name the field.
 
+use crate::plan::storages::place::address;
 use mainstay_drivers::{
     outgoing::Outgoing,
     storage::{BorgPlace, PASSWORD, Place, S3Place, SftpPlace},
@@ -200,18 +201,6 @@ fn private_key(key: &Secret) -> Result<()> {
         true => Ok(()),
         false => Err(Error::invalid("ssh_key", "not a valid private key (OpenSSH, PEM)")),
     }
-}
-
-/// The host and port to connect to.
-fn address(place: &Place) -> Option<(String, u16)> {
-    let (url, default) = match place {
-        Place::Local { .. } | Place::Snapshot { .. } => return None,
-        Place::Sftp(p) => return Some((p.host.clone(), p.port)),
-        Place::S3(p) => (&p.endpoint, if p.endpoint.starts_with("https://") { 443 } else { 80 }),
-        Place::Borg(p) => (Some(&p.repository).filter(|r| r.starts_with("ssh://"))?, 22),
-    };
-    let (host, port) = host::with_port("host", host::of_url(url)).ok()?;
-    Some((host, port.unwrap_or(default)))
 }
 
 /// An error if the address is one of Mainstay's own, or one that is not allowed. The agent checks again at each

@@ -54,6 +54,9 @@ pub struct State {
     /// Storages that refused the deletion, and why.
     #[serde(default)]
     pub stays: Refusals,
+    /// A sentence for each rented machine that is still paid for afterwards.
+    #[serde(default)]
+    pub kept_machines: Vec<String>,
 }
 
 const FORWARD: &str = "past the point of no return; the backups that are kept hold the data";
@@ -132,7 +135,13 @@ impl Operation for DeleteCluster {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::ClusterDeleted { cluster: s.cluster.clone(), backup: s.backup.clone(), stays: s.stays.clone() }
+        output::ClusterDeleted {
+            cluster: s.cluster.clone(),
+            backup: s.backup.clone(),
+            stays: s.stays.clone(),
+            destroyed_machines: vec![],
+            kept_machines: s.kept_machines.clone(),
+        }
     }
 }
 

@@ -1,0 +1,183 @@
+//! Delete a cluster, or remove a node, and destroy the rented machines that are left empty: the steps of the operation itself, and then
+//! three more.
+//!
+//! Those come after the final backup and the point of no return. A machine that has got a duty since the request stays.
+
+use crate::{
+    App,
+    ops::{
+        clusters::delete::cluster::DeleteCluster,
+        hosts::{add_host, machine},
+        nodes::remove_node::RemoveNode,
+    },
+    plan::hosts::destruction,
+    state::hosts::{
+        self,
+        duties::{Votes, duties},
+        providers, ssh,
+    },
+};
+use futures::future::join_all;
+use mainstay_model::{ErrorCode, Result, provider::Machine};
+use mainstay_operations::{Chain, Cx, DbOf, EffectOf, End, GivesWay, Lock, Operation, Tx, UndoDbOf, UndoEffectOf, steps};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+/// What becomes of the rented machines of some nodes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Machines {
+    pub destroyed: Vec<Machine>,
+    /// A sentence for each one that stays.
+    pub kept: Vec<String>,
+}
+
+impl Machines {
+    fn keep(&mut self, machine: &Machine, sentence: String) {
+        self.destroyed.retain(|other| other.id != machine.id);
+        self.kept.push(sentence);
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State<S> {
+    pub first: S,
+    pub machines: Machines,
+}
+
+const FORWARD: &str = "past the point of no return";
+
+steps! {
+    RemoveHosts = effect("remove_hosts", "Remove the hosts that are left empty", no_undo(FORWARD)),
+    Destroy = effect("destroy_machines", "Destroy their machines, and wait until they are gone", no_undo(FORWARD)),
+    Forget = db("forget_machines", "Remove the records of the machines", no_undo(FORWARD)),
+}
+
+pub struct WithMachines<O>(pub O);
+
+/// An operation that removes nodes, and has a point of no return.
+pub trait Vacating: Operation<World = App> {
+    const KIND_WITH_MACHINES: &'static str;
+    const VOTES: Votes;
+}
+
+impl Vacating for DeleteCluster {
+    const KIND_WITH_MACHINES: &'static str = "delete_cluster_and_machines";
+    const VOTES: Votes = Votes::Kept;
+}
+
+impl Vacating for RemoveNode {
+    const KIND_WITH_MACHINES: &'static str = "remove_node_and_machine";
+    const VOTES: Votes = Votes::MayGo;
+}
+
+/// The result of the operation itself, and the fields that `ClusterDeleted` and `NodeRemoved` have for machines.
+#[derive(Serialize)]
+struct Output<T> {
+    #[serde(flatten)]
+    first: T,
+    destroyed_machines: Vec<String>,
+    kept_machines: Vec<String>,
+}
+
+impl<O: Vacating> Operation for WithMachines<O> {
+    type World = App;
+    type State = State<O::State>;
+    type Steps = Chain<O::Steps, Steps>;
+    const KIND: &'static str = O::KIND_WITH_MACHINES;
+    const VERSION: i64 = O::VERSION;
+    const LOCK: Lock = O::LOCK;
+    const GIVES_WAY: GivesWay = O::GIVES_WAY;
+
+    async fn effect(&self, step: Chain<EffectOf<O>, Effect>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
+        match step {
+            Chain::Own(step) => self.0.effect(step, cx, &mut s.first).await,
+            Chain::Then(Effect::RemoveHosts) => remove_hosts(&cx.world, &mut s.machines, O::VOTES).await,
+            Chain::Then(Effect::Destroy) => destroy_all(cx, &mut s.machines).await,
+        }
+    }
+
+    async fn db(&self, step: Chain<DbOf<O>, Db>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+        match step {
+            Chain::Own(step) => self.0.db(step, cx, tx, &mut s.first).await,
+            Chain::Then(Db::Forget) => {
+                for machine in &s.machines.destroyed {
+                    store::machines::delete(tx, &machine.id).await?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    async fn undo(&self, step: Chain<UndoEffectOf<O>, UndoEffect>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
+        let Chain::Own(step) = step;
+        self.0.undo(step, cx, &mut s.first).await
+    }
+
+    async fn undo_db(&self, step: Chain<UndoDbOf<O>, UndoDb>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+        let Chain::Own(step) = step;
+        self.0.undo_db(step, cx, tx, &mut s.first).await
+    }
+
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+        self.0.finished(end, cx, tx, &mut s.first).await
+    }
+
+    fn needs(&self, step: Chain<O::Steps, Steps>, s: &Self::State) -> bool {
+        match step {
+            Chain::Own(step) => self.0.needs(step, &s.first),
+            Chain::Then(_) => true,
+        }
+    }
+
+    fn output(&self, s: &Self::State) -> impl Serialize {
+        let destroyed_machines = s.machines.destroyed.iter().map(|machine| machine.name.clone()).collect();
+        Output { first: self.0.output(&s.first), destroyed_machines, kept_machines: s.machines.kept.clone() }
+    }
+}
+
+async fn remove_hosts(app: &App, machines: &mut Machines, votes: Votes) -> Result<()> {
+    for machine in machines.destroyed.clone() {
+        if let Some(obstacle) = remove_host(app, &machine, votes).await? {
+            machines.keep(&machine, destruction::stays(&machine, &obstacle));
+        }
+    }
+    Ok(())
+}
+
+/// Returns why the host stays, if it does.
+async fn remove_host(app: &App, machine: &Machine, votes: Votes) -> Result<Option<String>> {
+    let all = hosts::all(app).await?;
+    let Some(host) = all.into_iter().find(|host| host.id == machine.host) else { return Ok(None) };
+    let found = duties(app, &host, &[], votes).await?;
+    if let Some(obstacle) = destruction::obstacle(&found) {
+        return Ok(Some(obstacle));
+    }
+    match add_host::remove_host(app, &host.id).await {
+        Err(e) if e.code == ErrorCode::HostInUse => return Ok(Some("a node was just placed on it".into())),
+        removed => removed?,
+    }
+    // The machine outlives its host if the provider does not destroy it. Otherwise a key that is left does not matter.
+    if let Some(login) = &host.ssh {
+        ssh::revoke(app, login).await?;
+    }
+    Ok(None)
+}
+
+/// One that fails does not keep the others running.
+async fn destroy_all(cx: &Cx<App>, machines: &mut Machines) -> Result<()> {
+    let recorded = providers::machines(&cx.world).await?;
+    for machine in machines.destroyed.clone() {
+        if !recorded.iter().any(|row| row.id == machine.id) {
+            let sentence =
+                format!("another request has removed the record of machine {}; check at the provider that it is gone", machine.name);
+            machines.keep(&machine, sentence);
+        }
+    }
+    let results = join_all(machines.destroyed.iter().map(|machine| destroy(cx, machine))).await;
+    results.into_iter().collect()
+}
+
+async fn destroy(cx: &Cx<App>, rented: &Machine) -> Result<()> {
+    let destroyed = machine::destroy(cx, &rented.id).await;
+    destroyed.map_err(|e| e.context(format!("machine {} is not destroyed yet, and may still cost {}", rented.name, rented.cost())))
+}

@@ -1,0 +1,51 @@
+//! Whether a rented machine may be destroyed together with its nodes.
+
+use mainstay_model::{provider::Machine, text::count};
+
+/// What a machine does besides running the nodes that leave it.
+#[derive(Debug, Clone, Default)]
+pub struct Duties {
+    pub is_first_host: bool,
+    pub is_standby: bool,
+    pub other_nodes: usize,
+    /// The name of a backup storage at its address.
+    pub storage: Option<String>,
+    /// Whether it is a member of an etcd that other clusters fail over with.
+    pub has_needed_vote: bool,
+}
+
+/// Why it stays. `None` if it may be destroyed.
+pub fn obstacle(duties: &Duties) -> Option<String> {
+    match &duties.storage {
+        _ if duties.is_first_host => Some("it runs the control plane".into()),
+        _ if duties.other_nodes > 0 => Some(format!("it has {}", count(duties.other_nodes, "other node"))),
+        _ if duties.is_standby => Some("it is a standby of the control plane".into()),
+        Some(storage) => Some(format!("the backup storage {storage} is on it")),
+        None if duties.has_needed_vote => Some("other clusters need its member of etcd to fail over".into()),
+        None => None,
+    }
+}
+
+pub fn stays(machine: &Machine, obstacle: &str) -> String {
+    format!("machine {} stays, because {obstacle}, and still costs {}", machine.name, machine.cost())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_duty_keeps_a_machine() {
+        let idle = Duties::default;
+        assert_eq!(obstacle(&idle()), None);
+        for (duties, word) in [
+            (Duties { is_first_host: true, ..idle() }, "runs the control plane"),
+            (Duties { is_standby: true, ..idle() }, "standby"),
+            (Duties { other_nodes: 2, ..idle() }, "2 other nodes"),
+            (Duties { storage: Some("attic".into()), ..idle() }, "attic"),
+            (Duties { has_needed_vote: true, ..idle() }, "etcd"),
+        ] {
+            assert!(obstacle(&duties).is_some_and(|why| why.contains(word)), "{duties:?}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Which rented machines are destroyed together with a cluster or a node.
+
+use crate::{
+    Actor, App,
+    ops::{
+        clusters::delete::cluster::DeleteCluster,
+        hosts::with_machines::{Machines, Vacating},
+        nodes::remove_node::RemoveNode,
+    },
+    plan::hosts::destruction::{obstacle, stays},
+    requests::hosts::{machines::check_destroy, remove},
+    state::hosts::{
+        self,
+        duties::{Votes, duties},
+        providers,
+    },
+};
+use mainstay_model::{Error, ErrorCode, NodeId, Result, cluster::Cluster, node::Node};
+use mainstay_store as store;
+
+pub async fn with_cluster(app: &App, by: &Actor, cluster: &Cluster) -> Result<Machines> {
+    let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+    plan(app, by, &nodes, DeleteCluster::VOTES).await
+}
+
+/// An error unless its machine is destroyed. Returns also the warnings.
+pub async fn with_node(app: &App, by: &Actor, node: &Node) -> Result<(Machines, Vec<String>)> {
+    let machines = plan(app, by, std::slice::from_ref(node), RemoveNode::VOTES).await?;
+    if let Some(sentence) = machines.kept.first() {
+        return Err(Error::conflict(ErrorCode::MachineInUse, format!("{sentence}; remove the node without destroying its machine")));
+    }
+    let all = hosts::all(app).await?;
+    let Some(host) = all.iter().find(|host| machines.destroyed.iter().any(|machine| machine.host == host.id)) else {
+        return Err(Error::invalid("destroy", format!("{} is not on a machine that Mainstay rents", node.name)));
+    };
+    let warnings = remove::ends_failover(app, host).await?.into_iter().collect();
+    Ok((machines, warnings))
+}
+
+/// An error if the provider cannot be asked, or would not let Mainstay destroy one of them.
+async fn plan(app: &App, by: &Actor, nodes: &[Node], votes: Votes) -> Result<Machines> {
+    if !by.administrator {
+        return Err(Error::forbidden("only an administrator can destroy machines; leave that out, or ask one"));
+    }
+    let leaving: Vec<NodeId> = nodes.iter().map(|node| node.id.clone()).collect();
+    let all = hosts::all(app).await?;
+    let mut machines = Machines::default();
+    for machine in providers::machines(app).await? {
+        let Some(host) = all.iter().find(|host| host.id == machine.host) else { continue };
+        if !nodes.iter().any(|node| node.host == host.key()) {
+            continue;
+        }
+        let found = duties(app, host, &leaving, votes).await?;
+        match obstacle(&found) {
+            Some(why) => machines.kept.push(stays(&machine, &why)),
+            None => {
+                check_destroy(app, &machine).await?;
+                machines.destroyed.push(machine);
+            }
+        }
+    }
+    Ok(machines)
+}
+
+/// The lines of a plan: one for each machine that is destroyed.
+pub fn summary(machines: &Machines) -> Vec<String> {
+    let lines = machines.destroyed.iter().map(|machine| {
+        format!("machine {} and its disk are destroyed and its host is removed, which saves {}", machine.name, machine.cost())
+    });
+    lines.collect()
+}
