@@ -124,10 +124,11 @@ describe.skipIf(!isRoot || isMissing('/usr/bin/sudo', '/usr/sbin/nft', '/usr/sbi
     const remove = new Asking(page, 'Remove shop-3');
     await remove.dialog.getByText(/is left without nodes, and costs/).waitFor();
     await remove.dialog.getByRole('checkbox', { name: 'Also destroy the machine' }).check();
+    await remove.dialog.getByText(/and its disk are destroyed/).waitFor();
     await remove.type('shop-3');
     await shot(page, 'remove-node');
     await remove.button('Remove shop-3').click();
-    await succeeds(page, /^Destroy machine/, 'destroyed');
+    await succeeds(page, /^Remove node and its machine/, 'destroyed');
     expect(cloud.state()).toEqual({ running: 2, violations: [] });
 
     await mouse.go('Hosts');

@@ -1,11 +1,8 @@
-import { notifications } from '@mantine/notifications';
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askResult } from '~/api/client';
+import { api, ask } from '~/api/client';
 import { keys } from '~/api/keys';
-import type { AddHost, Host, Operation, Plan } from '~/api/schema';
-import { began, operationQuery } from '~/features/operations';
-import { asSentence } from '~/shared/lib/localTimes';
-import { active } from '~/shared/ui/OperationBar';
+import type { AddHost, Operation, Plan } from '~/api/schema';
+import { began } from '~/features/operations';
 
 // Not in queries.ts, which is part of the first script.
 
@@ -49,24 +46,3 @@ export function useUpgradeHosts(project: string) {
     onSuccess: (operation) => began(client, project, operation),
   });
 }
-
-/** Removes a host and destroys its machine once an operation has succeeded. It outlasts its dialog, but not the browser tab. */
-export function useDestroyAfter(project: string) {
-  const client = useQueryClient();
-  return useMutation({
-    mutationFn: async ({ host, after }: { host: Host; after: Operation }) => {
-      let now = after;
-      while (active(now)) {
-        await new Promise((resolve) => setTimeout(resolve, 1000));
-        now = await client.fetchQuery({ ...operationQuery(project, after.id), staleTime: 0, retry: 5 });
-      }
-      if (now.status !== 'succeeded') throw new Error('The node was not removed.');
-      const { operation } = await askResult(api.DELETE('/api/v1/hosts/{id}', { params: { path: { id: host.id }, query: { project } }, body: { confirm: host.name, destroy: true } }));
-      if (operation) began(client, project, operation);
-      return operation;
-    },
-    onError: (error, { host }) => void notifications.show({ title: notDestroyed(host), message: asSentence(error.message), color: 'danger', autoClose: false, role: 'alert' }),
-  });
-}
-
-export const notDestroyed = (host: Host): string => `The machine of host ${host.name} was not destroyed, and still costs money.`;

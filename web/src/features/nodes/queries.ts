@@ -26,6 +26,8 @@ interface Act {
   machine?: MachineOrder;
   /** Promote even if recent writes may be lost. */
   force?: boolean;
+  /** After a removal, destroy the node's rented machine. */
+  destroy?: boolean;
 }
 
 /** The tag of what the plan rests on: the node, or the cluster where there is no node yet. */
@@ -35,14 +37,14 @@ async function tagOf({ project, cluster, node }: Act): Promise<string | undefine
   return (await askTagged(api.GET('/api/v1/clusters/{id}/nodes/{node}', { params: { path: { id: cluster, node }, query } }))).tag;
 }
 
-function send({ project, cluster, node = '', verb, host, shard, size, machine, force }: Act, dry: boolean, key?: string, tag?: string): Promise<Plan | Operation> {
+function send({ project, cluster, node = '', verb, host, shard, size, machine, force, destroy }: Act, dry: boolean, key?: string, tag?: string): Promise<Plan | Operation> {
   const query = dry ? { project, dry_run: 'true' } : { project };
   const header = { 'If-Match': tag, ...(key ? { 'Idempotency-Key': key } : {}) };
   const path = { id: cluster, node };
   const body = dry ? {} : { confirm: node };
   if (verb === 'add') return ask(api.POST('/api/v1/clusters/{id}/nodes', { params: { path: { id: cluster }, query, header }, body: machine ? { shard, machine } : { host, shard, size } }));
   if (verb === 'move') return ask(api.POST('/api/v1/clusters/{id}/nodes/{node}/move', { params: { path, query, header }, body: { host } }));
-  if (verb === 'remove') return ask(api.DELETE('/api/v1/clusters/{id}/nodes/{node}', { params: { path, query, header: { 'If-Match': tag } }, body }));
+  if (verb === 'remove') return ask(api.DELETE('/api/v1/clusters/{id}/nodes/{node}', { params: { path, query, header: { 'If-Match': tag } }, body: destroy ? { ...body, destroy } : body }));
   if (verb === 'promote') return ask(api.POST('/api/v1/clusters/{id}/nodes/{node}/promote', { params: { path, query, header }, body: { ...body, allow_data_loss: Boolean(force) } }));
   return ask(api.POST(`/api/v1/clusters/{id}/nodes/{node}/${verb}`, { params: { path, query, header }, body }));
 }

@@ -15,6 +15,7 @@ const words: Record<string, [doing: string, done: string, object?: string]> = {
   create_cluster_on_machines: ['Creating', 'Created'],
   delete_backup: ['Deleting', 'Deleted', 'a backup of'],
   delete_cluster: ['Deleting', 'Deleted'],
+  delete_cluster_and_machines: ['Deleting', 'Deleted'],
   destroy_machine: ['Destroying', 'Destroyed', 'the machine'],
   drill: ['Testing', 'Tested', 'a restore of'],
   extract: ['Restoring', 'Restored', 'a table to'],
@@ -28,6 +29,7 @@ const words: Record<string, [doing: string, done: string, object?: string]> = {
   rehearse_upgrade: ['Rehearsing', 'Rehearsed', 'the upgrade of'],
   reindex: ['Rebuilding', 'Rebuilt', 'the indexes of'],
   remove_node: ['Removing', 'Removed', 'a node from'],
+  remove_node_and_machine: ['Removing', 'Removed', 'a node from'],
   reshard: ['Changing', 'Changed', 'the shards of'],
   resize: ['Resizing', 'Resized'],
   restart_cluster: ['Restarting', 'Restarted'],
@@ -63,7 +65,14 @@ function phrase({ kind, cluster }: Operation, tense: 0 | 1): string | undefined 
 /** "Backing up orders-db", if the kind is known. */
 export const doingText = (o: Operation): string | undefined => phrase(o, 0);
 
+/** What follows the result if rented machines have stayed. */
+function stillPaid(o: Operation): string {
+  const kept = (o.output as { kept_machines?: string[] } | null | undefined)?.kept_machines?.length ?? 0;
+  if (kept === 0) return '';
+  return kept === 1 ? ' 1 rented machine stays and still costs money; see Hosts.' : ` ${kept} rented machines stay and still cost money; see Hosts.`;
+}
+
 /** "Backed up orders-db.": the result of an operation that succeeded. */
 export function doneText(o: Operation): string {
-  return `${phrase(o, 1) ?? `${kindTitle(o.kind)}${o.cluster ? `, ${o.cluster}` : ''}: succeeded`}.`;
+  return `${phrase(o, 1) ?? `${kindTitle(o.kind)}${o.cluster ? `, ${o.cluster}` : ''}: succeeded`}.${stillPaid(o)}`;
 }

@@ -3,6 +3,8 @@ import { Checkbox } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
+import { useHosts } from '~/features/hosts';
+import { useStanding } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -18,7 +20,10 @@ import { PlanText } from '~/shared/ui/PlanText';
 export function DeleteDialog({ project, cluster, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
   const [skipFinal, setSkipFinal] = useState(false);
   const [deleteBackups, setDeleteBackups] = useState(false);
-  const options = deletionOf({ skipFinal, deleteBackups });
+  const [destroy, setDestroy] = useState(false);
+  const { administrator } = useStanding();
+  const hasMachines = useHosts(project).some((h) => h.machine && cluster.nodes.some((n) => n.host === h.name));
+  const options = { ...deletionOf({ skipFinal, deleteBackups }), ...(destroy ? { destroy } : {}) };
   const { data, error, isPending, refetch } = useQuery(deletePlanQuery(project, cluster.name, options));
   const act = useDeleteCluster(project, cluster.name);
   const guarded = protection(cluster);
@@ -50,6 +55,14 @@ export function DeleteDialog({ project, cluster, onClose }: { project: string; c
           {skipFinal || data ? null : <p style={{ margin: 0 }}>If the final backup fails, nothing is deleted.</p>}
           <Checkbox label="Skip the final backup" checked={skipFinal} onChange={(event) => setSkipFinal(event.currentTarget.checked)} />
           {DELETES_BACKUPS ? <Checkbox label="Delete the earlier backups" checked={deleteBackups} onChange={(event) => setDeleteBackups(event.currentTarget.checked)} /> : null}
+          {administrator && hasMachines ? (
+            <Checkbox
+              label="Also destroy the machines"
+              description="Rented machines that hold nothing else are destroyed with their disks, and you stop paying for them. This cannot be undone."
+              checked={destroy}
+              onChange={(event) => setDestroy(event.currentTarget.checked)}
+            />
+          ) : null}
         </>
       )}
     </ConfirmDialog>

@@ -6,9 +6,9 @@ import { isProblem } from '~/api/problem';
 import type { Cluster, Node, Operation } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
 import { HostSelect, useHosts } from '~/features/hosts';
-import { useDestroyAfter } from '~/features/hosts/setup';
 import { NO_SIZE, SizeFields, sizeOf } from '~/features/maintenance';
-import { MachinePicker, monthlyText, useFreshPrices, useProviders, useRented, type MachineDraft } from '~/features/providers';
+import { OperationDialog } from '~/features/operations/ui/OperationDialog';
+import { MachinePicker, monthlyText, useFreshPrices, useProviders, useReloadProviders, useRented, type MachineDraft } from '~/features/providers';
 import { count } from '~/shared/lib/bytes';
 import { isMultiPrimary, isSharded } from '~/shared/lib/nodes';
 import { useStanding } from '~/shared/lib/role';
@@ -20,7 +20,6 @@ import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { nodePlanQuery, useNodeAct, type NodeVerb } from '../queries';
-import { DestroyingDialog } from './DestroyingDialog';
 
 interface Props {
   project: string;
@@ -84,28 +83,25 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
   const providers = useProviders(project);
   const rented = useRented(project, machine);
   const incomplete = rented !== undefined && !rented.order;
-  const act = { project, cluster: cluster.name, node, verb, host, shard, size, machine: rented?.order, force };
   const found = cluster.nodes.find((n) => n.name === node);
   const { administrator } = useStanding();
   const emptied = verb === 'remove' && administrator ? hosts.find((h) => h.name === found?.host && h.machine && h.node_count === 1 && !h.first) : undefined;
   const [destroy, setDestroy] = useState(false);
-  const doomed = destroy ? emptied : undefined;
-  const destroying = useDestroyAfter(project);
+  const act = { project, cluster: cluster.name, node, verb, host, shard, size, machine: rented?.order, force, destroy: destroy && emptied !== undefined };
+  const [destroying, setDestroying] = useState<Operation>();
+  const reloadProviders = useReloadProviders();
   const placing = (verb === 'add' || verb === 'move') && hosts.length > 1 && !rented;
   const inShard = isSharded(cluster) && (verb === 'add' || verb === 'promote');
-  const { data, error, isPending, refetch } = useQuery({ ...nodePlanQuery(act), enabled: !incomplete && destroying.isIdle });
+  const { data, error, isPending, refetch } = useQuery({ ...nodePlanQuery(act), enabled: !incomplete && !destroying });
   const run = useNodeAct(act);
   useFreshPrices(error);
   useFreshPrices(run.error);
   const [key] = useState(newKey);
   const target = node ?? cluster.name;
-  const started = (operation: unknown) => (doomed ? destroying.mutate({ host: doomed, after: operation as Operation }) : onClose());
+  const started = (operation: unknown) => (act.destroy ? setDestroying(operation as Operation) : onClose());
   const confirm = () => run.mutate({ key, tag: data?.tag }, { onSuccess: started, onError: (e) => void (isProblem(e, 412) && refetch()) });
   const button = verb === 'add' ? 'Add node' : `${titles[verb]} ${target}`;
-  if (destroying.variables) {
-    const { host: leaving, after } = destroying.variables;
-    return <DestroyingDialog project={project} host={leaving} removal={after} destruction={destroying.data} error={destroying.error} onClose={onClose} />;
-  }
+  if (destroying) return <OperationDialog project={project} operation={destroying} onEnd={reloadProviders} onClose={onClose} />;
   const plan = data?.plan;
   return (
     <ConfirmDialog
@@ -149,7 +145,7 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
           onChange={(event) => setDestroy(event.currentTarget.checked)}
         />
       ) : null}
-      {incomplete ? null : isPending ? <Waiting /> : plan ? <PlanText plan={plan} summary={rented !== undefined || placing || inShard || force || size !== undefined} /> : <ActError error={error} />}
+      {incomplete ? null : isPending ? <Waiting /> : plan ? <PlanText plan={plan} summary={rented !== undefined || placing || inShard || force || act.destroy || size !== undefined} /> : <ActError error={error} />}
       {verb === 'promote' && (force || error) ? (
         <Checkbox
           label="Promote even if recent writes may be lost"
