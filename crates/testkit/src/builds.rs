@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::{
     collections::BTreeMap,
-    io::{BufRead, BufReader, Cursor, Write},
+    io::{BufRead, BufReader, Cursor, Read, Write},
     net::{TcpListener, TcpStream},
     sync::Arc,
 };
@@ -55,6 +55,47 @@ pub fn package(items: &[Item<'_>]) -> Vec<u8> {
     zip.finish().unwrap().into_inner()
 }
 
+/// A real `.conda` file, in which `change` gives each file its content.
+pub fn rewritten(package: &[u8], change: impl Fn(&str, Vec<u8>) -> Vec<u8>) -> Vec<u8> {
+    let mut from = zip::ZipArchive::new(Cursor::new(package)).unwrap();
+    let mut zip = zip::ZipWriter::new(Cursor::new(vec![]));
+    for index in 0..from.len() {
+        let member = from.by_index(index).unwrap();
+        let name = String::from_utf8_lossy(member.name_raw()).into_owned();
+        if name.ends_with(".tar.zst") {
+            let tar = rewritten_tar(&zstd::decode_all(member).unwrap(), &change);
+            let stored = zip::write::SimpleFileOptions::default().compression_method(zip::CompressionMethod::Stored);
+            zip.start_file(name.as_str(), stored).unwrap();
+            zip.write_all(&zstd::encode_all(&tar[..], 1).unwrap()).unwrap();
+        }
+    }
+    zip.finish().unwrap().into_inner()
+}
+
+fn rewritten_tar(from: &[u8], change: &dyn Fn(&str, Vec<u8>) -> Vec<u8>) -> Vec<u8> {
+    let mut tar = tar::Builder::new(vec![]);
+    for entry in tar::Archive::new(from).entries().unwrap() {
+        let mut entry = entry.unwrap();
+        let mut header = entry.header().clone();
+        let path = entry.path().unwrap().to_string_lossy().into_owned();
+        let mut content = vec![];
+        entry.read_to_end(&mut content).unwrap();
+        let content = change(&path, content);
+        header.set_size(content.len() as u64);
+        tar.append_data(&mut header, &path, &content[..]).unwrap();
+    }
+    tar.into_inner().unwrap()
+}
+
+/// Replaces a text in a program by one of the same length.
+pub fn replaced(mut program: Vec<u8>, old: &str, new: &str) -> Vec<u8> {
+    let places: Vec<usize> = memchr::memmem::find_iter(&program, old).collect();
+    for at in places {
+        program[at..at + old.len()].copy_from_slice(new.as_bytes());
+    }
+    program
+}
+
 /// The build `tool` of one package, which is at `noarch/tool.conda`.
 pub fn build(package: &[u8]) -> Build {
     let file = serde_json::json!({ "path": "noarch/tool.conda", "size": package.len(), "sha256": hex::encode(Sha256::digest(package)) });
@@ -95,14 +136,18 @@ pub enum Fault {
 /// Serves files below `/conda-forge/`, also as a proxy is asked for them.
 pub struct Mirror {
     pub url: String,
+    files: Arc<Mutex<BTreeMap<String, Vec<u8>>>>,
     state: Arc<Mutex<(Fault, Vec<String>)>>,
 }
 
 impl Mirror {
     pub fn serve(files: BTreeMap<String, Vec<u8>>) -> Mirror {
-        let (listener, files) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(files));
-        let mirror =
-            Mirror { url: format!("http://{}", listener.local_addr().unwrap()), state: Arc::new(Mutex::new((Fault::None, vec![]))) };
+        let (listener, files) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(Mutex::new(files)));
+        let mirror = Mirror {
+            url: format!("http://{}", listener.local_addr().unwrap()),
+            files: files.clone(),
+            state: Arc::new(Mutex::new((Fault::None, vec![]))),
+        };
         let state = mirror.state.clone();
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
@@ -111,6 +156,11 @@ impl Mirror {
             }
         });
         mirror
+    }
+
+    /// Adds or replaces a file.
+    pub fn put(&self, path: &str, content: Vec<u8>) {
+        self.files.lock().insert(path.into(), content);
     }
 
     pub fn set(&self, fault: Fault) {
@@ -123,11 +173,12 @@ impl Mirror {
     }
 }
 
-fn answer(mut client: TcpStream, files: &BTreeMap<String, Vec<u8>>, state: &Mutex<(Fault, Vec<String>)>) -> Option<()> {
+fn answer(mut client: TcpStream, files: &Mutex<BTreeMap<String, Vec<u8>>>, state: &Mutex<(Fault, Vec<String>)>) -> Option<()> {
     let head: Vec<String> = BufReader::new(&client).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
     state.lock().1.push(head.first()?.clone());
     let fault = state.lock().0;
-    let file = head[0].split(' ').nth(1)?.split_once("/conda-forge/").and_then(|(_, path)| files.get(path));
+    let file = head[0].split(' ').nth(1)?.split_once("/conda-forge/").and_then(|(_, path)| files.lock().get(path).cloned());
+    let file = file.as_ref();
     let range = head.iter().find_map(|line| line.strip_prefix("range: bytes=")?.strip_suffix('-')?.parse::<usize>().ok());
     let (status, mut body) = match (fault, file, range.filter(|_| fault != Fault::CutWithoutRanges)) {
         (Fault::Status(status), ..) => (status, vec![]),
@@ -142,5 +193,5 @@ fn answer(mut client: TcpStream, files: &BTreeMap<String, Vec<u8>>, state: &Mute
         Fault::None | Fault::Status(_) => {}
     }
     client.write_all(&body).ok()?;
-    (fault == Fault::Stall).then(|| std::io::Read::read(&mut client, &mut [0]).map(drop).unwrap_or_default())
+    (fault == Fault::Stall).then(|| client.read(&mut [0]).map(drop).unwrap_or_default())
 }

@@ -1,5 +1,7 @@
 //! Engines that Mainstay installs, with the real packages of the channel.
 
+pub mod channel;
+
 use crate::{
     clients::{self, Client},
     fleet::Fleet,
