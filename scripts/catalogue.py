@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Adds the newest builds of conda-forge to the catalogue of engines that Mainstay installs.
 
-It solves each build with micromamba, downloads its packages and computes their checksums. Entries that are there stay, because
-clusters and backups name them. Needs micromamba and zstd.
+It solves each recipe of crates/engines/recipes.json with micromamba, downloads its packages and computes their checksums. Entries
+that are there stay, because clusters and backups name them. Needs micromamba and zstd.
 """
 
 import argparse
@@ -24,10 +24,6 @@ from typing import Any
 
 CATALOGUE = Path(__file__).resolve().parent.parent / "crates/engines/catalogue.json"
 PLATFORMS = {"amd64": "linux-64", "arm64": "linux-aarch64"}
-# The oldest C library that Mainstay itself runs with.
-GLIBC = "2.34"
-# Servers draw no text.
-UNUSED = ("font-", "fonts-")
 INSTALL_SCRIPT = re.compile(r"bin/\..*-(pre|post)-(un)?link\.sh")
 Json = dict[str, Any]
 
@@ -39,28 +35,14 @@ class Recipe:
     # The first one gives the build its version and licence.
     specs: list[str]
     check: list[str]
-    extensions: tuple[str, ...] = ()
+    extensions: list[str]
 
 
-def postgres(major: int, postgis: bool) -> Recipe:
-    # Another ICU sorts text in another order, so it must not change within a major version.
-    specs = [f"postgresql={major}", "icu=78", "pgvector", *(["postgis", "sqlite>=3.46"] if postgis else [])]
-    return Recipe("postgres", "PostgreSQL", specs, ["usr/bin/postgres", "--version"], ("pgvector", "postgis") if postgis else ("pgvector",))
-
-
-def mysql(series: str) -> Recipe:
-    return Recipe("mysql", "MySQL", [f"mysql-server={series}", "mysql-client"], ["usr/bin/mysqld", "--no-defaults", "--version"])
-
-
-RECIPES = [
-    *(postgres(major, postgis) for major in (17, 18) for postgis in (False, True)),
-    Recipe("valkey", "Valkey", ["valkey-server=9"], ["usr/bin/valkey-server", "--version"]),
-    *(Recipe("redis", "Redis", [f"redis-server={major}"], ["usr/bin/redis-server", "--version"]) for major in (7, 8)),
-    mysql("8.4"),
-    mysql("9"),
-    Recipe("rabbitmq", "RabbitMQ", ["rabbitmq-server=4"], ["usr/lib/erlang/bin/erl", "-version"]),
-    Recipe("java", "Java", ["openjdk=21"], ["usr/bin/java", "-version"]),
-]
+# Mainstay reads this file too; crates/builds/src/recipes.rs explains its fields.
+SHARED: Json = json.loads(CATALOGUE.with_name("recipes.json").read_text())
+GLIBC: str = SHARED["glibc"]
+UNUSED: tuple[str, ...] = tuple(SHARED["unused"])
+RECIPES = [Recipe(**recipe) for recipe in SHARED["recipes"]]
 
 
 class Refused(Exception):
@@ -116,7 +98,7 @@ def build(recipe: Recipe, arch: str, cache: Path) -> Json:
         "title": recipe.title,
         "version": main["version"],
         "arch": arch,
-        "extensions": list(recipe.extensions),
+        "extensions": recipe.extensions,
         "license": main["license"],
         "disk_bytes": sum(size for _, size in examined),
         "check": recipe.check,

@@ -28,6 +28,7 @@ use mainstay_drivers::{
     storage::Storages,
 };
 use mainstay_model::{ClusterId, NodeId, Result, Seal, Time, fleet::FarNode, kernel::KernelReport};
+use mainstay_model::{ClusterId, NodeId, Result, Seal, Time, build::Build, fleet::FarNode, route::ClusterRoute};
 use mainstay_rpc::Out;
 use parking_lot::Mutex;
 use std::{
@@ -78,6 +79,8 @@ pub struct Agent {
     pub(crate) spools: spool::Spools,
     pub(crate) installed: InstalledEngines,
     pub(crate) installs: Installs,
+    /// Builds that backups list and that the channel has confirmed, until the control plane has stored them.
+    pub(crate) builds_of_backups: Mutex<Vec<Build>>,
     pub(crate) locks: Locks,
     pub(crate) barriers: Barriers,
     pub(crate) copying: copies::Slots,
@@ -126,6 +129,7 @@ impl Agent {
             spools: spool::Spools::open(own.join("logs"))?,
             installed: InstalledEngines::default(),
             installs: Installs::open(parts.data_dir.join("engines")),
+            builds_of_backups: Mutex::default(),
             locks: Locks::default(),
             barriers: Barriers::default(),
             copying: copies::Slots::default(),

@@ -25,6 +25,12 @@ pub struct BuildOnHosts {
     pub disk_bytes: u64,
     /// Whether the build is installed on the first host.
     pub installed: bool,
+    /// ID of the newest known build that replaces this one: a later patch release, or the same version with newer libraries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_by: Option<String>,
+    /// Vulnerabilities and other serious faults that Mainstay knows of, one sentence each. An empty list does not mean that there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub advisories: Vec<String>,
     /// Names of the hosts that have installed the build.
     pub hosts: Vec<String>,
     /// Names of the hosts that could not be asked.
@@ -33,13 +39,41 @@ pub struct BuildOnHosts {
 
 impl BuildOnHosts {
     pub fn new(build: EngineBuild, hosts: Vec<String>, unknown_hosts: Vec<String>) -> BuildOnHosts {
-        let EngineBuild { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed } = build;
-        BuildOnHosts { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed, hosts, unknown_hosts }
+        let EngineBuild { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed, replaced_by, advisories } =
+            build;
+        BuildOnHosts {
+            id,
+            name,
+            title,
+            version,
+            extensions,
+            license,
+            download_bytes,
+            disk_bytes,
+            installed,
+            replaced_by,
+            advisories,
+            hosts,
+            unknown_hosts,
+        }
     }
 
     pub fn build(&self) -> EngineBuild {
-        let BuildOnHosts { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed, .. } = self.clone();
-        EngineBuild { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed }
+        let BuildOnHosts {
+            id,
+            name,
+            title,
+            version,
+            extensions,
+            license,
+            download_bytes,
+            disk_bytes,
+            installed,
+            replaced_by,
+            advisories,
+            ..
+        } = self.clone();
+        EngineBuild { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed, replaced_by, advisories }
     }
 }
 
@@ -52,6 +86,15 @@ pub struct InstallEngines {
     /// Hosts to install on, besides the first host. Other hosts get a build when a node needs it.
     #[serde(default)]
     pub hosts: Vec<String>,
+}
+
+/// A search of the channel for newer builds. It changes no cluster.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UpdateEngines {
+    /// `NAME` or `NAME@VERSION`. Without it, all builds that are installed or in use are checked.
+    #[serde(default)]
+    pub engine: Option<String>,
 }
 
 /// `intact`: the files are as they were installed. `changed`: they are not. `unknown`: they could not be checked.

@@ -15,6 +15,7 @@ use std::{
 use tempfile::NamedTempFile;
 
 const PARTIAL: &str = "partial-";
+const FOUND: &str = "found-builds";
 
 #[derive(Debug, Clone)]
 pub struct Cache(PathBuf);
@@ -90,6 +91,21 @@ impl Cache {
         files.filter_map(|json| catalogue::read(&json).ok()).flatten().collect()
     }
 
+    /// The builds that were found in the channel, whether they are installed or not.
+    pub fn found(&self) -> Vec<Build> {
+        fs::read(self.0.join(FOUND)).ok().and_then(|json| catalogue::read(&json).ok()).unwrap_or_default()
+    }
+
+    /// The file is not synced: the control plane has the list too, and sets it regularly.
+    pub fn set_found(&self, builds: &[Build]) -> Result<()> {
+        if self.found() == builds {
+            return Ok(());
+        }
+        let Incoming { mut file, .. } = self.begin()?;
+        file.write_all(&serde_json::to_vec(builds).map_err(Error::internal)?)?;
+        file.persist(self.0.join(FOUND)).map(drop).map_err(|e| e.error.into())
+    }
+
     /// Deletes the entry, and its files that no other entry has.
     pub fn forget(&self, build: &Build) -> Result<()> {
         let kept: Vec<Package> = self.entries().into_iter().filter(|other| other.id != build.id).flat_map(|other| other.files).collect();
@@ -134,6 +150,11 @@ impl Incoming {
 
     pub fn size(&self) -> u64 {
         self.size
+    }
+
+    /// The file without its name, unless it has another checksum.
+    pub(crate) fn into_file(self, sha256: &str) -> Option<File> {
+        (hex::encode(self.hash.finalize()) == sha256).then_some(self.file.into_file())
     }
 
     /// The file is not synced: it is checked again before each use.

@@ -1,9 +1,13 @@
 //! Reads and checks entries of builds. Their names become paths, so none is used before it came through here.
 
-use crate::mirror::Mirror;
+use crate::{
+    advisories::{self, Advisory},
+    mirror::Mirror,
+    recipes::Recipes,
+};
 use mainstay_model::{
     Error, Result,
-    build::{Build, ID_LENGTH},
+    build::{Build, EngineBuild, ID_LENGTH},
     error::shown,
 };
 use sha2::{Digest, Sha256};
@@ -16,9 +20,24 @@ pub const ARCH: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd6
 pub struct Catalogue {
     pub builds: Vec<Build>,
     pub mirror: Option<Mirror>,
+    pub recipes: Recipes,
+    advisories: Vec<Advisory>,
 }
 
 impl Catalogue {
+    /// Without builds. `recipes` and `advisories` are JSON.
+    pub fn new(recipes: &str, advisories: &str, mirror: Option<Mirror>) -> Result<Catalogue> {
+        let recipes = serde_json::from_str(recipes).map_err(Error::internal)?;
+        let advisories = serde_json::from_str(advisories).map_err(Error::internal)?;
+        Ok(Catalogue { builds: vec![], mirror, recipes, advisories })
+    }
+
+    /// The build as users see it among the `known` ones.
+    pub fn entry(&self, build: &Build, known: &[Build], installed: bool, download_bytes: u64) -> EngineBuild {
+        let replaced_by = self.recipes.replacement(build, known).map(|next| next.id.clone());
+        EngineBuild { replaced_by, advisories: advisories::about(build, &self.advisories), ..build.entry(installed, download_bytes) }
+    }
+
     /// Adds the entries of a JSON list that are not there yet.
     pub fn add(&mut self, json: &[u8]) -> Result<()> {
         for build in read(json)? {

@@ -31,6 +31,18 @@ pub(crate) fn unpack(package: File, tree: &mut Tree<'_>, home: &Path) -> Result<
     Ok(())
 }
 
+/// Whether conda would run a script of the package when it installs or removes it.
+pub(crate) fn has_install_script(package: File) -> Result<bool> {
+    let mut zip = ZipArchive::new(package).map_err(unreadable)?;
+    let paths = paths(member(&mut zip, "info-")?)?;
+    Ok(paths.paths.iter().any(|entry| is_install_script(&entry.relative_path.to_string_lossy())))
+}
+
+fn is_install_script(path: &str) -> bool {
+    path.starts_with("bin/.")
+        && ["-pre-link.sh", "-post-link.sh", "-pre-unlink.sh", "-post-unlink.sh"].iter().any(|end| path.ends_with(end))
+}
+
 fn member<'a>(zip: &'a mut ZipArchive<File>, start: &str) -> Result<impl Read + 'a> {
     let is_wanted = |name: &str| name.starts_with(start) && name.ends_with(".tar.zst");
     let index =

@@ -32,9 +32,9 @@ pub async fn download(build: &Build, cache: &Cache, mirror: Option<&Mirror>, pro
     }
     progress.say(&format!("downloading {}", build.label()));
     progress.total(cache.missing_bytes(build));
-    let source = Source { client: client()?, channels: channel_urls(mirror), progress };
+    let source = Source::new(mirror, progress)?;
     let downloads: Vec<_> = missing.into_iter().map(|package| source.fetch(package, cache)).collect();
-    let from = source.channels[0].origin().ascii_serialization();
+    let from = source.origin();
     let done = stream::iter(downloads).buffer_unordered(AT_ONCE).try_collect().await;
     done.map_err(|e: Error| match e.code {
         ErrorCode::DownloadFailed | ErrorCode::Integrity => e.context(format!("cannot download {} from {from}", build.label())).with_hint(
@@ -52,20 +52,37 @@ fn client() -> Result<Client> {
     builder().build().or_else(|_| builder().tls_certs_only(roots()).build()).map_err(|e| failed(&e.without_url()))
 }
 
-struct Source<'a> {
+pub(crate) struct Source<'a> {
     client: Client,
     channels: Vec<Url>,
-    progress: &'a Progress,
+    pub progress: &'a Progress,
 }
 
-impl Source<'_> {
-    /// A download that is cut goes on where it was.
+impl<'a> Source<'a> {
+    pub fn new(mirror: Option<&Mirror>, progress: &'a Progress) -> Result<Source<'a>> {
+        Ok(Source { client: client()?, channels: channel_urls(mirror), progress })
+    }
+
+    /// Without the password and the path, which may be secret.
+    pub fn origin(&self) -> String {
+        self.channels[0].origin().ascii_serialization()
+    }
+
+    pub fn refuse_cancelled(&self) -> Result<()> {
+        if self.progress.is_cancelled() { Err(Error::conflict(ErrorCode::Cancelled, "the download was cancelled")) } else { Ok(()) }
+    }
+
     async fn fetch(&self, package: &Package, cache: &Cache) -> Result<()> {
+        self.receive(package, cache).await?.finish(package)
+    }
+
+    /// A download that is cut goes on where it was. The checksum is not compared yet.
+    pub async fn receive(&self, package: &Package, cache: &Cache) -> Result<Incoming> {
         let (mut file, mut attempts) = (cache.begin()?, 0);
         loop {
             let before = file.size();
             match self.rest(package, &mut file).await {
-                Ok(()) => return file.finish(package),
+                Ok(()) => return Ok(file),
                 Err(e) if e.is_transient() => {
                     attempts = if file.size() > before { 1 } else { attempts + 1 };
                     if attempts == ATTEMPTS {
@@ -79,13 +96,11 @@ impl Source<'_> {
     }
 
     async fn rest(&self, package: &Package, file: &mut Incoming) -> Result<()> {
-        let mut response = self.request(package, file.size()).await?;
+        let mut response = self.request(&package.path, file.size()).await?;
         // A server that knows no ranges sends the whole file again.
         let mut skip = if response.status().as_u16() == 206 { 0 } else { file.size() };
         while let Some(chunk) = response.chunk().await.map_err(|e| failed(&e.without_url()))? {
-            if self.progress.is_cancelled() {
-                return Err(Error::conflict(ErrorCode::Cancelled, "the download was cancelled"));
-            }
+            self.refuse_cancelled()?;
             let skipped = skip.min(chunk.len() as u64);
             skip -= skipped;
             file.write(&chunk[skipped as usize..])?;
@@ -100,10 +115,10 @@ impl Source<'_> {
         }
     }
 
-    async fn request(&self, package: &Package, from: u64) -> Result<Response> {
+    pub async fn request(&self, path: &str, from: u64) -> Result<Response> {
         let mut status = 0;
         for channel in &self.channels {
-            let request = self.client.get(format!("{channel}{}", package.path));
+            let request = self.client.get(format!("{channel}{path}"));
             let request = if from == 0 { request } else { request.header(RANGE, format!("bytes={from}-")) };
             let response = request.send().await.map_err(|e| failed(&e.without_url()))?;
             status = response.status().as_u16();
@@ -113,7 +128,7 @@ impl Source<'_> {
                 _ => break,
             }
         }
-        let sentence = format!("the server answered {status} for {}", package.path);
+        let sentence = format!("the server answered {status} for {path}");
         Err(if status == 429 || status >= 500 {
             Error::unavailable(ErrorCode::DownloadFailed, sentence)
         } else {
@@ -122,7 +137,7 @@ impl Source<'_> {
     }
 }
 
-fn failed(e: &(dyn std::error::Error + 'static)) -> Error {
+pub(crate) fn failed(e: &(dyn std::error::Error + 'static)) -> Error {
     let cause = std::iter::successors(Some(e), |e| e.source()).last().unwrap_or(e);
     Error::unavailable(ErrorCode::DownloadFailed, cause.to_string())
 }

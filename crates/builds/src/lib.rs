@@ -1,7 +1,8 @@
-//! Builds of engines on one machine: the catalogue, downloads, bundles, and the directories that builds are unpacked to.
+//! Builds of engines on one machine: the catalogue, updates, downloads, bundles, and the directories that builds are unpacked to.
 //!
 //! Nothing here runs a program, and callers do not work on one directory at the same time.
 
+mod advisories;
 mod amendments;
 mod bundle;
 mod cache;
@@ -11,7 +12,12 @@ mod download;
 mod installs;
 mod manifest;
 mod mirror;
+mod recipes;
+mod releases;
+mod repodata;
+mod solve;
 mod tree;
+mod update;
 
 pub use bundle::{import, write_bundle};
 pub use cache::{Cache, Incoming};
@@ -19,3 +25,5 @@ pub use catalogue::{ARCH, Catalogue};
 pub use download::download;
 pub use installs::{Installs, refuse_unsupported, unpack_to};
 pub use mirror::Mirror;
+pub use recipes::Recipes;
+pub use update::Channel;

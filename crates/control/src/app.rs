@@ -186,6 +186,8 @@ pub struct App {
     pub(crate) archive_locks: cluster_locks::ClusterLocks,
     /// Addresses that were found for endpoints. They are recorded, and listened on, only some steps later.
     pub(crate) claims: tokio::sync::Mutex<HashMap<mainstay_model::cluster::SocketAddress, ClusterId>>,
+    /// Held while the agent is given the found builds, so that an older list never comes last.
+    pub(crate) sharing_builds: tokio::sync::Mutex<()>,
     pub leaders: leaders::Leaders,
     pub(crate) shutdowns: shutdowns::Shutdowns,
     /// With the number of the last change that it has.
@@ -290,6 +292,7 @@ impl App {
             storing_logs: Default::default(),
             archive_locks: Default::default(),
             claims: Default::default(),
+            sharing_builds: Default::default(),
             leaders: Default::default(),
             shutdowns: Default::default(),
             census: Default::default(),

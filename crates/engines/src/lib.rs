@@ -21,6 +21,10 @@ use std::sync::Arc;
 
 /// The builds that Mainstay installs, as `scripts/catalogue.py` writes them.
 pub const CATALOGUE: &str = include_str!("../catalogue.json");
+/// What builds are made of, for that script and for `mainstay engine update`.
+pub const RECIPES: &str = include_str!("../recipes.json");
+/// Known vulnerabilities and other serious faults of the builds' packages.
+pub const ADVISORIES: &str = include_str!("../advisories.json");
 
 /// Every engine, in the order people see them.
 pub fn all() -> Vec<Arc<dyn Engine>> {

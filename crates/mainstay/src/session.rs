@@ -156,6 +156,10 @@ impl Session {
             return Err(Failure::new(Exit::Done, ""));
         }
         let (label, size) = (output::clean(&offer.label()), mainstay_model::amount::about(offer.download_bytes()));
+        // The user is asked with the warnings in sight. Otherwise they come with the server's answer.
+        if offer.download_bytes() > 0 && !self.common.yes {
+            offer.builds.iter().filter_map(|build| build.warning()).for_each(|text| note(format!("warning: {}", output::clean(&text))));
+        }
         match (offer.download_bytes() > 0, self.common.yes) {
             (false, _) => note(format!("installing {label}")),
             (true, true) => note(format!("installing {label} ({size} to download)")),

@@ -185,6 +185,9 @@ pub struct Facts {
     /// The [builds](crate::build) that ran the server, where Mainstay installed it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub builds: Vec<String>,
+    /// For each of these builds that is made of the channel's packages, their paths there. Nothing in it is trusted.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub packages: BTreeMap<String, Vec<String>>,
     /// Identity of the history: system identifier, replication id.
     pub history: String,
     pub start: Option<Position>,

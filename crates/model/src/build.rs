@@ -5,7 +5,10 @@
 
 use crate::{Error, Result, error::shown};
 use serde::{Deserialize, Serialize};
-use std::{cmp::Ordering, collections::BTreeSet};
+use std::{
+    cmp::{Ordering, Reverse},
+    collections::BTreeSet,
+};
 
 pub const ID_LENGTH: usize = 12;
 pub const OTHER_VERSIONS: &str = "other versions must be installed as packages of the machine";
@@ -51,7 +54,7 @@ impl Build {
 
     pub fn entry(&self, installed: bool, download_bytes: u64) -> EngineBuild {
         let Build { id, name, title, version, extensions, license, disk_bytes, .. } = self.clone();
-        EngineBuild { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed }
+        EngineBuild { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed, ..EngineBuild::default() }
     }
 }
 
@@ -76,6 +79,12 @@ pub struct EngineBuild {
     pub disk_bytes: u64,
     /// Whether the build is installed on the first host.
     pub installed: bool,
+    /// ID of the newest known build that replaces this one: a later patch release, or the same version with newer libraries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_by: Option<String>,
+    /// Vulnerabilities and other serious faults that Mainstay knows of, one sentence each. An empty list does not mean that there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub advisories: Vec<String>,
 }
 
 impl EngineBuild {
@@ -92,6 +101,15 @@ impl EngineBuild {
     pub fn label(&self) -> String {
         let with = if self.extensions.is_empty() { String::new() } else { format!(" with {}", self.extensions.join(" and ")) };
         format!("{} {}{with}", self.title, self.version)
+    }
+
+    /// Its advisories, and what to do about them.
+    pub fn warning(&self) -> Option<String> {
+        let remedy = match &self.replaced_by {
+            Some(id) => format!("The newer build {id} is available"),
+            None => format!("No newer build is known; `mainstay engine update {}` searches the channel", self.name),
+        };
+        (!self.advisories.is_empty()).then(|| format!("{} has known problems: {}. {remedy}", self.label(), self.advisories.join("; ")))
     }
 }
 
@@ -187,10 +205,10 @@ impl Wanted {
         self.has_version(version) && self.tags.iter().all(|tag| ids.contains(&tag.as_str()) || is_extension(tag))
     }
 
-    /// The newest version that matches, with the fewest extensions. Of equal ones the last, which was built last.
+    /// The newest version that matches, with the fewest extensions. Of equal ones the last that no other replaces.
     pub fn best<'a>(&self, builds: &'a [EngineBuild]) -> Option<&'a EngineBuild> {
         let candidates = builds.iter().filter(|build| self.matches(&build.pinned(), builds));
-        candidates.max_by(|a, b| order(&a.version, &b.version).then(b.extensions.len().cmp(&a.extensions.len())))
+        candidates.max_by_key(|build| (numbers(&build.version), Reverse(build.extensions.len()), build.replaced_by.is_none()))
     }
 }
 

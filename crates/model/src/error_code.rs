@@ -13,7 +13,7 @@ pub enum ErrorCode {
     BackupDamaged, BackupDeleting, BackupFailed, BackupInUse, BackupLocked, BackupNotRestorable, BackupPinned, BackupRunning,
     BackupUnreadable,
     BaseDiffers, BaseDoesNotCount, BaseLost, BetterCandidate, BorgFailed, BorgKilled, BorgMissing, BorgPipeBroken, BorgRoom,
-    BorgVersion, BucketRefused, BuildDoesNotRun, BuildInUse, BuildUnsupported, CaKeyMissing, Cancelled, CandidateBehind,
+    BorgVersion, BucketRefused, BuildDoesNotRun, BuildInUse, BuildNotUpdated, BuildUnsupported, CaKeyMissing, Cancelled, CandidateBehind,
     CandidateDisconnected, CandidateDiverged, CandidateUnhealthy, CaptureIncomplete, CertificateRefused, ChildAbandoned, ChildActive,
     ChildCancelled, ChildStuck, ChooseBackup, ClockBehind, ClockSkew, ClockUnknown, Closed, ClusterBehind, ClusterChanged,
     ClusterCreating, ClusterDeleted, ClusterRuns, ClusterStopped, ComponentFailed, ConfirmationMismatch, ConnectionsFull, ConsoleEnded,

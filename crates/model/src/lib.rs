@@ -11,6 +11,7 @@ pub mod audit;
 pub mod backup;
 pub mod browse;
 pub mod build;
+pub mod build_search;
 pub mod cluster;
 pub mod connection;
 pub mod console;

@@ -105,6 +105,8 @@ results! {
     RecoveryKeysSet { project: ProjectId; repositories: u64 }
     EngineInstalled { ; builds: Vec<String>, repaired: u64 }
     EngineRemoved { build: String }
+    /// `builds` are the IDs of the new builds, and `removed` those of old ones. `summary` has a sentence for each build that was checked.
+    EnginesUpdated { ; builds: Vec<String>, summary: Vec<String>, removed: Vec<String> }
 }
 
 /// The result of a planned or forced promotion.

@@ -99,7 +99,7 @@ impl Agent {
 
     /// Reads the data into the storages, and slows down if the replica falls behind.
     async fn read_once(&self, verb: &Capture, copies: &mut Copies, source: Box<dyn Source>, act: &Act) -> Result<()> {
-        let source = super::pinned::with_plan(source, &verb.plan);
+        let source = super::pinned::with_plan(source, &verb.plan, self.packages_of(&verb.plan.version));
         let Some(limits) = &verb.giving_way else { return copies.read_once(&verb.label, source, &act.progress).await };
         let throttle = Arc::new(LagThrottle::new(limits, &verb.plan.name, &act.progress));
         let source = Box::new(Throttled { source, throttle: throttle.clone() });

@@ -23,11 +23,17 @@ use std::{io::Read, time::Duration};
 const LOCK: &str = "builds";
 
 impl Agent {
-    /// The catalogue in its order, and then what was uploaded or came from another catalogue.
+    /// The catalogue in its order, then what was found in the channel, and then what was uploaded or came from another catalogue.
     fn known_builds(&self) -> Vec<Build> {
-        let (listed, mut others) = (&self.parts.catalogue.builds, self.installs.cache.entries());
-        others.retain(|build| listed.iter().all(|listed| listed.id != build.id));
-        listed.iter().cloned().chain(others).filter(|build| build.arch == ARCH).collect()
+        let mut known = self.parts.catalogue.builds.clone();
+        let of_backups = self.builds_of_backups.lock().clone();
+        for build in self.installs.cache.found().into_iter().chain(of_backups).chain(self.installs.cache.entries()) {
+            if known.iter().all(|listed| listed.id != build.id) {
+                known.push(build);
+            }
+        }
+        known.retain(|build| build.arch == ARCH);
+        known
     }
 
     pub(crate) fn installed_builds(&self) -> Vec<Build> {
@@ -35,14 +41,15 @@ impl Agent {
     }
 
     pub(crate) fn build_entries(&self) -> Vec<EngineBuild> {
-        self.known_builds().iter().map(|build| self.build_entry(build)).collect()
+        let known = self.known_builds();
+        known.iter().map(|build| self.build_entry(build, &known)).collect()
     }
 
-    fn build_entry(&self, build: &Build) -> EngineBuild {
-        build.entry(self.installs.has(build), self.installs.cache.missing_bytes(build))
+    fn build_entry(&self, build: &Build, known: &[Build]) -> EngineBuild {
+        self.parts.catalogue.entry(build, known, self.installs.has(build), self.installs.cache.missing_bytes(build))
     }
 
-    fn build(&self, id: &str) -> Result<Build> {
+    pub(crate) fn build(&self, id: &str) -> Result<Build> {
         self.known_builds().into_iter().find(|build| build.id == id).ok_or_else(|| {
             let hint = "install it with `mainstay engine install --from FILE`, or use the version of Mainstay that lists it";
             Error::not_found("build", id).with_hint(hint)
@@ -280,6 +287,8 @@ impl Agent {
             let _ = std::fs::remove_file(file);
             builds
         });
-        Ok(builds.await?.iter().map(|build| self.build_entry(build)).collect())
+        let builds = builds.await?;
+        let known = self.known_builds();
+        Ok(builds.iter().map(|build| self.build_entry(build, &known)).collect())
     }
 }

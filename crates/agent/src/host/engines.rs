@@ -36,14 +36,16 @@ impl Agent {
     }
 
     /// Of equal versions a build comes before a package, and one with more extensions first, as it was installed on purpose.
+    /// Then comes one with newer libraries.
     pub(crate) async fn discover(&self, engine: &dyn Engine, builds: &[Build]) -> Vec<Installed> {
         let dirs: Vec<PathBuf> = self.parts.engine_dirs.iter().cloned().chain(builds.iter().map(|b| self.installs.home(b))).collect();
         let (name, mut found) = (engine.info().name, vec![]);
+        let is_newest = |build: &Build| self.parts.catalogue.recipes.replacement(build, builds).is_none();
         for installed in engine.discover(self.parts.runtime.as_ref(), &dirs).await {
             let paths = || installed.env.values().map(Path::new).chain([installed.bin_dir.as_path()]);
             let mut used: Vec<&Build> = builds.iter().filter(|b| paths().any(|path| path.starts_with(self.installs.home(b)))).collect();
             used.sort_by_key(|build| (build.name != name, &build.name));
-            let rank = used.first().filter(|own| own.name == name).map(|own| own.extensions.len());
+            let rank = used.first().filter(|own| own.name == name).map(|own| (own.extensions.len(), is_newest(own)));
             let version = build::pin(&installed.version, used.iter().map(|build| &build.id));
             found.push((rank, Installed { version, ..installed }));
         }

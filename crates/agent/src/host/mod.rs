@@ -1,5 +1,6 @@
 //! The host: disks, memory, engines, ports.
 
+mod build_updates;
 pub mod builds;
 pub mod calls;
 pub mod description;

@@ -61,6 +61,8 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         // Whoever may create a cluster may install what the catalogue lists. An upload brings programs of its own to all hosts.
         install_engine() with InstallEngines -> operation(EngineInstalled): Post "/engine-builds",
             "Install builds of engines", ADMIN dry => install;
+        update_engines() with UpdateEngines -> operation(EnginesUpdated): Post "/engine-updates",
+            "Search the channel for newer builds of engines", ADMIN dry => update;
         verify_engine(id) -> reply<BuildChecks>: Post "/engine-builds/{id}/verify",
             "Verify the files of an installed build", ADMIN => verify;
         remove_engine(id) -> operation(EngineRemoved): Delete "/engine-builds/{id}",

@@ -15,8 +15,11 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::hosts::{install_engine::InstallEngine, remove_engine::RemoveEngine},
-    requests::hosts::builds::{self, Placed},
+    ops::hosts::{install_engine::InstallEngine, remove_engine::RemoveEngine, update_engines::UpdateEngines},
+    requests::hosts::{
+        build_updates,
+        builds::{self, Placed},
+    },
 };
 use mainstay_model::{
     amount::about,
@@ -45,9 +48,24 @@ pub async fn install(State(s): State<Shared>, Extension(c): Extension<Caller>, q
         let hosts: String = planned.hosts.iter().map(|(_, name)| format!(" and on {name}")).collect();
         let would = Would::of::<InstallEngine>(format!("install on the first host{hosts}"));
         let would = planned.builds.iter().fold(would, |would, build| would.also(describe(build)));
+        let would = would.warning(planned.builds.iter().filter_map(EngineBuild::warning).collect());
         return would.without(if hosts.is_empty() { &["copy"] } else { &[] }).planned(&s).await;
     }
-    accepted(&s, &builds::install(&s.app, &c.actor, &c.project.id, planned).await?, None).await
+    let warnings: Vec<String> = planned.builds.iter().filter_map(EngineBuild::warning).collect();
+    Ok(warned(accepted(&s, &builds::install(&s.app, &c.actor, &c.project.id, planned).await?, None).await?, warnings))
+}
+
+pub async fn update(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::UpdateEngines>) -> Answer {
+    let ids = build_updates::plan(&s.app, b.engine.as_deref()).await?;
+    c.on("build", &ids.join(" "), b.engine.as_deref().unwrap_or("all"));
+    if q.is_true("dry_run") {
+        let mut would = Would::of::<UpdateEngines>("search the channel for newer builds; no cluster is changed");
+        for search in build_updates::preview(&s.app, ids).await? {
+            would = if search.is_failed() { would.warning(vec![search.sentence()]) } else { would.also(search.sentence()) };
+        }
+        return would.planned(&s).await;
+    }
+    accepted(&s, &build_updates::search(&s.app, &c.actor, &c.project.id, b.engine.as_deref()).await?, None).await
 }
 
 fn describe(build: &EngineBuild) -> String {

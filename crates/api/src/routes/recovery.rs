@@ -75,6 +75,9 @@ pub async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q
             format!("backup {} of {}, made {}, is restored to a new cluster {name}", backup.backup, repository.name, backup.created_at);
         let also =
             format!("{} backups of that cluster are added to the project", repository.backups.iter().filter(|b| b.error.is_none()).count());
+        if !request.use_installed {
+            state::hosts::found_builds::learn_from_backup(&s.app, &backup.facts).await?;
+        }
         let (engine, version) = (&backup.facts.engine, backup.facts.pinned_version());
         let install = match state::hosts::engines::choose_for_data(&s.app, engine, &version, Mode::Single, request.use_installed).await {
             Ok(_) => None,

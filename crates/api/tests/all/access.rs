@@ -41,6 +41,7 @@ pub fn body(endpoint: &Endpoint) -> serde_json::Value {
         "extractTable" => json!({ "name": "x", "to": "nobody" }),
         "queryBackup" => json!({ "query": "x" }),
         "checkMigration" | "startMigration" => json!({ "cluster": "nobody" }),
+        "updateEngines" => json!({ "engine": "none" }),
         "installEngine" => json!({ "engines": ["none"] }),
         "uploadDump" | "uploadEngine" => json!({ "offset": 0, "data": "YQ==" }),
         "copyBackup" => json!({ "storage": "local" }),
@@ -118,7 +119,7 @@ fn the_table_says_what_was_agreed() {
         ),
         (
             Need::Role(Role::Admin),
-            "installEngine verifyEngine createCluster reindexCluster createExtension removeExtension upgradeCluster cancelUpgrade undoUpgrade copyCluster refreshCopy stopCluster moveEndpoint rotateCredentials showCredentials setAllowList setPooling patchSettings patchThresholds addNode removeNode promoteNode \
+            "installEngine updateEngines verifyEngine createCluster reindexCluster createExtension removeExtension upgradeCluster cancelUpgrade undoUpgrade copyCluster refreshCopy stopCluster moveEndpoint rotateCredentials showCredentials setAllowList setPooling patchSettings patchThresholds addNode removeNode promoteNode \
              moveNode resyncCluster createGroup setGroup deleteGroup setGroupSchedule setSchedule pauseSchedule resumeSchedule removeSchedule downloadBackup deleteBackup setBackupPolicy applyBackupPolicy undoRestore extractTable openBackup showBackupContents queryBackup exportTable setAssertions tryAssertions openTerminal \
              listAudit exportAudit",
         ),

@@ -17,7 +17,8 @@ use mainstay_rpc::{
     Call, Out, Performer, Verb,
     verbs::{
         AccountNames, AdmitDirectory, CheckSettings, CheckStorage, Describe, Description, Disks, EngineFacts, GiveReserve, Given,
-        ImportUpload, ListBuilds, ListExtensions, NameAccounts, Probe, RecommendSettings, RouteStatuses, ShowSettings, StoreUpload,
+        ImportUpload, ListBuilds, ListExtensions, NameAccounts, Probe, RecommendSettings, RouteStatuses, ShareBuilds, ShowSettings,
+        StoreUpload,
     },
 };
 use mainstay_store::{Sealer, Store};
@@ -113,7 +114,7 @@ impl Performer for Yes {
             AdmitDirectory::NAME | Probe::NAME | RouteStatuses::NAME | CheckSettings::NAME | ShowSettings::NAME => Ok("{}".into()),
             RecommendSettings::NAME | ListBuilds::NAME | ListExtensions::NAME | Disks::NAME => Ok("[]".into()),
             StoreUpload::NAME => Ok("{}".into()),
-            ImportUpload::NAME => Ok("[]".into()),
+            ImportUpload::NAME | ShareBuilds::NAME => Ok("[]".into()),
             GiveReserve::NAME => serde_json::to_string(&Given { bytes: 0 }),
             CheckStorage::NAME => serde_json::to_string(&StorageReport { rows: vec![], free_bytes: None, total_bytes: None }),
             _ => return Err(Error::failed(ErrorCode::Refused, "this agent does nothing")),

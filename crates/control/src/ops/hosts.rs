@@ -6,5 +6,6 @@ pub mod install_engine;
 pub mod machine;
 pub mod on_machines;
 pub mod remove_engine;
+pub mod update_engines;
 pub mod upgrade_hosts;
 pub mod with_machines;

@@ -57,6 +57,7 @@ pub fn registry() -> Registry<App> {
         .with(storages::rekey_storage::RekeyStorage)
         .with(storages::undelete_storage::UndeleteStorage)
         .with(hosts::remove_engine::RemoveEngine)
+        .with(hosts::update_engines::UpdateEngines)
         .with(nodes::remove_node::RemoveNode)
         .with(hosts::with_machines::WithMachines(nodes::remove_node::RemoveNode))
         .with(storages::repair_storage::RepairStorage)

@@ -1,5 +1,6 @@
 //! Decisions about hosts: their machines, disks and engine builds.
 
+pub mod build_updates;
 pub mod builds;
 pub mod destruction;
 pub mod disk_use;

@@ -1,6 +1,7 @@
 //! Hosts: list, change, drain and remove them.
 
 pub mod add;
+pub mod build_updates;
 pub mod builds;
 pub mod coordination;
 pub mod destruction;

@@ -6,6 +6,7 @@ pub mod duties;
 pub mod engines;
 pub(crate) mod firewalls;
 pub(crate) mod forget_host;
+pub mod found_builds;
 pub mod host_tokens;
 pub mod placement;
 pub mod providers;

@@ -77,6 +77,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("unknown_nodes", Duration::from_secs(30), |app| async move { hosts::host_alerts::unknown_nodes(&app).await });
     tasks.every("first_host_backups", Duration::from_secs(30), |app| async move { hosts::first_host::check_backups(&app).await });
     tasks.every("traffic", Duration::from_secs(60), |app| async move { crate::state::storages::traffic::save(&app).await });
+    tasks.every("found_builds", Duration::from_secs(60), |app| async move { crate::state::hosts::found_builds::share(&app).await });
     tasks.every("heartbeat", Duration::from_secs(60), |app| async move { monitoring::heartbeat::all(&app).await });
     tasks.every("bring_back", Duration::from_secs(2), |app| async move { nodes::rejoin::all(&app).await });
     tasks.with_state("shards", Duration::from_secs(2), |app, unspread| Box::pin(nodes::shards::all(app, unspread)));

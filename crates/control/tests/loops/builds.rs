@@ -4,8 +4,8 @@ use crate::scene::{Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::hosts::{install_engine::InstallEngine, remove_engine::RemoveEngine},
-    requests::hosts::builds,
+    ops::hosts::{install_engine::InstallEngine, remove_engine::RemoveEngine, update_engines::UpdateEngines},
+    requests::hosts::{build_updates, builds},
 };
 use mainstay_model::{OperationId, Result};
 use mainstay_operations::Operation;
@@ -48,6 +48,26 @@ impl Story for Install {
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         if is_installed(app).await? || !succeeded { Ok(()) } else { wrong("it is not installed") }
+    }
+}
+
+/// An uploaded build has no recipe, so no channel is asked.
+pub struct Update;
+
+#[async_trait(?Send)]
+impl Story for Update {
+    fn kind(&self) -> &'static str {
+        UpdateEngines::KIND
+    }
+    async fn prepare(&self, _: &World, desk: &Desk) -> Result<()> {
+        upload(&desk.app).await?;
+        desk.done(&install(&desk.app).await?).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        build_updates::search(app, &somebody(), &project(app).await?.id, None).await
+    }
+    async fn check(&self, _: &World, app: &App, _: bool) -> Result<()> {
+        if is_installed(app).await? { Ok(()) } else { wrong("the build is gone") }
     }
 }
 

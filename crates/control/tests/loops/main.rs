@@ -183,6 +183,7 @@ loops! {
     machine_upgrade: machines::Rented::Upgrade;
     engine_install: builds::Install;
     engine_remove: builds::Remove;
+    engine_update: builds::Update;
     extract_row: extract::Extract(LEDGER);
     extension_create: tuned::Extend(LEDGERS, true);
     extension_remove: tuned::Extend(MEMO, false);

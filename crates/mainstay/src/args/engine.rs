@@ -33,6 +33,15 @@ pub enum EngineVerb {
     #[command(after_help = "Examples:\n  mainstay engine install postgres@18 --with postgis\n  \
         mainstay engine install --from engines.tar\n  mainstay engine install --from kafka_2.13-4.1.0.tgz")]
     Install(Install),
+    /// Search the channel for patch releases and newer libraries, and add them as new builds
+    ///
+    /// No cluster is changed: `mainstay cluster upgrade` moves a cluster to a new build. Old builds that earlier searches found are
+    /// removed when nothing needs them.
+    #[command(after_help = "Examples:\n  mainstay engine update\n  mainstay engine update postgres --dry-run")]
+    Update {
+        /// NAME or NAME@VERSION [default: all builds that are installed or in use]
+        engine: Option<String>,
+    },
     /// Check that the files of installed builds are unchanged, on all hosts
     #[command(after_help = "The exit code is 8 if a file was changed, and 1 if a host could not be checked.\n\n\
         Example:\n  mainstay engine verify postgres@18")]
@@ -81,6 +90,9 @@ pub struct Bundle {
     /// File to write
     #[arg(long, value_name = "FILE")]
     pub file: PathBuf,
+    /// Take the channel's newest patch release and libraries, as `mainstay engine update` does
+    #[arg(long)]
+    pub update: bool,
     /// Processor of the other machine
     #[arg(long, default_value = mainstay_builds::ARCH, hide_default_value = true, value_parser = PossibleValuesParser::new(["amd64", "arm64"]))]
     pub arch: String,

@@ -1,13 +1,15 @@
-//! `mainstay engine install`, `verify`, `remove` and `list --available`
+//! `mainstay engine install`, `update`, `verify`, `remove` and `list --available`
 
 use crate::{
     args::engine::{Install, With},
     exit::{Exit, Failure, Outcome},
-    output::{Format, Row, clean, note, word},
+    output::{Format, Row, Show, clean, note, word},
     progress::byte_bar,
     session::Session,
 };
-use mainstay_api_types::{BuildCheck, BuildOnHosts, BuildState, DumpPart, EngineBuild, InstallEngines, routes};
+use mainstay_api_types::{
+    BuildCheck, BuildOnHosts, BuildState, DumpPart, EngineBuild, InstallEngines, UpdateEngines, output::EnginesUpdated, routes,
+};
 use mainstay_model::{amount::about, build, text::count};
 use std::path::Path;
 use tokio::io::AsyncReadExt;
@@ -17,9 +19,30 @@ const PART: u64 = 512 << 10;
 const SHOWN: usize = 3;
 
 pub async fn list(s: &Session) -> Outcome<()> {
-    s.show(&s.list(routes::list_engine_builds()).await?)?;
+    let all = s.list(routes::list_engine_builds()).await?;
+    s.show(&all)?;
     if s.format() != Format::Json {
+        warn(&Vec::from_iter(all.iter().map(BuildOnHosts::build)));
         note("to install one: mainstay engine install NAME@VERSION [--with EXTENSION]; for other engines: mainstay engine list");
+    }
+    Ok(())
+}
+
+/// Says which of the builds have known vulnerabilities.
+pub fn warn<'a>(builds: impl IntoIterator<Item = &'a EngineBuild>) {
+    for warning in builds.into_iter().filter_map(EngineBuild::warning) {
+        note(format!("warning: {}", clean(&warning)));
+    }
+}
+
+pub async fn update(s: &Session, engine: Option<String>) -> Outcome<()> {
+    let Some(done) = s.result(routes::update_engines(&UpdateEngines { engine })).await? else { return Ok(()) };
+    s.show(&done)?;
+    if !done.removed.is_empty() {
+        note(format!("removed {} that nothing needs", count(done.removed.len() as u64, "old build")));
+    }
+    if !done.builds.is_empty() {
+        note("next, for each cluster: mainstay cluster upgrade NAME");
     }
     Ok(())
 }
@@ -131,9 +154,15 @@ pub async fn remove(s: &Session, engine: &str) -> Outcome<()> {
     }
 }
 
+impl Show for EnginesUpdated {
+    fn people(&self) -> String {
+        if self.summary.is_empty() { BuildCheck::NONE.into() } else { clean(&self.summary.join("\n")) }
+    }
+}
+
 impl Row for BuildOnHosts {
     const NONE: &'static str = "Mainstay has no builds for this kind of processor";
-    const HEADER: &'static [&'static str] = &["name", "version", "with", "build", "download", "disk", "installed on"];
+    const HEADER: &'static [&'static str] = &["name", "version", "with", "build", "download", "disk", "replaced by", "installed on"];
     fn cells(&self) -> Vec<String> {
         let or_dash = |text: String| if text.is_empty() { "-".into() } else { text };
         let hosts: Vec<String> =
@@ -146,6 +175,7 @@ impl Row for BuildOnHosts {
             self.id.clone(),
             download,
             about(self.disk_bytes),
+            self.replaced_by.clone().unwrap_or_default(),
             hosts.join(", "),
         ]
         .map(or_dash)

@@ -12,7 +12,7 @@ use crate::{
     progress::byte_bar,
 };
 use mainstay_api_types::BuildOnHosts;
-use mainstay_builds::{ARCH, Cache, Catalogue, download, refuse_unsupported, unpack_to, write_bundle};
+use mainstay_builds::{ARCH, Cache, Catalogue, Channel, Installs, download, refuse_unsupported, unpack_to, write_bundle};
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{
     Error,
@@ -33,6 +33,7 @@ pub async fn bundle(common: &Common, a: Bundle) -> Outcome {
     if file.exists() && !common.yes {
         return Err(Failure::new(Exit::Conflict, format!("{} exists; to replace it, repeat the command with --yes", file.display())));
     }
+    let builds = if a.update { newest(&catalogue, builds).await? } else { builds };
     if !common.dry_run {
         let (scratch, cache) = fetch(&catalogue, &builds, &file).await?;
         let new = scratch.path().join("bundle");
@@ -61,6 +62,19 @@ pub async fn unpack(common: &Common, a: &Install, dir: &Path) -> Outcome {
         note(format!("to use it: mainstay up --engine-dir {}; the directory must not be moved", dir.display()));
     }
     show(common, &builds)
+}
+
+/// Each build's successor in the channel, or the build itself if it has none.
+async fn newest(catalogue: &Catalogue, builds: Vec<Build>) -> Outcome<Vec<Build>> {
+    let scratch = tempfile::tempdir().map_err(Error::from)?;
+    let (installs, progress) = (Installs::open(scratch.path().into()), Progress::default());
+    note("searching the channel for newer builds");
+    let searches = Channel::new(catalogue, &installs, &progress)?.search(&builds, true).await?;
+    if let Some(failed) = searches.iter().find(|search| search.is_failed()) {
+        return Err(Failure::new(Exit::Failed, failed.sentence()));
+    }
+    searches.iter().for_each(|search| note(search.sentence()));
+    Ok(searches.iter().zip(builds).map(|(search, build)| search.found().cloned().unwrap_or(build)).collect())
 }
 
 fn entry(build: &Build) -> EngineBuild {

@@ -16,6 +16,7 @@ use mainstay_model::{
 pub async fn run(s: &Session, verb: EngineVerb) -> Outcome {
     match verb {
         EngineVerb::Install(a) => builds::install(s, a).await?,
+        EngineVerb::Update { engine } => builds::update(s, engine).await?,
         EngineVerb::Verify { engines } => return builds::verify(s, engines).await,
         EngineVerb::Remove { engine } => builds::remove(s, &engine).await?,
         EngineVerb::Bundle(a) => return super::bundle::bundle(&s.common, a).await,
@@ -24,6 +25,7 @@ pub async fn run(s: &Session, verb: EngineVerb) -> Outcome {
             let all = s.list(routes::list_engines()).await?;
             s.show(&all)?;
             if s.format() == Format::Table {
+                builds::warn(all.iter().flat_map(|engine| &engine.builds).filter(|build| build.installed));
                 note("`mainstay engine show NAME` says how to install an engine, and what is experimental about it");
             }
         }

@@ -98,7 +98,7 @@ impl Config {
 
 /// The builds of this version of Mainstay, and those of the user's file.
 pub fn catalogue(source: &Source) -> Result<Catalogue> {
-    let mut catalogue = Catalogue { builds: vec![], mirror: source.mirror.clone() };
+    let mut catalogue = Catalogue::new(mainstay_engines::RECIPES, mainstay_engines::ADVISORIES, source.mirror.clone())?;
     catalogue.add(mainstay_engines::CATALOGUE.as_bytes())?;
     if let Some(file) = &source.catalogue {
         let json = std::fs::read(file).map_err(|e| Error::invalid("engine_catalogue", e.to_string()));

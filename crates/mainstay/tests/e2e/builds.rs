@@ -1,6 +1,7 @@
 //! Engines that Mainstay installs, with the real packages of the channel.
 
 pub mod channel;
+mod updates;
 
 use crate::{
     clients::{self, Client},

@@ -1,6 +1,6 @@
 //! Install builds of engines: on the first host, which downloads them, and then on other hosts.
 
-use crate::{App, app::act_on};
+use crate::{App, app::act_on, state::hosts::found_builds};
 use mainstay_model::{HostId, Result, output};
 use mainstay_operations::{Cx, Lock, Operation, steps};
 use mainstay_rpc::verbs::InstallBuild;
@@ -37,6 +37,10 @@ impl Operation for InstallEngine {
                 let installed = install(cx, None, &s.builds).await;
                 cx.world.forget_description();
                 s.repaired += installed?;
+                // A task repeats this, but `recover` ends before its next turn.
+                if let Err(e) = found_builds::share(&cx.world).await {
+                    tracing::warn!("the list of builds could not be stored yet: {e}");
+                }
                 Ok(())
             }
             Effect::Copy => {

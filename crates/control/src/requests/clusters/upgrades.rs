@@ -66,7 +66,14 @@ async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<U
         }
     }
     let entry = engines::get(app, &cluster.engine).await?;
-    let Some(version) = crate::plan::hosts::builds::for_upgrade(&entry, &cluster.version, typed) else {
+    let chosen = crate::plan::hosts::builds::for_upgrade(&entry, &cluster.version, typed);
+    // Only a patch knows of newer libraries, and of a newer build that the engine needs, such as Java.
+    let is_meant = |patch: &String| match typed {
+        Some(typed) => typed == patch,
+        None => chosen.as_ref().is_none_or(|chosen| order(chosen, patch).is_le()),
+    };
+    let patch = builds::newest(app, cluster).await?.filter(is_meant);
+    let Some(version) = patch.or(chosen) else {
         if typed.is_some_and(|typed| typed.contains('+')) {
             return Err(no_build(&entry, cluster, typed));
         }
@@ -107,8 +114,9 @@ fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
     installed.sort_by(|a, b| order(b, a));
     installed.dedup();
     let newer: Vec<_> = installed.iter().filter(|version| order(version, has).is_gt()).map(|version| format!("`--to {version}`")).collect();
+    let search = if is_pinned(&cluster.version) { "; `mainstay engine update` searches for newer builds" } else { "" };
     let sentence = match newer.is_empty() {
-        true => format!("cluster {name} already has version {has}{with}, and no newer one is installed"),
+        true => format!("cluster {name} already has version {has}{with}, and no newer one is installed{search}"),
         false => format!("cluster {name} has version {has}{with}; to upgrade, choose a newer one: {}", newer.join(" or ")),
     };
     Error::conflict(ErrorCode::SameVersion, sentence)

@@ -16,7 +16,6 @@ use futures::future::join_all;
 use mainstay_model::{
     Error, ErrorCode, HostId, OperationId, ProjectId, Result,
     build::{self, EngineBuild},
-    cluster::Cluster,
     error::shown,
     fleet::Host,
 };
@@ -25,7 +24,6 @@ use mainstay_rpc::{
     Verb,
     verbs::{BuildLacks, ImportUpload, ListBuilds, StoreUpload, VerifyBuild, since},
 };
-use mainstay_store as store;
 
 /// How many users of a build an error names.
 const NAMED: usize = 3;
@@ -153,18 +151,7 @@ pub async fn verify(app: &App, placed: &Placed) -> Vec<(Host, Result<Vec<String>
 
 /// An error while a cluster, the undo of an upgrade, a planned upgrade or a backup needs the build.
 pub async fn refuse_in_use(app: &App, build: &EngineBuild) -> Result<()> {
-    let mut conn = app.store.read().await?;
-    let uses = |version: &String| build::ids(version).contains(&build.id.as_str());
-    let user = |Cluster { name, version, setup, .. }: &Cluster| match () {
-        () if uses(version) => Some(format!("cluster {name}")),
-        () if setup.previous_version.as_ref().is_some_and(|old| uses(&old.release.version)) => {
-            Some(format!("the undo of the upgrade of {name}"))
-        }
-        () => setup.planned_upgrade.as_ref().filter(|planned| uses(&planned.version)).map(|_| format!("the planned upgrade of {name}")),
-    };
-    let mut users: Vec<String> = store::clusters::all_alive(&mut conn).await?.iter().filter_map(user).collect();
-    let backups = store::backups::made_with(&mut conn, &build.id, 100).await?;
-    users.extend(backups.iter().map(|backup| format!("backup {} of {}", backup.id, backup.cluster_name)));
+    let users = builds::users(app, &build.id).await?;
     if users.is_empty() {
         return Ok(());
     }

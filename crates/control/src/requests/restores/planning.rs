@@ -225,6 +225,9 @@ async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, ne
     let shards = request.shards.or(source.backup.facts.as_ref().map(|facts| facts.shards.len() as u32)).filter(|shards| *shards > 0);
     shards.map_or(Ok(()), |shards| state::clusters::check_shards(app, shards))?;
     let mode = if shards.is_some() { Mode::Sharded } else { Mode::Single };
+    if let Some(facts) = source.backup.facts.as_ref().filter(|_| !request.use_installed) {
+        hosts::found_builds::learn_from_backup(app, facts).await?;
+    }
     let (_, version) =
         engines::choose_for_data(app, &source.backup.engine, &source.backup.engine_version, mode, request.use_installed).await?;
     check_engine(&source.backup, &source.backup.engine, &version)?;

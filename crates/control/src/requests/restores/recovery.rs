@@ -131,6 +131,9 @@ pub async fn recover(app: &App, by: &Actor, project: &ProjectId, request: Reques
     if let Ok(there) = store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await {
         return repeated(app, &there, repository).await;
     }
+    if !request.use_installed {
+        state::hosts::found_builds::learn_from_backup(app, &backup.facts).await?;
+    }
     let (entry, version) =
         engines::choose_for_data(app, &backup.facts.engine, &backup.facts.pinned_version(), Mode::Single, request.use_installed).await?;
     let storage = storage(app, project, request.from, repository.edition).await?;

@@ -1,16 +1,43 @@
 //! The builds of engines that hosts have, and the offer to install those that they lack.
 
-use crate::{App, state::hosts};
+use crate::{App, plan, state::hosts};
 use mainstay_model::{
     Error, ErrorCode, HostId, Result,
     amount::about,
     build::{self, EngineBuild, InstallOffer},
+    cluster::Cluster,
 };
 use mainstay_rpc::verbs::ListBuilds;
+use mainstay_store as store;
 
 /// What the first host knows.
 pub async fn known(app: &App) -> Result<Vec<EngineBuild>> {
     app.agent.look(&ListBuilds {}).await
+}
+
+/// The pinned version that the cluster gets by a patch, if a newer build is known. `cluster upgrade` takes it as `--to`.
+pub async fn newest(app: &App, cluster: &Cluster) -> Result<Option<String>> {
+    if !build::is_pinned(&cluster.version) {
+        return Ok(None);
+    }
+    Ok(plan::hosts::build_updates::newest(&known(app).await?, &cluster.engine, &cluster.version))
+}
+
+/// The clusters, upgrades and backups that need the build, as an error names them.
+pub async fn users(app: &App, id: &str) -> Result<Vec<String>> {
+    let mut conn = app.store.read().await?;
+    let uses = |version: &String| build::ids(version).contains(&id);
+    let user = |Cluster { name, version, setup, .. }: &Cluster| match () {
+        () if uses(version) => Some(format!("cluster {name}")),
+        () if setup.previous_version.as_ref().is_some_and(|old| uses(&old.release.version)) => {
+            Some(format!("the undo of the upgrade of {name}"))
+        }
+        () => setup.planned_upgrade.as_ref().filter(|planned| uses(&planned.version)).map(|_| format!("the planned upgrade of {name}")),
+    };
+    let mut users: Vec<String> = store::clusters::all_alive(&mut conn).await?.iter().filter_map(user).collect();
+    let backups = store::backups::made_with(&mut conn, id, 100).await?;
+    users.extend(backups.iter().map(|backup| format!("backup {} of {}", backup.id, backup.cluster_name)));
+    Ok(users)
 }
 
 /// The refusal, with what to install.

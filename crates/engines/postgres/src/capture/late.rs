@@ -130,6 +130,7 @@ impl Late {
             engine: node.plan.engine.clone(),
             engine_version: begun.version.clone(),
             builds: vec![],
+            packages: Default::default(),
             history: begun.system.clone(),
             start: Some(begun.position(begun.start)),
             stop: Some(begun.position(self.stop)),

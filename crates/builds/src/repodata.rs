@@ -1,0 +1,199 @@
+//! The channel's index. It has hundreds of megabytes, so it stays compressed in files without a name, and each reading parses only
+//! the records whose file names are wanted.
+
+use crate::{
+    download::{Source, failed},
+    installs::Installs,
+    releases::Release,
+};
+use mainstay_model::{Error, ErrorCode, Result, error::shown};
+use memchr::memmem;
+use rattler_conda_types::{PackageRecord, RepoDataRecord};
+use reqwest::Url;
+use serde_json::Value;
+use std::{
+    fs::File,
+    io::{Read, Seek, Write},
+};
+
+const MAX_DOWNLOAD_BYTES: u64 = 2 << 30;
+const MAX_JSON_BYTES: u64 = 4 << 30;
+/// The free space is checked again after so many bytes.
+const SPACE_STEP: u64 = 16 << 20;
+const CHUNK: usize = 4 << 20;
+const MAX_RECORD: usize = 256 << 10;
+const MAX_FILE_NAME: usize = 512;
+/// How many records one reading may keep.
+pub(crate) const MAX_RECORDS: usize = 50_000;
+/// How the key of a record ends. Quotes inside of JSON strings are escaped, so this is always the end of a string.
+const KEY_END: &str = ".conda\"";
+
+/// Says which packages a reading keeps.
+pub(crate) type Filter<'a> = &'a dyn Fn(&Release<'_>) -> bool;
+
+/// The folders of the channel, each with its index.
+pub(crate) struct Repodata(Vec<(&'static str, File)>);
+
+impl Repodata {
+    pub async fn download(source: &Source<'_>, arch: &str, installs: &Installs) -> Result<Repodata> {
+        installs.cache.create()?;
+        let mut files = vec![];
+        for folder in [if arch == "arm64" { "linux-aarch64" } else { "linux-64" }, "noarch"] {
+            let file = tempfile::tempfile_in(installs.cache.dir())?;
+            download(source, folder, &file, installs).await?;
+            files.push((folder, file));
+        }
+        Ok(Repodata(files))
+    }
+
+    #[cfg(test)]
+    pub fn of_json(json: &[u8]) -> Repodata {
+        let file = tempfile::tempfile().unwrap();
+        zstd::stream::copy_encode(json, &file, 1).unwrap();
+        Repodata(vec![("linux-64", file)])
+    }
+
+    /// The wanted `.conda` packages that have a checksum and a size.
+    pub fn records(&self, is_wanted: Filter<'_>) -> Result<Vec<RepoDataRecord>> {
+        let mut records = vec![];
+        for (folder, file) in &self.0 {
+            let mut file: &File = file;
+            file.rewind()?;
+            let json = zstd::Decoder::new(file)?;
+            scan(json, is_wanted, &mut |name, value| {
+                records.extend(record(folder, name, value));
+                if records.len() > MAX_RECORDS { Err(format!("more than {MAX_RECORDS} of its packages match")) } else { Ok(()) }
+            })
+            .map_err(|why| Error::integrity(format!("the channel's index of {folder} is invalid: {why}")))?;
+        }
+        Ok(records)
+    }
+}
+
+/// Some mirrors have only the plain index, which is compressed here.
+async fn download(source: &Source<'_>, folder: &str, file: &File, installs: &Installs) -> Result<()> {
+    let path = format!("{folder}/repodata.json");
+    match source.request(&format!("{path}.zst"), 0).await {
+        Ok(response) => copy(source, response, file, installs).await,
+        Err(e) if e.is_transient() => Err(e),
+        Err(_) => {
+            let response = source.request(&path, 0).await?;
+            let mut compressed = zstd::Encoder::new(file, 1)?;
+            copy(source, response, &mut compressed, installs).await?;
+            Ok(compressed.finish().map(drop)?)
+        }
+    }
+}
+
+async fn copy(source: &Source<'_>, mut response: reqwest::Response, mut to: impl Write, installs: &Installs) -> Result<()> {
+    let mut size = 0;
+    let mut checked = 0;
+    while let Some(chunk) = response.chunk().await.map_err(|e| failed(&e.without_url()))? {
+        source.refuse_cancelled()?;
+        size += chunk.len() as u64;
+        if size > MAX_DOWNLOAD_BYTES {
+            return Err(Error::failed(ErrorCode::DownloadFailed, "the index is larger than 2 GiB"));
+        }
+        if size > checked {
+            installs.require_space("the channel's index", SPACE_STEP)?;
+            checked = size + SPACE_STEP;
+        }
+        to.write_all(&chunk)?;
+    }
+    Ok(())
+}
+
+type Take<'a> = &'a mut dyn FnMut(&str, Value) -> Result<(), String>;
+
+/// Calls `take` with each wanted file name and its record.
+fn scan(json: impl Read, is_wanted: Filter<'_>, take: Take<'_>) -> Result<(), String> {
+    let mut json = json.take(MAX_JSON_BYTES);
+    let mut buffer = vec![];
+    // Keys that end before this place in the buffer were seen.
+    let mut start = 0;
+    loop {
+        let is_first = buffer.is_empty();
+        let is_last = json.by_ref().take(CHUNK as u64).read_to_end(&mut buffer).map_err(|e| e.to_string())? < CHUNK;
+        if is_first && !buffer.trim_ascii_start().starts_with(b"{") || is_last && !buffer.trim_ascii_end().ends_with(b"}") {
+            return Err("it is not a complete JSON object".into());
+        }
+        let end = if is_last { buffer.len() } else { buffer.len() - MAX_RECORD };
+        for at in memmem::find_iter(&buffer[start..], KEY_END).map(|at| start + at).take_while(|at| *at < end) {
+            let (before, after) = buffer.split_at(at + KEY_END.len());
+            let Some(name) = last_string(before).filter(|name| Release::parse(name).is_some_and(|release| is_wanted(&release))) else {
+                continue;
+            };
+            // The list of removed packages has names without a record.
+            let Some(rest) = after.trim_ascii_start().strip_prefix(b":") else { continue };
+            match serde_json::Deserializer::from_slice(rest).into_iter::<Value>().next() {
+                Some(Ok(value)) => take(name, value)?,
+                _ => return Err(format!("the record of {} is not JSON", shown(name))),
+            }
+        }
+        if is_last {
+            return Ok(());
+        }
+        buffer.drain(..end - MAX_FILE_NAME);
+        start = MAX_FILE_NAME;
+    }
+}
+
+/// The content of the JSON string that `json` ends with.
+fn last_string(json: &[u8]) -> Option<&str> {
+    let open = json.strip_suffix(b"\"")?;
+    std::str::from_utf8(&open[memchr::memrchr(b'"', open)? + 1..]).ok()
+}
+
+/// An unusable record among the channel's thousands must not prevent all updates.
+fn record(folder: &str, file: &str, value: Value) -> Option<RepoDataRecord> {
+    let release = Release::parse(file)?;
+    let is_plain = file.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-+!".contains(&b));
+    let is_usable = |record: &PackageRecord| {
+        let is_as_named = record.name.as_normalized() == release.name && record.version.as_str() == release.version;
+        is_plain && is_as_named && record.sha256.is_some() && record.size.is_some()
+    };
+    let Some(found) = serde_json::from_value::<PackageRecord>(value).ok().filter(is_usable) else {
+        tracing::warn!("the channel's record of {} is invalid, and is ignored", shown(file));
+        return None;
+    };
+    Some(RepoDataRecord {
+        package_record: PackageRecord { subdir: folder.into(), ..found },
+        identifier: file.parse().ok()?,
+        url: Url::parse(&format!("file:///{folder}/{file}")).ok()?,
+        channel: None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(json: &str) -> Result<Vec<String>, String> {
+        let mut names = vec![];
+        let mut take = |name: &str, _: Value| {
+            names.push(name.to_string());
+            Ok(())
+        };
+        scan(json.as_bytes(), &|release| release.name == "a", &mut take)?;
+        Ok(names)
+    }
+
+    #[test]
+    fn each_record_is_found_once_wherever_a_chunk_ends() {
+        let record = r#""a-1-0.conda" : {"license": "b-1-0.conda"}"#;
+        for border in [CHUNK - MAX_RECORD, CHUNK] {
+            for before in [0, 8, 14, 16, 20, 40] {
+                let (first, second) = (" ".repeat(border - before), " ".repeat(MAX_RECORD * 2));
+                let json = format!(r#"{{{first}{record}, "b-1-0.conda": {{}}, {second}"removed": ["a-2-0.conda"]}}"#);
+                assert_eq!(names(&json).unwrap(), ["a-1-0.conda"], "{before} before {border}");
+            }
+        }
+    }
+
+    #[test]
+    fn what_is_no_index_is_refused() {
+        for json in ["", "<html>Sign in</html>", r#"{"packages.conda": {"a-1-0.conda": {"name""#, r#"{"a-1-0.conda": {name}}"#] {
+            assert!(names(json).is_err(), "{json}");
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Search the channel for newer builds, and remove old ones that nothing needs. No cluster is changed.
+
+use crate::{
+    App,
+    app::act_on,
+    plan,
+    state::hosts::{self, builds, found_builds},
+};
+use mainstay_model::{Error, ErrorCode, Result, build_search::BuildSearch, output};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_rpc::{
+    Verb,
+    verbs::{RemoveBuild, SearchBuilds, since},
+};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    /// IDs of the builds to start from.
+    pub builds: Vec<String>,
+    pub searches: Vec<BuildSearch>,
+    /// IDs of the old builds that no host has any more.
+    pub removed: Vec<String>,
+}
+
+steps! {
+    Search = effect("search", "Search the channel for newer builds", no_undo("it only reads")),
+    RemoveOld = effect("remove_old", "Remove old builds that nothing needs", no_undo("a build can be installed again")),
+    Record = db("record", "Record the new builds", no_undo("what was found stays listed")),
+    Offer = effect("offer", "Offer the new builds for upgrades", no_undo("what was found stays listed")),
+}
+
+pub struct UpdateEngines;
+
+impl Operation for UpdateEngines {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "update_engines";
+    const LOCK: Lock = Lock::None;
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Search => s.searches = act_on(cx, None, SearchBuilds { ids: s.builds.clone(), checks_packages: true }).await?,
+            Effect::RemoveOld => s.removed = remove_old(cx).await?,
+            Effect::Offer => {
+                found_builds::share(&cx.world).await?;
+                cx.world.forget_description();
+                refuse_failed(&s.searches)?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        found_builds::change(tx, s.searches.iter().filter_map(BuildSearch::found).cloned().collect(), &s.removed).await
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::EnginesUpdated {
+            builds: s.searches.iter().filter_map(BuildSearch::found).map(|build| build.id.clone()).collect(),
+            summary: s.searches.iter().map(BuildSearch::sentence).collect(),
+            removed: s.removed.clone(),
+        }
+    }
+}
+
+fn refuse_failed(searches: &[BuildSearch]) -> Result<()> {
+    if !searches.iter().any(BuildSearch::is_failed) {
+        return Ok(());
+    }
+    let failed = searches.iter().filter(|search| search.is_failed());
+    let found = searches.iter().filter(|search| search.found().is_some());
+    let sentences: Vec<String> = failed.chain(found).map(BuildSearch::sentence).collect();
+    Err(Error::failed(ErrorCode::BuildNotUpdated, sentences.join(". ")))
+}
+
+async fn remove_old(cx: &Cx<App>) -> Result<Vec<String>> {
+    let found = found_builds::all(&cx.world).await?;
+    let ids: Vec<&str> = found.iter().map(|build| build.id.as_str()).collect();
+    let known = builds::known(&cx.world).await?;
+    let mut removed = vec![];
+    for id in plan::hosts::build_updates::outdated(&known, &ids) {
+        if builds::users(&cx.world, id).await?.is_empty() {
+            match remove_everywhere(cx, id).await {
+                Ok(()) => removed.push(id.to_string()),
+                Err(e) if e.code == ErrorCode::Cancelled => return Err(e),
+                Err(e) => tracing::warn!("the old build {id} stays until the next update: {e}"),
+            }
+        }
+    }
+    Ok(removed)
+}
+
+/// The first host comes last, as the others get their builds from it.
+async fn remove_everywhere(cx: &Cx<App>, id: &str) -> Result<()> {
+    let mut all = hosts::all(&cx.world).await?;
+    all.retain(|host| cx.world.agent.require(host.key().as_ref(), since(RemoveBuild::NAME)).is_ok());
+    for host in all.into_iter().rev() {
+        act_on(cx, host.key().as_ref(), RemoveBuild { id: id.into() }).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! Which builds are searched for updates, which one a cluster gets, and which old ones are removed.
+
+use mainstay_model::{
+    Result,
+    build::{self, EngineBuild, ids, pin, plain},
+};
+
+/// How many replaced builds stay behind the newest one although nothing needs them, so that there is a way back.
+const KEPT_REPLACED: usize = 2;
+
+/// The pinned version that a cluster of `engine` with `version` gets by a patch: each of its builds is exchanged for the newest one
+/// that replaces it. `None` if there is none, and for packages. `builds` are all known builds, as an engine may use those of others.
+pub fn newest(builds: &[EngineBuild], engine: &str, version: &str) -> Option<String> {
+    let mut number = plain(version);
+    let mut newest = ids(version);
+    for id in &mut newest {
+        if let Some(next) = replacement(builds, id) {
+            *id = next.id.as_str();
+            if next.name == engine {
+                number = next.version.as_str();
+            }
+        }
+    }
+    Some(pin(number, newest)).filter(|newest| newest != version)
+}
+
+fn replacement<'a>(builds: &'a [EngineBuild], id: &str) -> Option<&'a EngineBuild> {
+    let next = builds.iter().find(|build| build.id == id)?.replaced_by.as_ref()?;
+    builds.iter().find(|build| build.id == *next)
+}
+
+/// The newest known successor of each build that is installed or in use. If `spec` names only others, of those.
+pub fn to_search(builds: &[EngineBuild], in_use: &[&str], spec: Option<&str>) -> Result<Vec<String>> {
+    let named = match spec {
+        Some(spec) => build::choose(spec, builds).map(|_| build::matching(spec, builds))?,
+        None => builds.to_vec(),
+    };
+    let is_used = |build: &EngineBuild| build.installed || in_use.contains(&build.id.as_str());
+    let takes_all = spec.is_some() && !named.iter().any(is_used);
+    let mut found = vec![];
+    for build in named.into_iter().filter(|build| takes_all || is_used(build)) {
+        let id = build.replaced_by.unwrap_or(build.id);
+        if !found.contains(&id) {
+            found.push(id);
+        }
+    }
+    Ok(found)
+}
+
+/// Of the `found` builds, oldest first, those that may be removed unless something needs them.
+pub fn outdated<'a>(builds: &[EngineBuild], found: &[&'a str]) -> Vec<&'a str> {
+    let successor = |id: &str| replacement(builds, id).map(|next| next.id.clone());
+    let mut outdated = vec![];
+    for (at, id) in found.iter().enumerate() {
+        let Some(newest) = successor(id) else { continue };
+        let later = found[at + 1..].iter().filter(|other| successor(other).as_ref() == Some(&newest));
+        if later.count() >= KEPT_REPLACED {
+            outdated.push(*id);
+        }
+    }
+    outdated
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(letter: char) -> String {
+        letter.to_string().repeat(12)
+    }
+
+    fn builds() -> Vec<EngineBuild> {
+        let one = |letter: char, name: &str, version: &str, next: Option<char>| EngineBuild {
+            id: id(letter),
+            name: name.into(),
+            version: version.into(),
+            installed: letter == 'a',
+            replaced_by: next.map(id),
+            ..EngineBuild::default()
+        };
+        vec![
+            one('a', "memo", "9.1.0", Some('e')),
+            one('b', "memo", "9.1.1", Some('e')),
+            one('c', "memo", "9.1.1", Some('e')),
+            one('d', "memo", "9.1.2", Some('e')),
+            one('e', "memo", "9.1.2", None),
+            one('f', "memo", "10.0.0", None),
+            one('1', "java", "21.0.1", Some('2')),
+            one('2', "java", "21.0.2", None),
+        ]
+    }
+
+    #[test]
+    fn a_patch_exchanges_each_replaced_build() {
+        let version = |number: &str, letters: &str| pin(number, letters.chars().map(id));
+        for (current, patched) in [
+            (version("9.1.0", "a"), Some(version("9.1.2", "e"))),
+            (version("9.1.2", "d"), Some(version("9.1.2", "e"))),
+            (version("10.0.0", "f1"), Some(version("10.0.0", "f2"))),
+            (version("9.1.2", "e"), None),
+            (version("9.1.0", "9"), None),
+            (version("9.1.0", ""), None),
+        ] {
+            assert_eq!(newest(&builds(), "memo", &current), patched, "{current}");
+        }
+    }
+
+    #[test]
+    fn the_search_starts_from_the_newest_successors() {
+        let search = |in_use: &[&str], spec| to_search(&builds(), in_use, spec).unwrap();
+        assert_eq!(search(&[], None), [id('e')]);
+        assert_eq!(search(&[&id('b'), &id('f')], None), [id('e'), id('f')]);
+        assert_eq!(search(&[], Some("memo")), [id('e')]);
+        assert_eq!(search(&[], Some("java")), [id('2')]);
+        assert!(to_search(&builds(), &[], Some("other")).is_err());
+    }
+
+    #[test]
+    fn the_newest_builds_stay() {
+        let found = ['b', 'c', 'd', 'e', '2'].map(id);
+        assert_eq!(outdated(&builds(), &Vec::from_iter(found.iter().map(String::as_str))), [id('b')]);
+    }
+}

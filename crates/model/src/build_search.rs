@@ -1,0 +1,59 @@
+//! The result of searching the channel for a newer build.
+
+use crate::build::Build;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuildSearch {
+    /// Of the build that the search started from: `PostgreSQL 18.6 with pgvector`.
+    pub label: String,
+    pub outcome: SearchOutcome,
+    /// A sentence about a newer release that the channel has, but that does not fit the build's other packages.
+    pub held_back: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SearchOutcome {
+    /// `changes` name each new package with its version.
+    Found {
+        build: Box<Build>,
+        changes: Vec<String>,
+    },
+    Current,
+    /// Mainstay has no recipe for the build, as for an uploaded archive.
+    NotFromChannel,
+    Failed {
+        why: String,
+    },
+}
+
+impl BuildSearch {
+    pub fn found(&self) -> Option<&Build> {
+        match &self.outcome {
+            SearchOutcome::Found { build, .. } => Some(build),
+            _ => None,
+        }
+    }
+
+    pub fn is_failed(&self) -> bool {
+        matches!(self.outcome, SearchOutcome::Failed { .. })
+    }
+
+    pub fn sentence(&self) -> String {
+        let label = &self.label;
+        let sentence = match &self.outcome {
+            SearchOutcome::Found { build, changes } => {
+                format!("{label} is replaced by build {}+{}, which has {}", build.version, build.id, changes.join(", "))
+            }
+            SearchOutcome::Current if self.held_back.is_some() => format!("{label} stays as it is"),
+            SearchOutcome::Current => format!("{label} has the newest packages of the channel"),
+            SearchOutcome::NotFromChannel => format!("{label} was not checked, as it is not one of Mainstay's own builds"),
+            SearchOutcome::Failed { why } => format!("{label} cannot be updated: {why}"),
+        };
+        match &self.held_back {
+            Some(note) => format!("{sentence}; {note}"),
+            None => sentence,
+        }
+    }
+}
