@@ -93,3 +93,18 @@ export function modesText(engine: EngineEntry): string {
   const text = new Intl.ListFormat('en-GB', { type: 'disjunction' }).format(modesOf(engine).map((m) => MODES[m] ?? modeTitle(modeLabel(engine, m))));
   return text.replace(/^./, (c) => c.toUpperCase());
 }
+
+/** The known problems of the build that a new cluster of this version gets. */
+export function advisoriesOf(engine: EngineEntry, version: string): string[] {
+  const builds = (engine.builds ?? []).filter((b) => b.version === version);
+  const build = engine.versions.includes(version) ? builds.findLast((b) => b.installed) : missingBuild(engine, version);
+  return build?.advisories ?? [];
+}
+
+/** The cluster's own version with newer libraries, as an upgrade names it. */
+export function rebuildOf(engine: EngineEntry | undefined, version: string, build: string | null | undefined): string | undefined {
+  const ids = build?.split('+') ?? [];
+  const own = engine?.builds?.find((b) => ids.includes(b.id));
+  const next = engine?.builds?.find((b) => b.id === own?.replaced_by);
+  return next?.version === version ? `${version}+${next.id}` : undefined;
+}

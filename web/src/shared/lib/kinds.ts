@@ -31,6 +31,7 @@ const kinds: Record<string, string> = {
   repair_storage: 'Repair storage',
   undelete_storage: 'Undelete backups',
   remove_engine: 'Remove engine',
+  update_engines: 'Check for engine updates',
   remove_node: 'Remove node',
   remove_node_and_machine: 'Remove node and its machine',
   reshard: 'Change shards',

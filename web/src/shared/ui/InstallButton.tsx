@@ -2,25 +2,16 @@ import { Button, Group, Text } from '@mantine/core';
 import { useMutation, useQueryClient } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import { useState } from 'react';
-import { api, ask, askResult } from '~/api/client';
+import { api, askResult } from '~/api/client';
 import type { InstallOffer } from '~/api/schema';
 import { engineBytes } from '~/shared/lib/bytes';
+import { followOperation } from '~/shared/lib/followOperation';
 import { useMay } from '~/shared/lib/role';
-
-const POLL_MS = 500;
-const ENDED = new Set(['succeeded', 'failed', 'cancelled', 'abandoned', 'stuck']);
 
 async function install(project: string | undefined, offer: InstallOffer, onProgress: (text: string) => void): Promise<void> {
   const body = { engines: offer.builds.map((b) => b.id), hosts: offer.hosts };
-  const follow = async (id: string): Promise<void> => {
-    const operation = await ask(api.GET('/api/v1/operations/{id}', { params: { path: { id }, query: { project } } }));
-    if (operation.status === 'succeeded') return undefined;
-    if (ENDED.has(operation.status)) throw new Error(operation.error?.message ?? 'The install did not finish.');
-    onProgress(`${operation.percent}% ${operation.sentence}`);
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-    return follow(id);
-  };
-  await follow((await askResult(api.POST('/api/v1/engine-builds', { params: { query: { project } }, body }))).id);
+  const begun = await askResult(api.POST('/api/v1/engine-builds', { params: { query: { project } }, body }));
+  await followOperation(project, begun.id, onProgress);
 }
 
 /** Installs what a refused request lacks. Plans on the page are then loaded again. */

@@ -5,10 +5,11 @@ import { engineBytes } from '~/shared/lib/bytes';
 import { CopyField } from '~/shared/ui/CopyField';
 import { Message } from '~/shared/ui/Message';
 import { Badge } from '~/shared/ui/StatusBadge';
-import { isAttached, modesText, postgisBuild, versionsOf, versionText } from '../catalogue';
+import { advisoriesOf, isAttached, modesText, postgisBuild, versionsOf, versionText } from '../catalogue';
 import { planText, type Choice } from '../create';
 import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
+import { UpdateEngines } from './UpdateEngines';
 
 interface Props {
   engine: EngineEntry;
@@ -52,6 +53,7 @@ export function EngineCard({ engine: e, plans, choice, change }: Props) {
 function Version({ choice: { engine: e, version, postgis }, change }: Part) {
   const versions = versionsOf(e);
   const build = postgisBuild(e, version);
+  const advisories = advisoriesOf(e, version);
   return (
     <>
       {versions.length > 1 ? (
@@ -74,6 +76,8 @@ function Version({ choice: { engine: e, version, postgis }, change }: Part) {
           onChange={(event) => change({ engine: e.name, postgis: event.currentTarget.checked || undefined })}
         />
       ) : null}
+      {advisories.length > 0 ? <span className={classes.dim}>Known problems of this build: {advisories.join('; ')}.</span> : null}
+      {e.builds?.length ? <UpdateEngines engine={e.name} /> : null}
     </>
   );
 }

@@ -8,9 +8,10 @@ import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
-import { versionsOf, versionText } from '../catalogue';
+import { rebuildOf, versionsOf, versionText } from '../catalogue';
 import { newerVersions } from '../model';
 import { enginesQuery, undoUpgradePlanQuery, upgradePlanQuery, useUndoUpgrade, useUpgrade } from '../queries';
+import { UpdateEngines } from './UpdateEngines';
 import { useEngineTitle } from './useEngine';
 
 interface Props {
@@ -28,12 +29,14 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
   const engineTitle = useEngineTitle();
   const { data: engines } = useQuery(enginesQuery(project));
   const engine = engines?.items.find((e) => e.name === cluster.engine);
-  const versions = newerVersions(engine ? versionsOf(engine) : [], cluster.version);
-  const choices = versions.map((value) => ({ value, label: engine ? versionText(engine, value) : value }));
+  const rebuild = rebuildOf(engine, cluster.version, cluster.build);
+  const versions = [...newerVersions(engine ? versionsOf(engine) : [], cluster.version), ...(rebuild ? [rebuild] : [])];
+  const label = (value: string) => (value === rebuild ? `${cluster.version} with newer libraries` : engine ? versionText(engine, value) : value);
+  const choices = versions.map((value) => ({ value, label: label(value) }));
   const [chosen, setChosen] = useState<string | null>(null);
   const [when, setWhen] = useState<When>('now');
   const [span, setSpan] = useState('sun 03:00-05:00');
-  const to = chosen ?? versions.find((v) => engine?.versions.includes(v)) ?? versions[0];
+  const to = chosen ?? rebuild ?? versions.find((v) => engine?.versions.includes(v)) ?? versions[0];
   const { data, error, isLoading, refetch } = useQuery(upgradePlanQuery(project, cluster.name, to, when === 'rehearse'));
   const act = useUpgrade(project, cluster.name);
   const [key] = useState(newKey);
@@ -54,6 +57,7 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
       onConfirm={() => act.mutate({ ...wanted, key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
     >
       {to === undefined ? null : <Select label="New version" data={choices} value={to} onChange={setChosen} allowDeselect={false} />}
+      {cluster.build && engine?.builds?.length ? <UpdateEngines engine={cluster.engine} /> : null}
       {minor ? null : (
         <Radio.Group label="When" value={when} onChange={(next) => setWhen(next as When)}>
           <Stack gap="xs" mt={4}>
