@@ -22,7 +22,7 @@ use mainstay_engine_support::{
     migrating::{WITHIN, only, room, silent},
     version_key,
 };
-use mainstay_model::{Error, ErrorCode, error::shown, migration::MigrationCheck, text::count};
+use mainstay_model::{Error, ErrorCode, build::is_pinned, error::shown, migration::MigrationCheck, text::count};
 use serde::Deserialize;
 use tokio::time::timeout;
 
@@ -117,7 +117,7 @@ struct Used {
 }
 
 pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey> {
-    let mut checks = vec![empty_target(node).await?, tools(&node.installed.version, source.is_some())];
+    let mut checks = vec![empty_target(node).await?, tools(&node.installed.version, is_pinned(&node.plan.version), source.is_some())];
     let Some(source) = source else { return Ok(only(checks)) };
     let facts = match timeout(WITHIN, facts(node, source, &mut checks)).await {
         Ok(facts) => facts?,
@@ -176,11 +176,17 @@ fn versions(source: u32, target: u32) -> MigrationCheck {
 }
 
 /// A dump may be anybody's, but its owner chose it.
-fn tools(version: &str, has_source: bool) -> MigrationCheck {
+fn tools(version: &str, is_build: bool, has_source: bool) -> MigrationCheck {
     let key = version_key(version);
     let (major, minor) = (key.first().copied().unwrap_or_default(), key.get(1).copied().unwrap_or_default());
     let since = SAFE_TOOLS.iter().find(|(of, _)| *of == major).map_or(0, |(_, since)| *since);
-    let update = format!("update the packages to {major}.{since} or later");
+    let update = match is_build {
+        true => format!(
+            "run `mainstay engine update postgres`, and then `mainstay cluster upgrade NAME` if it finds {major}.{since} or later. If it \
+             finds none, create the cluster on the packages of apt.postgresql.org"
+        ),
+        false => format!("update the packages to {major}.{since} or later"),
+    };
     let found = format!("PostgreSQL's tools have version {version}");
     let risk = "a manipulated source could use known weaknesses of this version to run programs on this host";
     match (minor >= since, has_source) {
@@ -389,11 +395,12 @@ mod tests {
 
     #[test]
     fn old_tools_read_only_from_those_who_are_trusted() {
-        let result = |version: &str, has_source| tools(version, has_source).result;
+        let result = |version: &str, has_source| tools(version, false, has_source).result;
         assert_eq!(
             (result("17.12", true), result("17.11", true), result("17.11", false)),
             (CheckResult::Ok, CheckResult::Stop, CheckResult::Warning)
         );
         assert_eq!(result("19.0", true), CheckResult::Ok);
+        assert!(format!("{:?}", tools("18.6", true, true)).contains("mainstay engine update"));
     }
 }
