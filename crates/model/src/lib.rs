@@ -25,6 +25,7 @@ pub mod engine;
 pub mod error;
 mod error_code;
 pub mod fleet;
+pub mod gateway;
 pub mod group;
 pub mod health;
 pub mod host;

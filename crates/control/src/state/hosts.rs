@@ -7,6 +7,7 @@ pub mod engines;
 pub(crate) mod firewalls;
 pub(crate) mod forget_host;
 pub mod found_builds;
+pub mod gateways;
 pub mod host_tokens;
 pub mod placement;
 pub mod providers;

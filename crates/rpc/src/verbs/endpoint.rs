@@ -5,6 +5,7 @@ use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     ClusterId, NodeId, Secret,
     connection::ConnectionReport,
+    gateway::GatewayState,
     pooling::Pooling,
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
@@ -21,6 +22,12 @@ verbs! {
     CountSessions { cluster: ClusterId } -> Option<MovedSessions>;
     /// A host that answers this can also require TLS.
     ListConnections { cluster: ClusterId } -> ConnectionReport;
+    DescribeGateway {} -> GatewayState;
+    /// Closes the cluster's connections that draining gateways hold. A gateway that cannot hand over is replaced if no other cluster
+    /// can have connections through it.
+    EndOldConnections { cluster: ClusterId } -> Done;
+    /// Replaces an outdated gateway, also if that closes its connections, and ends all draining gateways.
+    ReplaceGateway {} -> Done;
     /// An error unless this host can pool connections of this engine.
     CheckPooler { engine: String } -> Done;
     PoolerUsers { plan: NodePlan } -> Secret where on plan.id;
