@@ -32,6 +32,9 @@
 //! Nodes on other hosts are reached through the gateways there ([`transport::tunnels`]), and a primary only while it
 //! has its lease ([`transport::gates`]).
 //!
+//! A new gateway takes over the sockets of the serving one ([`control::hand_over`]). That one keeps its connections, and all of the
+//! above holds for them too ([`control::draining`]).
+//!
 //! # What is bounded
 //!
 //! Each session costs two descriptors and two small buffers, and the number of sessions is capped
@@ -55,12 +58,25 @@ pub use certificates::{
 pub use control::client::Client;
 pub use routing::state_file::saved_routes;
 pub use system::port_holder::{holder_of, stranger_at};
+pub use control::{client::Client, protocol::Description, socket::serving_pid};
+pub use system::{
+    port_holder::{holder_of, stranger_at},
+    process::ProgramId,
+};
 pub use transport::{gates::boot_time, tunnels::TunnelOptions};
 
+use certificates::server::Certificates;
+use control::{draining::Draining, hand_over, server::Server, socket::Control};
 use endpoints::hub::Hub;
 use mainstay_drivers::engine::Engine;
 use mainstay_model::{Result, Time};
-use std::{fs::DirBuilder, os::unix::fs::DirBuilderExt, path::PathBuf, sync::Arc};
+use routing::state_file::Saved;
+use std::{
+    fs::DirBuilder,
+    os::{fd::OwnedFd, unix::fs::DirBuilderExt},
+    path::PathBuf,
+    sync::Arc,
+};
 use tokio_util::sync::CancellationToken;
 
 /// Descriptors kept free for listeners, threads, the control socket, the state file and the log.
@@ -85,33 +101,73 @@ pub struct Options {
 
 /// Serves until `shutdown`, then stops accepting and ends every session. Fails with a conflict
 /// where another gateway owns the socket; a port that is held is a problem in the status and no
-/// reason to fail.
+/// reason to fail. It also returns after it was replaced and its last connection has ended.
 pub async fn run(options: Options, shutdown: CancellationToken) -> Result<()> {
-    let control = control::server::Control::bind(&options.socket).await?;
-    let (saved, routes) = routing::state_file::Saved::load(&options.state_file)?;
-    let certificates = certificates::server::Certificates::open(options.tls);
-    let network = transport::tunnels::Network::open(options.tunnels)?;
-    let _threads = network.threads.stop.clone().drop_guard();
+    start(options, vec![], shutdown).await
+}
+
+/// As [`run`], in place of the gateway that serves now. That one keeps its connections, and serves on if this fails. A gateway that
+/// is too old to hand over is ended with its connections.
+pub async fn replace(options: Options, shutdown: CancellationToken) -> Result<()> {
+    if Client::new(&options.socket).describe().await?.is_none() {
+        // This raises the limit of open files.
+        affordable(options.max_sessions);
+        let sockets = hand_over::take_by_force(&options.socket).await?;
+        return start(options, sockets, shutdown).await;
+    }
+    let (hub, certificates) = open(&options, Saved::empty(&options.state_file))?;
+    let _threads = hub.network.threads.stop.clone().drop_guard();
+    let (control, draining) = hand_over::take(&options.socket, &hub).await?;
+    tracing::info!("process {} has replaced the gateway at {}", std::process::id(), options.socket.display());
+    serve(hub, certificates, control, draining, shutdown).await
+}
+
+async fn start(options: Options, sockets: Vec<OwnedFd>, shutdown: CancellationToken) -> Result<()> {
+    let control = Control::bind(&options.socket).await?;
+    control::draining::remove_stale_sockets(&options.socket);
+    let (saved, routes) = Saved::load(&options.state_file)?;
+    let (hub, certificates) = open(&options, saved)?;
+    let _threads = hub.network.threads.stop.clone().drop_guard();
+    hub.network.listening.inherit(sockets);
+    hub.restore(routes).await;
+    tracing::info!("the gateway is running; its control socket is {}", options.socket.display());
+    serve(hub, certificates, control, Draining::default(), shutdown).await
+}
+
+fn open(options: &Options, saved: Saved) -> Result<(Arc<Hub>, Arc<Certificates>)> {
+    let certificates = Certificates::open(options.tls.clone());
+    let network = transport::tunnels::Network::open(options.tunnels.clone())?;
     let log_dir = options.state_file.with_file_name("connections");
     // It may exist, and a full disk must not keep clients out. A log that cannot be saved is reported then.
     let _ = DirBuilder::new().mode(0o700).create(&log_dir);
     let max_sessions = affordable(options.max_sessions);
-    let hub = Arc::new(Hub::new(saved, max_sessions, certificates.clone(), network.clone(), options.engines, log_dir, options.clock));
-    hub.restore(routes).await;
-    tracing::info!("the gateway is running; its control socket is {}", options.socket.display());
-    let serve = async {
-        tokio::join!(
-            control.serve(hub.clone()),
-            certificates.follow(),
-            network.keep_listening(),
-            network.gates.keep_frozen(),
-            hub.keep_saving_logs()
-        )
-    };
-    shutdown.run_until_cancelled(serve).await;
+    let hub = Hub::new(saved, max_sessions, certificates.clone(), network, options.engines.clone(), log_dir, options.clock);
+    Ok((Arc::new(hub), certificates))
+}
+
+async fn serve(
+    hub: Arc<Hub>,
+    certificates: Arc<Certificates>,
+    control: Control,
+    draining: Draining,
+    shutdown: CancellationToken,
+) -> Result<()> {
+    let network = &hub.network;
+    let server = Server::new(hub.clone(), draining, &control);
+    // Kept until all is closed, so that no other gateway starts before.
+    let mut control = Some(control);
+    network.listening.start();
+    let upkeep =
+        async { tokio::join!(certificates.follow(), network.keep_listening(), network.gates.keep_frozen(), hub.keep_saving_logs()) };
+    tokio::select! {
+        () = shutdown.cancelled() => {}
+        () = server.serve(&mut control) => {}
+        _ = upkeep => {}
+    }
+    let ended = server.draining.end_all("the serving gateway stops").await;
     hub.close().await;
     network.close().await;
-    Ok(())
+    ended
 }
 
 /// The sessions this process has descriptors for, after raising the soft limit to the hard one.

@@ -1,8 +1,8 @@
 //! The agent's side of the control socket.
 
-use super::protocol::{self, Call, MAX_REPLY_BYTES, Outcome};
+use super::protocol::{self, Call, Description, MAX_REPLY_BYTES, Outcome};
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, NodeId, Result,
+    ClusterId, Error, ErrorCode, Kind, NodeId, Result,
     connection::ConnectionReport,
     fleet::{TunnelProblems, Tunnels},
     leader::Gate,
@@ -11,6 +11,7 @@ use mainstay_model::{
 use serde::de::DeserializeOwned;
 use std::{
     collections::BTreeMap,
+    net::SocketAddr,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -81,7 +82,25 @@ impl Client {
         Ok(self.call::<Option<u32>>(Call::Ping).await? < Some(protocol::REVISION))
     }
 
-    async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<T> {
+    /// `None` from a gateway that is too old for this, and for handing its connections over.
+    pub async fn describe(&self) -> Result<Option<Description>> {
+        match self.call(Call::Describe).await {
+            Err(e) if e.kind == Kind::Malformed => Ok(None),
+            described => described.map(Some),
+        }
+    }
+
+    /// Ends all draining gateways with their connections.
+    pub async fn end_draining(&self) -> Result<()> {
+        self.call(Call::EndDraining).await
+    }
+
+    /// Closes the cluster's connections in the draining gateways. `nodes` are the addresses of its nodes on this host.
+    pub async fn end_draining_of(&self, cluster: &ClusterId, nodes: &[SocketAddr]) -> Result<()> {
+        self.call(Call::EndDrainingOf { cluster: cluster.clone(), nodes: nodes.to_vec() }).await
+    }
+
+    pub(super) async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<T> {
         let at = self.socket.display();
         let value = timeout(CALL_LIMIT, self.exchange(call))
             .await

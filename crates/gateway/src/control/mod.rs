@@ -1,5 +1,8 @@
-//! The control socket, through which the agent sets routes.
+//! The control socket, through which the agent sets routes, and through which a new gateway replaces this one.
 
 pub(crate) mod client;
-mod protocol;
+pub(crate) mod draining;
+pub(crate) mod hand_over;
+pub(crate) mod protocol;
 pub(crate) mod server;
+pub(crate) mod socket;

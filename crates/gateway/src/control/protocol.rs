@@ -3,13 +3,16 @@
 //! An agent may be newer than the gateway it finds running, because the gateway outlives
 //! upgrades. So every line carries a version, and unknown fields are passed over.
 
+use crate::system::process::ProgramId;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
     fleet::Tunnels,
+    gateway::DrainingGateway,
     leader::Gate,
     route::{ClusterRoute, Verifiers},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::net::SocketAddr;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 pub(crate) const VERSION: u32 = 1;
@@ -20,18 +23,52 @@ pub(crate) const MAX_REQUEST_BYTES: u64 = 4 << 20;
 /// The statuses of some tens of thousands of clusters.
 pub(crate) const MAX_REPLY_BYTES: u64 = 32 << 20;
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Call {
     Set(Box<ClusterRoute>),
     Remove(ClusterId),
     SetTunnels(Tunnels),
     SetGates(NodeId, Vec<Gate>),
-    PauseSessions { cluster: ClusterId, verifiers: Verifiers, within_ms: u64 },
+    PauseSessions {
+        cluster: ClusterId,
+        verifiers: Verifiers,
+        within_ms: u64,
+    },
     MovedSessions(ClusterId),
     Connections(ClusterId),
     Status,
     Ping,
+    Describe,
+    EndDraining,
+    EndDrainingOf {
+        cluster: ClusterId,
+        nodes: Vec<SocketAddr>,
+    },
+    /// From a gateway that wants to replace this one. The connection then carries the hand-over.
+    HandOver,
+    /// From the serving gateway to a draining one. The reply repeats the change as far as that one has understood it.
+    Mirror(Change),
+}
+
+/// The calls that decide which connections may go on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Change {
+    Set(Box<ClusterRoute>),
+    Remove(ClusterId),
+    SetTunnels(Tunnels),
+    SetGates(NodeId, Vec<Gate>),
+}
+
+/// What a gateway says about its own process.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Description {
+    pub pid: i32,
+    pub program: Option<ProgramId>,
+    pub connections: u64,
+    /// Oldest first.
+    pub draining: Vec<DrainingGateway>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use crate::{
     routing::{cluster::Cluster, policy::Side},
     sessions::admission::admit,
-    system::port_holder::holder_of,
+    system::{listening::Listener, port_holder::holder_of},
 };
 use mainstay_model::cluster::SocketAddress;
 use rustix::net::sockopt;
@@ -13,11 +13,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::{
-    net::{TcpListener, TcpSocket},
-    task::JoinHandle,
-    time::sleep,
-};
+use tokio::{net::TcpSocket, task::JoinHandle, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 /// Connections the kernel completes for us while we are busy.
@@ -65,8 +61,12 @@ impl Endpoint {
     }
 }
 
-fn bind(cluster: &Cluster, listen: &SocketAddress) -> io::Result<TcpListener> {
+fn bind(cluster: &Cluster, listen: &SocketAddress) -> io::Result<Listener> {
     let host: IpAddr = listen.host.parse().map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
+    let listening = &cluster.network.listening;
+    if let Some(inherited) = listening.take_inherited(SocketAddr::new(host, listen.port)) {
+        return Ok(listening.register(inherited?));
+    }
     let socket = if host.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // Without it the sessions of a previous gateway keep the address for a minute.
     socket.set_reuseaddr(true)?;
@@ -75,10 +75,10 @@ fn bind(cluster: &Cluster, listen: &SocketAddress) -> io::Result<TcpListener> {
         if host.is_ipv4() { sockopt::set_ip_freebind(&socket, true) } else { sockopt::set_ipv6_freebind(&socket, true) }?;
     }
     socket.bind(SocketAddr::new(host, listen.port))?;
-    socket.listen(BACKLOG)
+    Ok(listening.register(socket.listen(BACKLOG)?))
 }
 
-async fn retry(cluster: &Arc<Cluster>, side: Side, listen: &SocketAddress) -> TcpListener {
+async fn retry(cluster: &Arc<Cluster>, side: Side, listen: &SocketAddress) -> Listener {
     for tries in 1.. {
         sleep(RETRY).await;
         match bind(cluster, listen) {
@@ -130,7 +130,7 @@ fn other_gateway(pid: u32) -> Option<String> {
     Some(dir.to_string_lossy().trim_end_matches(" (deleted)").into())
 }
 
-async fn accept(listener: &TcpListener, cluster: &Arc<Cluster>, side: Side) {
+async fn accept(listener: &Listener, cluster: &Arc<Cluster>, side: Side) {
     loop {
         match listener.accept().await {
             Ok((client, peer)) => admit(cluster, client, peer.ip().to_canonical(), side),

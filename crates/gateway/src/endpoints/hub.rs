@@ -57,11 +57,37 @@ impl Hub {
         }
     }
 
-    /// Serves what the state file held.
+    /// Opens what the state file held, and the tunnels.
     pub(crate) async fn restore(&self, routes: Vec<ClusterRoute>) {
         for route in routes {
             self.open(route).await;
         }
+        self.network.listen_now().await;
+    }
+
+    /// Opens what the former gateway serves.
+    pub(crate) async fn inherit(&self, routes: Vec<ClusterRoute>, tunnels: Tunnels) -> Result<()> {
+        routes.iter().try_for_each(validate)?;
+        self.saved.lock().await.inherit(&routes);
+        self.network.inherit(tunnels);
+        self.restore(routes).await;
+        Ok(())
+    }
+
+    pub(crate) fn routes(&self) -> Vec<ClusterRoute> {
+        self.clusters.lock().values().map(|listeners| listeners.cluster.route()).collect()
+    }
+
+    /// Leaves addresses and files to the gateway that has replaced this one. Open connections go on.
+    pub(crate) async fn begin_draining(&self) {
+        self.network.listening.begin_draining();
+        let mut saved = self.saved.lock().await;
+        saved.stop_writing();
+        let clusters: Vec<_> = self.clusters.lock().values().cloned().collect();
+        for listeners in clusters {
+            listeners.listen().await;
+        }
+        self.network.listen_now().await;
     }
 
     /// Puts `route` in force. When it returns, listeners are where it says and every session it
@@ -115,7 +141,9 @@ impl Hub {
         saved.remove(id).await?;
         let Some(listeners) = self.clusters.lock().remove(id) else { return Ok(()) };
         listeners.close().await;
-        listeners.cluster.log.delete();
+        if !self.network.listening.is_draining() {
+            listeners.cluster.log.delete();
+        }
         drop(saved);
         tracing::info!("{id} is no longer served");
         listeners.cluster.settle().await
@@ -152,8 +180,21 @@ impl Hub {
     pub(crate) async fn keep_saving_logs(&self) {
         loop {
             sleep(SAVE_LOGS_EVERY).await;
-            let clusters: Vec<_> = self.clusters.lock().values().cloned().collect();
-            save_logs(clusters).await;
+            self.save_logs().await;
+        }
+    }
+
+    pub(crate) async fn save_logs(&self) {
+        let clusters: Vec<_> = self.clusters.lock().values().cloned().collect();
+        self.save_logs_of(clusters).await;
+    }
+
+    async fn save_logs_of(&self, clusters: Vec<Arc<Listeners>>) {
+        if self.network.listening.is_draining() {
+            return;
+        }
+        if let Err(error) = spawn_blocking(move || clusters.iter().for_each(|listeners| listeners.cluster.log.save())).await {
+            tracing::error!("the connection logs were not saved: {error}");
         }
     }
 
@@ -169,7 +210,7 @@ impl Hub {
                 tracing::warn!("{error}");
             }
         }
-        save_logs(clusters.into_values().collect()).await;
+        self.save_logs_of(clusters.into_values().collect()).await;
     }
 
     async fn open(&self, route: ClusterRoute) -> Arc<Cluster> {
@@ -185,11 +226,5 @@ impl Hub {
 
     fn find(&self, id: &ClusterId) -> Option<Arc<Listeners>> {
         self.clusters.lock().get(id).cloned()
-    }
-}
-
-async fn save_logs(clusters: Vec<Arc<Listeners>>) {
-    if let Err(error) = spawn_blocking(move || clusters.iter().for_each(|listeners| listeners.cluster.log.save())).await {
-        tracing::error!("the connection logs were not saved: {error}");
     }
 }

@@ -30,7 +30,9 @@ impl Listeners {
             floating.filter(|_| needs_own).map(|ip| SocketAddress { host: ip.to_string(), port: own.port })
         };
         let both = |side: Side| [((side, false), side.listen(&route).cloned()), ((side, true), side.listen(&route).and_then(floats))];
-        let wanted: BTreeMap<_, _> = Side::of(&route).flat_map(both).filter_map(|(key, listen)| Some((key, listen?))).collect();
+        let is_serving = !self.cluster.network.listening.is_draining();
+        let wanted: BTreeMap<_, _> =
+            Side::of(&route).filter(|_| is_serving).flat_map(both).filter_map(|(key, listen)| Some((key, listen?))).collect();
         let mut endpoints = self.open.lock().await;
         let moved: Vec<_> = endpoints.extract_if(.., |key, open| wanted.get(key) != Some(&open.listen)).collect();
         for ((side, _), endpoint) in moved {

@@ -25,7 +25,8 @@ struct Document {
 }
 
 pub(crate) struct Saved {
-    path: PathBuf,
+    /// `None` in a gateway that was replaced: the file is that of the serving one.
+    path: Option<PathBuf>,
     routes: BTreeMap<ClusterId, ClusterRoute>,
 }
 
@@ -40,7 +41,21 @@ impl Saved {
             Err(e) => return Err(Error::from(e).context(format!("the gateway's state file {} cannot be read", path.display()))),
         };
         let by_id = routes.iter().map(|r| (r.cluster.clone(), r.clone())).collect();
-        Ok((Saved { path: path.into(), routes: by_id }, routes))
+        Ok((Saved { path: Some(path.into()), routes: by_id }, routes))
+    }
+
+    /// For a gateway that gets its routes from the one that it replaces.
+    pub(crate) fn empty(path: &Path) -> Self {
+        Saved { path: Some(path.into()), routes: BTreeMap::new() }
+    }
+
+    /// The former gateway has written these.
+    pub(crate) fn inherit(&mut self, routes: &[ClusterRoute]) {
+        self.routes = routes.iter().map(|route| (route.cluster.clone(), route.clone())).collect();
+    }
+
+    pub(crate) fn stop_writing(&mut self) {
+        self.path = None;
     }
 
     /// Durable when it returns; on failure the file and this copy are as before.
@@ -57,13 +72,14 @@ impl Saved {
     }
 
     async fn replace(&mut self, routes: BTreeMap<ClusterId, ClusterRoute>) -> Result<()> {
+        let Some(file) = self.path.clone() else { return Ok(()) };
         let document = Document { version: VERSION, routes: routes.values().cloned().collect() };
         let bytes = serde_json::to_vec_pretty(&document).map_err(Error::internal)?;
-        let path = self.path.clone();
+        let path = file.clone();
         tokio::task::spawn_blocking(move || write_atomically(&path, &bytes))
             .await
             .map_err(Error::internal)?
-            .map_err(|e| Error::from(e).context(format!("the gateway's state file {} cannot be written", self.path.display())))?;
+            .map_err(|e| Error::from(e).context(format!("the gateway's state file {} cannot be written", file.display())))?;
         self.routes = routes;
         Ok(())
     }

@@ -28,6 +28,11 @@ impl Threads {
         Ok(threads)
     }
 
+    /// Sessions of clients, also those that wait, and tunnels.
+    pub(crate) fn connections(&self) -> u64 {
+        self.runtimes.iter().map(|runtime| Arc::strong_count(runtime) as u64 - 1).sum()
+    }
+
     /// Runs `serve` with `stream` on the thread that has the fewest connections.
     pub(crate) fn spawn<F: Future + Send>(&self, stream: TcpStream, serve: impl FnOnce(TcpStream) -> F + Send + 'static) {
         let (Some(runtime), Ok(stream)) = (self.runtimes.iter().min_by_key(|runtime| Arc::strong_count(runtime)), stream.into_std()) else {

@@ -14,12 +14,14 @@ use rustix::{
     process::Signal,
     time::{ClockId, clock_gettime},
 };
+use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     future::poll_fn,
     net::SocketAddr,
     path::PathBuf,
     pin::pin,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     task::Poll,
     time::Duration,
 };
@@ -45,6 +47,15 @@ pub(crate) struct Gates {
     until: Mutex<HashMap<SocketAddr, watch::Sender<u64>>>,
     /// Nodes that may be frozen. Their processes are unknown if that was before a restart.
     frozen: Mutex<BTreeMap<SocketAddr, Option<Processes>>>,
+    started: AtomicU64,
+    /// In a gateway that was replaced, the gates only close connections. The serving gateway saves them and freezes nodes.
+    is_passive: AtomicBool,
+}
+
+/// The gates with their times, for the gateway that replaces this one.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GatesInForce {
+    set: BTreeMap<NodeId, Vec<Gate>>,
     started: u64,
 }
 
@@ -58,12 +69,45 @@ impl Gates {
         };
         let until = set.values().flatten().map(|gate| (gate.address, watch::Sender::new(0))).collect();
         let frozen = set.values().flatten().filter(|gate| gate.freezes).map(|gate| (gate.address, None)).collect();
-        Ok(Gates { file, set: set.into(), until: Mutex::new(until), frozen: Mutex::new(frozen), started: boot_time() })
+        Ok(Gates {
+            file,
+            set: set.into(),
+            until: Mutex::new(until),
+            frozen: Mutex::new(frozen),
+            started: boot_time().into(),
+            is_passive: false.into(),
+        })
+    }
+
+    pub(crate) async fn in_force(&self) -> GatesInForce {
+        GatesInForce { set: self.set.lock().await.clone(), started: self.started.load(SeqCst) }
+    }
+
+    /// Call this before the first connection, and after the former gateway has become passive: until then it may have frozen any
+    /// node whose gate is closed.
+    pub(crate) async fn inherit(&self, former: GatesInForce) {
+        let mut set = self.set.lock().await;
+        *set = former.set;
+        let mut earliest = HashMap::new();
+        for gate in set.values().flatten() {
+            let until = earliest.entry(gate.address).or_insert(OPEN);
+            *until = gate.until.min(*until);
+        }
+        *self.until.lock() = earliest.into_iter().map(|(address, until)| (address, watch::Sender::new(until))).collect();
+        let closed = set.values().flatten().filter(|gate| gate.freezes && gate.until <= boot_time());
+        *self.frozen.lock() = closed.map(|gate| (gate.address, None)).collect();
+        self.started.store(former.started, SeqCst);
+    }
+
+    /// Waits for a freeze that is under way.
+    pub(crate) async fn set_passive(&self, is_passive: bool) {
+        let _no_freeze = self.set.lock().await;
+        self.is_passive.store(is_passive, SeqCst);
     }
 
     /// Freezes nodes whose gates have closed, for as long as it is polled.
     pub(crate) async fn keep_frozen(&self) {
-        tokio::time::sleep(Duration::from_millis((self.started + SET_AGAIN_WITHIN).saturating_sub(boot_time()))).await;
+        tokio::time::sleep(Duration::from_millis((self.started.load(SeqCst) + SET_AGAIN_WITHIN).saturating_sub(boot_time()))).await;
         loop {
             let due = self.due(&*self.set.lock().await);
             if !due.is_empty() {
@@ -74,7 +118,8 @@ impl Gates {
     }
 
     fn due(&self, set: &BTreeMap<NodeId, Vec<Gate>>) -> BTreeSet<SocketAddr> {
-        let is_due = |gate: &&Gate| gate.freezes && boot_time() >= gate.until.saturating_add(FREEZE_AFTER);
+        let is_active = !self.is_passive.load(SeqCst);
+        let is_due = |gate: &&Gate| is_active && gate.freezes && boot_time() >= gate.until.saturating_add(FREEZE_AFTER);
         let due = set.values().flatten().filter(is_due).map(|gate| gate.address);
         due.filter(|address| self.frozen.lock().get(address).is_none_or(Option::is_none)).collect()
     }
@@ -116,10 +161,13 @@ impl Gates {
         let mut next = set.clone();
         let before = next.insert(node, gates.clone()).unwrap_or_default();
         next.retain(|_, gates| !gates.is_empty());
-        // Before the gate is forgotten on disk, or a crash would leave its node frozen.
-        self.thaw(&next).await;
+        let is_active = !self.is_passive.load(SeqCst);
+        if is_active {
+            // Before the gate is forgotten on disk, or a crash would leave its node frozen.
+            self.thaw(&next).await;
+        }
         let closed = |gates: &Vec<Gate>| gates.iter().map(|gate| Gate { until: 0, ..*gate }).collect::<Vec<_>>();
-        if let Some(file) = self.file.clone().filter(|_| closed(&before) != closed(&gates)) {
+        if let Some(file) = self.file.clone().filter(|_| is_active && closed(&before) != closed(&gates)) {
             let saved: BTreeMap<_, _> = next.iter().map(|(node, gates)| (node, closed(gates))).collect();
             let bytes = serde_json::to_vec(&saved).map_err(Error::internal)?;
             spawn_blocking(move || write_atomically(&file, &bytes)).await.map_err(Error::internal)??;

@@ -9,6 +9,7 @@ use crate::{
     certificates::identity::{Identity, Peer, Role},
     system::{
         files::write_atomically,
+        listening::{Listener, Listening},
         port_holder::holder_of,
         registry::Registry,
         sockets::{self, CONNECT_LIMIT},
@@ -57,6 +58,7 @@ pub(crate) struct Network {
     strangers: Semaphore,
     pub(crate) gates: Gates,
     pub(crate) threads: Threads,
+    pub(crate) listening: Listening,
     pub(crate) meters: Meters,
     /// The open tunnels from other hosts.
     pub(crate) ends: Registry<TunnelEnd>,
@@ -79,6 +81,7 @@ impl Network {
             ends: Registry::new(),
             gates,
             threads: Threads::start()?,
+            listening: Listening::new(),
         }))
     }
 
@@ -93,19 +96,33 @@ impl Network {
         }
         let _changing = self.changing.lock().await;
         if **self.table.borrow() != table {
-            let (file, bytes) = (self.options()?.file.clone(), serde_json::to_vec(&table).map_err(Error::internal)?);
-            tokio::task::spawn_blocking(move || write_atomically(&file, &bytes)).await.map_err(Error::internal)??;
+            if !self.listening.is_draining() {
+                let (file, bytes) = (self.options()?.file.clone(), serde_json::to_vec(&table).map_err(Error::internal)?);
+                tokio::task::spawn_blocking(move || write_atomically(&file, &bytes)).await.map_err(Error::internal)??;
+            }
             self.table.send_replace(Arc::new(table));
         }
         Ok(self.listen().await)
     }
 
+    pub(crate) fn table(&self) -> Tunnels {
+        Tunnels::clone(&self.table.borrow())
+    }
+
+    /// Takes the table of the former gateway, which has saved it.
+    pub(crate) fn inherit(&self, table: Tunnels) {
+        self.table.send_replace(Arc::new(table));
+    }
+
+    pub(crate) async fn listen_now(self: &Arc<Self>) {
+        let _changing = self.changing.lock().await;
+        self.listen().await;
+    }
+
     /// Listens where the table says for as long as it is polled, also at addresses that come later, as after a boot.
     pub(crate) async fn keep_listening(self: &Arc<Self>) {
         loop {
-            let changing = self.changing.lock().await;
-            self.listen().await;
-            drop(changing);
+            self.listen_now().await;
             sleep(AGAIN).await;
         }
     }
@@ -117,7 +134,8 @@ impl Network {
 
     async fn listen(self: &Arc<Self>) -> TunnelProblems {
         let table = self.table.borrow().clone();
-        let wanted: Vec<SocketAddr> = table.far.iter().map(|far| far.address).chain(table.listen).collect();
+        let wanted: Vec<SocketAddr> =
+            table.far.iter().map(|far| far.address).chain(table.listen).filter(|_| !self.listening.is_draining()).collect();
         let gone: Vec<_> = self.listeners.lock().extract_if(.., |address, _| !wanted.contains(address)).collect();
         for (_, listener) in gone {
             listener.abort();
@@ -128,7 +146,7 @@ impl Network {
             if self.listeners.lock().contains_key(&address) {
                 continue;
             }
-            match TcpListener::bind(address).await {
+            match self.bind(address).await {
                 Ok(listener) => drop(self.listeners.lock().insert(address, tokio::spawn(self.clone().accept(listener, address)))),
                 Err(e) => {
                     let by = holder_of(address).map(|(pid, name)| format!(", in use by {name} (process {pid})")).unwrap_or_default();
@@ -139,7 +157,15 @@ impl Network {
         problems
     }
 
-    async fn accept(self: Arc<Self>, listener: TcpListener, address: SocketAddr) {
+    async fn bind(&self, address: SocketAddr) -> io::Result<Listener> {
+        let socket = match self.listening.take_inherited(address) {
+            Some(inherited) => inherited?,
+            None => TcpListener::bind(address).await?,
+        };
+        Ok(self.listening.register(socket))
+    }
+
+    async fn accept(self: Arc<Self>, listener: Listener, address: SocketAddr) {
         loop {
             let Ok((stream, from)) = listener.accept().await else {
                 sleep(Duration::from_millis(50)).await;

@@ -3,6 +3,7 @@
 mod admission;
 mod client_addresses;
 mod control;
+mod hand_over;
 mod load;
 mod plain_text;
 mod switching;

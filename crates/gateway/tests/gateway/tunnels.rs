@@ -10,7 +10,7 @@ use mainstay_model::{
 use std::{net::SocketAddr, path::Path};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-fn now() -> Time {
+pub fn now() -> Time {
     Time::from_micros(std::time::UNIX_EPOCH.elapsed().unwrap().as_micros() as i64)
 }
 
@@ -21,7 +21,7 @@ pub fn host(dir: &Path, ca: &Authority, roles: &[Role], at: Time) -> Identity {
 }
 
 /// The connection, if the node has taken it.
-async fn through<S: AsyncRead + AsyncWrite + Unpin>(stream: std::io::Result<S>, node: SocketAddr) -> Option<S> {
+pub async fn through<S: AsyncRead + AsyncWrite + Unpin>(stream: std::io::Result<S>, node: SocketAddr) -> Option<S> {
     let (mut stream, node) = (stream.ok()?, node.to_string());
     stream.write_all(&[&[node.len() as u8], node.as_bytes()].concat()).await.ok()?;
     stream.read_u8().await.ok()?;

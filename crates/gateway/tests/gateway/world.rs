@@ -1,7 +1,7 @@
 //! A gateway in a temporary directory, backends that say who they are, and clients that come
 //! from addresses of their choice.
 
-use mainstay_gateway::{Client, Options, TlsOptions, run};
+use mainstay_gateway::{Client, Options, TlsOptions, replace, run};
 use mainstay_model::{
     AllowEntry, ClusterId, Result, Time,
     cluster::SocketAddress,
@@ -87,6 +87,15 @@ impl World {
         self.stop = CancellationToken::new();
         self.task = Some(tokio::spawn(run(self.options(max_sessions), self.stop.clone())));
         eventually("the gateway answers", async || self.client.ping().await).await;
+    }
+
+    /// The serving gateway must hold a connection. Returns its task, which ends when it has drained.
+    pub async fn replace(&mut self) -> JoinHandle<Result<()>> {
+        self.stop = CancellationToken::new();
+        let successor = tokio::spawn(replace(self.options(10_000), self.stop.clone()));
+        let serves = async || saw(self.client.describe().await).is_ok_and(|said| said.is_some_and(|gateway| gateway.connections == 0));
+        eventually("the new gateway serves", serves).await;
+        self.task.replace(successor).unwrap()
     }
 
     pub async fn stop(&mut self) {

@@ -1,0 +1,85 @@
+//! Another gateway's process, and the program that a process runs.
+
+use procfs::process::FDTarget;
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    io::Errno,
+    net::sockopt::socket_acceptconn,
+    process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, pidfd_getfd, pidfd_open, pidfd_send_signal},
+};
+use serde::{Deserialize, Serialize};
+use std::{io, os::fd::OwnedFd, os::unix::fs::MetadataExt, path::Path, time::Duration};
+use tokio::time::{Instant, sleep};
+
+const LOOK_EVERY: Duration = Duration::from_millis(2);
+
+/// The file of a program. Installing a program replaces the file, and a file that still runs keeps its number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProgramId {
+    device: u64,
+    inode: u64,
+}
+
+impl ProgramId {
+    /// `None` if there is no such file.
+    pub fn at(path: &Path) -> Option<ProgramId> {
+        std::fs::metadata(path).ok().map(|file| ProgramId { device: file.dev(), inode: file.ino() })
+    }
+
+    pub fn own() -> Option<ProgramId> {
+        ProgramId::at(Path::new("/proc/self/exe"))
+    }
+}
+
+/// Signals go through the pidfd, so they never reach a process that got the same ID later.
+pub(crate) struct Process {
+    pub(crate) pid: i32,
+    pub(crate) pidfd: OwnedFd,
+}
+
+pub(crate) fn own_pid() -> i32 {
+    std::process::id().cast_signed()
+}
+
+impl Process {
+    pub(crate) fn open(pid: i32) -> io::Result<Process> {
+        let target = Pid::from_raw(pid).ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(Process { pid, pidfd: pidfd_open(target, PidfdFlags::empty())? })
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        let mut files = [PollFd::new(&self.pidfd, PollFlags::IN)];
+        matches!(poll(&mut files, Some(&Timespec::default())), Ok(1..))
+    }
+
+    /// Sends the signal, and waits for the end for at most `limit`. This process never signals itself.
+    pub(crate) async fn end(&self, signal: Signal, limit: Duration) -> io::Result<()> {
+        if self.pid == own_pid() {
+            return Ok(());
+        }
+        match pidfd_send_signal(&self.pidfd, signal) {
+            Ok(()) | Err(Errno::SRCH) => {}
+            Err(e) => return Err(e.into()),
+        }
+        let deadline = Instant::now() + limit;
+        while !self.has_ended() && Instant::now() < deadline {
+            sleep(LOOK_EVERY).await;
+        }
+        Ok(())
+    }
+
+    /// Copies of its listening sockets. The kernel refuses that before Linux 5.6, and without the right to trace the process.
+    pub(crate) fn copy_listeners(&self) -> io::Result<Vec<OwnedFd>> {
+        let files = procfs::process::Process::new(self.pid).and_then(|process| process.fd()).map_err(io::Error::other)?;
+        let mut listeners = vec![];
+        for file in files.flatten().filter(|file| matches!(file.target, FDTarget::Socket(_))) {
+            match pidfd_getfd(&self.pidfd, file.fd, PidfdGetfdFlags::empty()) {
+                Ok(socket) if socket_acceptconn(&socket) == Ok(true) => listeners.push(socket),
+                // The process may have closed it meanwhile.
+                Ok(_) | Err(Errno::BADF) => {}
+                Err(e) => return Err(e.into()),
+            }
+        }
+        Ok(listeners)
+    }
+}
