@@ -253,6 +253,17 @@ async fn a_create_without_an_answer_gives_one_machine() {
 }
 
 #[tokio::test]
+async fn a_host_whose_restart_fails_gets_its_previous_program_again() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    Rented::Upgrade.prepare(&world, &desk).await.unwrap();
+    world.outside.faults.switch("ssh.restart_fails", true);
+    let view = ended(&desk.app.runner, &Rented::Upgrade.submit(&desk.app).await.unwrap()).await.unwrap();
+    assert!(view.error.unwrap().message.contains("previous version again"));
+    assert!(!world.cloud.running()[0].facts.has_program);
+}
+
+#[tokio::test]
 async fn if_one_machine_is_refused_the_others_are_destroyed() {
     let (world, desk) = opened().await;
     let (app, new) = (&*desk.app, wish("shop", "memo", 2));

@@ -80,6 +80,8 @@ replace_program() {
 
 roll_back() {
     mv -f $program.old $program
+    # The new program may have failed so often that systemd refuses another start.
+    systemctl reset-failed mainstay.service 2>/dev/null || true
     restart
 }
 

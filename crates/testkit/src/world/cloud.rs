@@ -201,6 +201,9 @@ impl Remote for Connected {
     }
 
     async fn restart(&self) -> Result<()> {
+        if self.0.faults.is_on("ssh.restart_fails") {
+            return Err(Error::failed(ErrorCode::NotStarted, "the service does not restart"));
+        }
         self.with(|machine| machine.facts.runs_program = machine.facts.has_program);
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Give hosts the first host's program, one at a time. A host that does not come back gets its old one again, and ends the operation.
+//! Give hosts the first host's program, one at a time. A host that fails after the install gets its old one again, and ends the operation.
 
 use crate::{
     App,
@@ -57,15 +57,35 @@ pub(crate) fn check_identity(host: &Host, facts: &MachineFacts) -> Result<()> {
 
 async fn upgrade(cx: &Cx<App>, host: &Host) -> Result<()> {
     let (remote, facts) = connect(&cx.world, host).await?;
-    if !facts.runs_program {
-        install(cx, &*remote, &host.name).await?;
-        remote.restart().await?;
+    let upgraded = async {
+        if !facts.runs_program {
+            install(cx, &*remote, &host.name).await?;
+            remote.restart().await?;
+        }
+        wait_until_ready(cx, &*remote, &host.id).await
+    };
+    let Err(e) = upgraded.await else { return Ok(()) };
+    if e.code == ErrorCode::HostRemoved {
+        return Err(e);
     }
-    match wait_until_ready(cx, &*remote, &host.id).await {
-        Err(e) if e.code == ErrorCode::MachineSilent => Err(match remote.roll_back().await {
-            Ok(()) => e.with_hint("it has its previous version again"),
-            Err(also) => e.with_hint(format!("its previous version could not be restored: {also}")),
-        }),
-        ended => ended,
+    Err(match roll_back(&cx.world, host, remote).await {
+        Ok(true) => e.with_hint("it has its previous version again"),
+        Ok(false) => e,
+        Err(also) => e.with_hint(format!("its previous version could not be restored and started: {also}")),
+    })
+}
+
+/// Returns whether the new program was installed. If it was not, the host's previous program is that of an earlier upgrade, and stays
+/// where it is.
+async fn roll_back(app: &App, host: &Host, remote: Box<dyn Remote>) -> Result<bool> {
+    // The failure may have been that of the connection.
+    let asked = remote.facts().await;
+    let (remote, facts) = match asked {
+        Ok(facts) => (remote, facts),
+        Err(_) => connect(app, host).await?,
+    };
+    if facts.has_program {
+        remote.roll_back().await?;
     }
+    Ok(facts.has_program)
 }
