@@ -77,6 +77,7 @@ debian_package() {
   put 644 packaging/mainstay-shutdown.service "$root/usr/lib/systemd/system/mainstay-shutdown.service"
   put 644 packaging/mainstay.default "$root/usr/share/mainstay/options"
   put 644 packaging/autoremove.conf "$root/etc/apt/apt.conf.d/01autoremove-mainstay"
+  put 644 packaging/needrestart.conf "$root/etc/needrestart/conf.d/mainstay.conf"
   put 644 LICENSE "$root/usr/share/doc/mainstay/copyright"
   put 644 docs/run/running-as-a-service.md "$root/usr/share/doc/mainstay/running-as-a-service.md"
   put_monitoring "$root/usr/share/mainstay/monitoring"
