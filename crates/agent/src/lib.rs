@@ -21,9 +21,11 @@ pub use agent::{Adopted, Agent, Parts};
 pub use backup::control_plane::{CA, COPIES, DATABASE, INSTALLATION, KEY};
 pub use host::pooler::POOLER;
 pub use host::{
-    endpoint::{Endpoint, Gateway, ensure_gateway},
+    endpoint::{Endpoint, Gateway},
     firewall::free_all_ports,
     network::{STANDBY, dial, dial_first, has_other_hosts},
+    gateway_processes::{GatewayProcesses, REPLACES_GATEWAY, is_gateway},
+    network::{STANDBY, dial, dial_first},
 };
 pub use node::registry::Wanted;
 pub use peers::borrowed::BorrowedStorages;

@@ -1,7 +1,7 @@
 //! Hosts.
 
 use crate::Operation;
-use mainstay_model::{Time, fleet::HostStatus};
+use mainstay_model::{Time, fleet::HostStatus, gateway::GatewayState};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -50,6 +50,9 @@ pub struct Host {
     /// Version of the protocol between hosts that the host speaks. `null` if the host has not answered yet.
     #[serde(default)]
     pub protocol: Option<u32>,
+    /// Whether gateways of other versions still run on the host. `null` if that is unknown.
+    #[serde(default)]
+    pub gateway: Option<GatewayState>,
     /// Number of nodes on the host, in all projects.
     pub node_count: u64,
     /// Nodes on the host, in the projects that you can see.

@@ -1,7 +1,7 @@
 //! The client endpoint as the agent sees it: a process of its own that is told whole routes.
 //!
-//! The gateway outlives the agent that speaks to it, so nothing here starts or stops anything:
-//! routes are set, removed and looked at, and each of that may be done twice.
+//! The gateway outlives the agent that speaks to it, so it may be of another version.
+//! Routes are set, removed and looked at, and each of that may be done twice.
 
 use crate::Result;
 use async_trait::async_trait;
@@ -9,6 +9,7 @@ use mainstay_model::{
     ClusterId, NodeId,
     connection::ConnectionReport,
     fleet::{TunnelProblems, Tunnels},
+    gateway::GatewayState,
     leader::Gate,
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
@@ -42,6 +43,20 @@ pub trait Endpoint: Send + Sync {
     /// Whether an older version has started it. An error if it does not answer.
     async fn is_outdated(&self) -> Result<bool> {
         Ok(false)
+    }
+
+    async fn gateway_state(&self) -> Result<GatewayState> {
+        Ok(GatewayState::default())
+    }
+
+    /// Closes the cluster's connections that gateways of other versions hold. `nodes` are the addresses of its nodes on this host.
+    async fn end_old_connections(&self, _cluster: &ClusterId, _nodes: &[SocketAddr]) -> Result<()> {
+        Ok(())
+    }
+
+    /// Afterwards only one gateway runs, and it is of this version.
+    async fn replace_gateway(&self) -> Result<()> {
+        Ok(())
     }
 
     /// In place of the gates that were set on behalf of this node.

@@ -2,28 +2,23 @@
 
 use crate::{
     agent::{Act, Agent},
-    host::files::blocking,
+    host::{files::blocking, gateway_processes::GatewayProcesses},
 };
 use async_trait::async_trait;
-use mainstay_drivers::{
-    engine::WireProtocol,
-    runtime::{InstanceId, InstanceSpec, InstanceState, Runtime, Signal},
-};
-use mainstay_gateway::Client;
+use mainstay_drivers::engine::WireProtocol;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
     connection::ConnectionReport,
     fleet::{TunnelProblems, Tunnels},
+    gateway::GatewayState,
     leader::Gate,
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
-use mainstay_rpc::verbs::{CountSessions, Done, ListConnections, PauseSessions, RemoveRoute, RouteStatuses, SessionVerifiers, SetRoute};
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    path::{Path, PathBuf},
-    time::Duration,
+use mainstay_rpc::verbs::{
+    CountSessions, DescribeGateway, Done, EndOldConnections, ListConnections, PauseSessions, RemoveRoute, ReplaceGateway, RouteStatuses,
+    SessionVerifiers, SetRoute,
 };
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 pub use mainstay_drivers::endpoint::Endpoint;
 
@@ -32,36 +27,45 @@ const NOT_ALLOWED: &str =
 const TLS_REQUIRED: &str = "this cluster requires TLS; turn TLS on in your client";
 
 /// The client of the gateway's control socket.
-pub struct Gateway(pub Client);
+pub struct Gateway(pub Arc<GatewayProcesses>);
 
 #[async_trait]
 impl Endpoint for Gateway {
     async fn set(&self, route: &ClusterRoute) -> Result<RouteStatus> {
-        self.0.set(route).await
+        self.0.client.set(route).await
     }
     async fn remove(&self, cluster: &ClusterId) -> Result<()> {
-        self.0.remove(cluster).await
+        self.0.client.remove(cluster).await
     }
     async fn pause_sessions(&self, cluster: &ClusterId, verifiers: Verifiers, within_ms: u64) -> Result<()> {
-        self.0.pause_sessions(cluster, verifiers, within_ms).await
+        self.0.client.pause_sessions(cluster, verifiers, within_ms).await
     }
     async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>> {
-        self.0.moved_sessions(cluster).await
+        self.0.client.moved_sessions(cluster).await
     }
     async fn statuses(&self) -> Result<BTreeMap<String, RouteStatus>> {
-        Ok(self.0.status().await?.into_iter().map(|(id, status)| (id.to_string(), status)).collect())
+        Ok(self.0.client.status().await?.into_iter().map(|(id, status)| (id.to_string(), status)).collect())
     }
     async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport> {
-        self.0.connections(cluster).await
+        self.0.client.connections(cluster).await
     }
     async fn set_tunnels(&self, tunnels: &Tunnels) -> Result<TunnelProblems> {
-        self.0.set_tunnels(tunnels).await
+        self.0.client.set_tunnels(tunnels).await
     }
     async fn is_outdated(&self) -> Result<bool> {
-        self.0.is_outdated().await
+        self.0.client.is_outdated().await
+    }
+    async fn gateway_state(&self) -> Result<GatewayState> {
+        self.0.state().await
+    }
+    async fn end_old_connections(&self, cluster: &ClusterId, nodes: &[SocketAddr]) -> Result<()> {
+        self.0.end_old_connections(cluster, nodes).await
+    }
+    async fn replace_gateway(&self) -> Result<()> {
+        self.0.replace_now().await
     }
     async fn set_gates(&self, node: &NodeId, gates: &[Gate]) -> Result<()> {
-        self.0.set_gates(node, gates).await
+        self.0.client.set_gates(node, gates).await
     }
     async fn stranger_at(&self, address: SocketAddr, expected: Option<i32>) -> Result<Option<(i32, String)>> {
         blocking(move || Ok(mainstay_gateway::stranger_at(address, expected))).await
@@ -82,7 +86,7 @@ impl Agent {
         let first_node = verb.route.nodes.first().map(|node| node.listen.clone());
         let status = self.lead_by(ClusterRoute { told_to_all, refusal, plain_text_refusal, protocol, ..verb.route }).await?;
         if first_node.is_some_and(|listen| !status.listens.contains(&listen)) {
-            let sentence = "the gateway is of an older version and has no endpoints for single nodes; end it: it starts again by itself";
+            let sentence = "the gateway is of an older version and has no endpoints for single nodes; run `mainstay host replace-gateway`";
             return Err(Error::conflict(ErrorCode::OldGateway, sentence));
         }
         if let Some(cluster) = unpooled {
@@ -109,13 +113,27 @@ impl Agent {
         if !report.as_ref().is_err_and(|e| e.code == ErrorCode::Malformed) {
             return report;
         }
-        let pid = self.parts.runtime.inspect(&InstanceId("gateway".into())).await?.pid;
-        let command = pid.map(|pid| format!(" with `kill {pid}`")).unwrap_or_default();
-        let sentence = format!(
-            "the gateway was started by an older version of Mainstay, and can neither require TLS nor list connections; end it{command}, \
-             which closes the open connections of clients. It starts again by itself"
-        );
+        let sentence = "the gateway was started by an older version of Mainstay, and can neither require TLS nor list connections; replace \
+                        it with `mainstay host replace-gateway`, which closes the open connections of clients";
         Err(Error::conflict(ErrorCode::OldGateway, sentence))
+    }
+
+    pub(crate) async fn describe_gateway(&self, _: DescribeGateway, _: &Act) -> Result<GatewayState> {
+        self.parts.endpoint.gateway_state().await
+    }
+
+    pub(crate) async fn end_old_connections(&self, verb: EndOldConnections, _: &Act) -> Result<Done> {
+        let mut nodes = vec![];
+        for record in self.registry.all().into_iter().filter(|record| record.plan.cluster == verb.cluster) {
+            let address = SocketAddr::new(record.plan.address, record.plan.port);
+            nodes.push(address);
+            nodes.extend(self.peer_addresses(&record.plan.engine, &record.plan.id, address));
+        }
+        self.parts.endpoint.end_old_connections(&verb.cluster, &nodes).await.map(|()| Done {})
+    }
+
+    pub(crate) async fn replace_gateway(&self, _: ReplaceGateway, _: &Act) -> Result<Done> {
+        self.parts.endpoint.replace_gateway().await.map(|()| Done {})
     }
 
     pub(crate) async fn remove_route(&self, verb: RemoveRoute, _: &Act) -> Result<Done> {
@@ -129,31 +147,4 @@ impl Agent {
     pub(crate) async fn route_statuses(&self, _: RouteStatuses, _: &Act) -> Result<BTreeMap<String, RouteStatus>> {
         self.parts.endpoint.statuses().await
     }
-}
-
-/// Starts the gateway of this data directory if it does not run. A running one is not replaced, even if the program has
-/// changed, as clients are connected through it.
-pub async fn ensure_gateway(runtime: &dyn Runtime, exe: PathBuf, data_dir: &Path) -> Result<()> {
-    let id = InstanceId("gateway".into());
-    if runtime.inspect(&id).await?.state == InstanceState::Running {
-        return Ok(());
-    }
-    let spec = InstanceSpec {
-        program: exe,
-        args: vec!["gateway".into(), "--data-dir".into(), data_dir.to_string_lossy().into_owned()],
-        env: BTreeMap::new(),
-        working_dir: data_dir.into(),
-        user: None,
-        log_file: data_dir.join("agent/gateway.log"),
-        stop_signal: Signal::Term,
-        grace: Duration::from_secs(5),
-        // It is always restarted, as all clients connect through it.
-        restarts: u32::MAX,
-        offline: false,
-        background: false,
-        lock_files: vec![],
-        slow_log_file: None,
-        sandbox: None,
-    };
-    runtime.ensure(&id, &spec).await.map(drop)
 }

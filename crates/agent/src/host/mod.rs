@@ -12,6 +12,7 @@ pub mod engines;
 pub mod files;
 pub mod firewall;
 pub mod guards;
+pub mod gateway_processes;
 pub mod health;
 pub mod installation;
 mod kernel;

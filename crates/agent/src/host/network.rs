@@ -76,11 +76,9 @@ impl Agent {
         let expanded = Expanded::new(verb.tunnels.clone(), |peer| self.peer_addresses(&peer.engine, &peer.node, peer.address));
         let set = self.parts.endpoint.set_tunnels(&expanded.tunnels).await.map(|problems| expanded.by_node(problems));
         let needs_newer = set.as_ref().map_or_else(|e| e.kind == Kind::Malformed, |_| verb.tunnels.floating.is_some());
-        if needs_newer && let Some(pid) = self.old_gateway().await {
-            let sentence = format!(
-                "the gateway was started by an older version of Mainstay and cannot connect hosts or listen on a floating address; end it \
-                 with `kill {pid}`, which closes the open connections of clients. It starts again by itself"
-            );
+        if needs_newer && self.old_gateway().await.is_some() {
+            let sentence = "the gateway was started by an older version of Mainstay and cannot connect hosts or listen on a floating \
+                            address; replace it with `mainstay host replace-gateway`, which closes the open connections of clients";
             return Err(Error::conflict(ErrorCode::GatewayVersion, sentence));
         }
         let problems = set?;

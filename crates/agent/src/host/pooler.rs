@@ -53,7 +53,8 @@ impl Agent {
         let _held = self.locks.hold(id.0.clone(), &act.progress).await?;
         let status = self.parts.endpoint.statuses().await?.remove(verb.cluster.as_str());
         if !status.is_some_and(|status| status.listens.contains(&verb.pooling.route.back)) {
-            let sentence = "the gateway has no pooled port yet; if this lasts after an upgrade of Mainstay, end the gateway: it starts again by itself";
+            let sentence =
+                "the gateway has no pooled port yet; if this lasts after an upgrade of Mainstay, run `mainstay host replace-gateway`";
             return Err(Error::conflict(ErrorCode::NoPooledRoute, sentence));
         }
         let pooler = self.pooler(&verb.engine)?;

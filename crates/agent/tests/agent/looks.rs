@@ -1,7 +1,7 @@
 //! Looks, the endpoint and the host.
 
 use crate::{host::Host, life::pair};
-use mainstay_agent::ensure_gateway;
+use mainstay_agent::GatewayProcesses;
 use mainstay_drivers::runtime::{InstanceId, Runtime};
 use mainstay_model::{Kind, NodeId, cluster::SocketAddress, node::EngineState, route::*};
 use mainstay_rpc::verbs::*;
@@ -96,18 +96,21 @@ async fn routes_are_passed_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_gateway_is_left_alone_by_a_newer_program() {
+async fn a_gateway_is_started_only_if_none_serves() {
     let host = Host::new().await;
     let runtime = &host.world.runtime;
-    for program in ["/fake/old", "/fake/new"] {
-        runtime.install(program, Arc::new(|_| Ok(())));
-    }
+    runtime.install("/fake/mainstay", Arc::new(|_| Ok(())));
     let (id, data_dir) = (InstanceId("gateway".into()), host.world.data_dir());
-    ensure_gateway(runtime.as_ref(), "/fake/old".into(), &data_dir).await.unwrap();
-    let pid = runtime.inspect(&id).await.unwrap().pid;
-    ensure_gateway(runtime.as_ref(), "/fake/new".into(), &data_dir).await.unwrap();
-    assert_eq!(runtime.inspect(&id).await.unwrap().pid, pid);
-    runtime.remove(&id).await.unwrap();
-    ensure_gateway(runtime.as_ref(), "/fake/new".into(), &data_dir).await.unwrap();
+    let open = async || {
+        GatewayProcesses::open(runtime.clone(), "/fake/mainstay".into(), &data_dir, data_dir.join("control.sock")).await.unwrap();
+        runtime.inspect(&id).await.unwrap().pid.unwrap()
+    };
+    let pid = open().await;
+    std::fs::write(data_dir.join("control.sock.lock"), pid.to_string()).unwrap();
+    assert_eq!(open().await, pid);
+
+    // The process that has served is gone, so the one that runs can only be draining.
+    std::fs::write(data_dir.join("control.sock.lock"), "0").unwrap();
+    assert_ne!(open().await, pid);
     assert_eq!(runtime.processes()[&id].spec.args, ["gateway", "--data-dir", data_dir.to_str().unwrap()]);
 }

@@ -234,6 +234,8 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         show_host(id) -> reply<Host>: Get "/hosts/{id}", "Show a host", VIEWER => show;
         change_host(id) with ChangeHost -> reply<Host>: Patch "/hosts/{id}", "Change a host", ADMINISTRATOR checked => update;
         drain_host(id) -> reply<HostDrain>: Post "/hosts/{id}/drain", "Move all nodes off a host", ADMINISTRATOR checked => drain;
+        replace_gateway(id) -> reply<Host>: Post "/hosts/{id}/replace-gateway",
+            "End the gateways of other versions on a host, with their connections", ADMINISTRATOR checked => replace_gateway;
         replace_host(id) with ReplaceHost -> reply<HostReplacement>: Post "/hosts/{id}/replace",
             "Replace a host by another one", ADMINISTRATOR dry => replace;
         remove_host(id) with RemoveHost -> reply<HostRemoved>: Delete "/hosts/{id}", "Remove a host", ADMINISTRATOR dry => remove;

@@ -22,7 +22,8 @@ use mainstay_control::{
 };
 use mainstay_model::{Error, OperationId, Result, cluster::Cluster, fleet::Host, node::Node, provider::Machine};
 
-fn view(HostView { host, status, status_reason, seen, nodes, machine, has_network_endpoints }: HostView, actor: &Actor) -> dto::Host {
+fn view(found: HostView, actor: &Actor) -> dto::Host {
+    let HostView { host, status, status_reason, seen, nodes, machine, has_network_endpoints, gateway } = found;
     let capacity = seen.facts.map(|facts| dto::HostCapacity {
         cpus: facts.cpus,
         memory_bytes: facts.memory_bytes,
@@ -67,6 +68,7 @@ fn view(HostView { host, status, status_reason, seen, nodes, machine, has_networ
             .collect(),
         version,
         protocol,
+        gateway,
         node_count: nodes.len() as u64,
         nodes: shown.collect(),
         answered_at: seen.answered_at,
@@ -123,6 +125,12 @@ pub async fn update(
 
 pub async fn drain(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     Ok(Json(moves(&s, hosts::drain(&s.app, &c.actor, &find(&s, &c, &id).await?).await?).await?).into_response())
+}
+
+pub async fn replace_gateway(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+    let host = find(&s, &c, &id).await?;
+    hosts::replace_gateway(&s.app, &host).await?;
+    Ok(Json(view(hosts::show(&s.app, host).await?, &c.actor)).into_response())
 }
 
 pub async fn replace(

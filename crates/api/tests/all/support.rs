@@ -18,6 +18,7 @@ use mainstay_rpc::{
     verbs::{
         AccountNames, AdmitDirectory, CheckSettings, CheckStorage, Describe, Description, Disks, EngineFacts, GiveReserve, Given,
         ImportUpload, ListBuilds, ListExtensions, NameAccounts, Probe, RecommendSettings, RouteStatuses, ShareBuilds, ShowSettings,
+        ImportUpload, ListBuilds, ListExtensions, NameAccounts, Probe, RecommendSettings, ReplaceGateway, RouteStatuses, ShowSettings,
         StoreUpload,
     },
 };
@@ -113,6 +114,7 @@ impl Performer for Yes {
             NameAccounts::NAME => serde_json::to_string(&AccountNames { user: "u".into(), database: None }),
             AdmitDirectory::NAME | Probe::NAME | RouteStatuses::NAME | CheckSettings::NAME | ShowSettings::NAME => Ok("{}".into()),
             RecommendSettings::NAME | ListBuilds::NAME | ListExtensions::NAME | Disks::NAME => Ok("[]".into()),
+            ReplaceGateway::NAME => Ok("{}".into()),
             StoreUpload::NAME => Ok("{}".into()),
             ImportUpload::NAME | ShareBuilds::NAME => Ok("[]".into()),
             GiveReserve::NAME => serde_json::to_string(&Given { bytes: 0 }),

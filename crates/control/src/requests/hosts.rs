@@ -22,7 +22,7 @@ use crate::{
     requests::nodes,
     state::{
         clusters::topology::nodes_on,
-        hosts::{self, providers},
+        hosts::{self, gateways, providers},
     },
 };
 use futures::future::join_all;
@@ -30,10 +30,11 @@ use mainstay_model::{
     Error, ErrorCode, OperationId, Result,
     cluster::Cluster,
     fleet::{self, Host, HostStatus},
+    gateway::GatewayState,
     node::Node,
     provider::Machine,
 };
-use mainstay_rpc::verbs::{Describe, Description, Measure};
+use mainstay_rpc::verbs::{Describe, Description, Measure, ReplaceGateway};
 use mainstay_store as store;
 use std::{cmp::Ordering, collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -49,6 +50,8 @@ pub struct HostView {
     pub machine: Option<(Machine, String)>,
     /// Whether other machines can reach the endpoints that new clusters get.
     pub has_network_endpoints: bool,
+    /// `None` if it is unknown.
+    pub gateway: Option<GatewayState>,
 }
 
 /// Lets the control plane use other hosts; call it before the runner starts. The first host keeps `address` from now on.
@@ -111,24 +114,21 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
     let is_blind = is_standby && !store::lease::is_watched_by(&mut *app.store.read().await?, &host.id).await?;
     let blind = "it cannot take over as a standby until it reaches Mainstay's database; if this lasts, its log says why";
     let status_reason = status_reason.or(is_blind.then(|| blind.into())).or_else(|| other_version(seen.description.as_ref()?));
+    let gateway = if seen.silent.is_none() { gateways::describe(app, &host).await.ok() } else { None };
+    let status_reason = status_reason.or_else(|| gateway.as_ref()?.advice(&host.name));
     let machine = match providers::machine_of(app, &host.id).await? {
         Some(machine) => Some((machine.clone(), providers::resolve(app, machine.provider.as_str()).await?.name)),
         None => None,
     };
     let has_network_endpoints = app.options.endpoint_address.is_some_and(|address| !address.is_loopback());
-    Ok(HostView { nodes: nodes_on(app, &host).await?, host, status, status_reason, seen, machine, has_network_endpoints })
+    Ok(HostView { nodes: nodes_on(app, &host).await?, host, status, status_reason, seen, machine, has_network_endpoints, gateway })
 }
 
 fn other_version(description: &Description) -> Option<String> {
     match description.protocol.cmp(&mainstay_rpc::PROTOCOL) {
         Ordering::Less => Some("it runs an older version of Mainstay than the first host; see `mainstay host upgrade --help`".into()),
         Ordering::Greater => Some("it runs a newer version of Mainstay than the first host; upgrade the first host".into()),
-        Ordering::Equal => description.old_gateway.map(|pid| {
-            format!(
-                "its gateway is still that of an older version; end it there with `kill {pid}` when the open connections of clients may be \
-                 closed. It starts again by itself"
-            )
-        }),
+        Ordering::Equal => None,
     }
 }
 
@@ -185,6 +185,13 @@ pub async fn change(app: &App, host: &Host, change: Change) -> Result<Host> {
     };
     hosts::change(app, &host.id, apply).await?;
     resolve(app, host.id.as_str()).await
+}
+
+/// Closes the connections that gateways of other versions hold on the host, and leaves one gateway of the host's version.
+pub async fn replace_gateway(app: &App, host: &Host) -> Result<()> {
+    let key = host.key();
+    let replaced = app.agent.on(key.as_ref()).look(&ReplaceGateway {}).await;
+    replaced.map(drop).map_err(|e| e.context(format!("the gateway on host {} was not replaced", host.name)))
 }
 
 /// The host gets no new nodes. For each cluster with nodes there: the operation that moves them, or why there is none.

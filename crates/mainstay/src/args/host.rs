@@ -38,6 +38,18 @@ Example:
         /// Host names or IDs [default: all hosts]
         hosts: Vec<String>,
     },
+    /// Close the connections that gateways of other versions still hold after an upgrade
+    #[command(after_help = "\
+After an upgrade, open connections stay with the former gateway until they end or their cluster's maintenance window
+comes. This command closes them now; clients can connect again at once. It also replaces a gateway that is too old
+to hand over by itself. Databases keep running.
+
+Example:
+  mainstay host replace-gateway")]
+    ReplaceGateway {
+        /// Host names or IDs [default: all hosts]
+        hosts: Vec<String>,
+    },
     /// Print the public SSH key with which Mainstay signs in to machines
     #[command(after_help = "Example:\n  mainstay host ssh-key | ssh root@10.0.0.2 'cat >> .ssh/authorized_keys'")]
     SshKey,

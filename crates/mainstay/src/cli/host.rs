@@ -1,6 +1,6 @@
 //! `mainstay host …`
 
-use super::host_setup;
+use super::{host_gateways, host_setup};
 use crate::{
     args::host::Verb,
     exit::{Exit, Failure, Outcome},
@@ -20,6 +20,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Show(one) => s.show(&s.get(routes::show_host(&one.host)).await?)?,
         Verb::Add(a) => host_setup::add(s, *a).await?,
         Verb::Upgrade { hosts } => host_setup::upgrade(s, &hosts).await?,
+        Verb::ReplaceGateway { hosts } => host_gateways::replace(s, &hosts).await?,
         Verb::SshKey => s.show(&s.get(routes::show_ssh_key()).await?)?,
         Verb::Token { region, labels } => {
             let ask = routes::create_host_token(&CreateHostToken { region, labels: labels.into_iter().collect() });

@@ -28,6 +28,7 @@ mod extensions;
 mod extract;
 mod group;
 mod host;
+mod host_gateways;
 mod host_setup;
 mod kit;
 pub mod local_trouble;

@@ -2,7 +2,7 @@
 
 use crate::{
     exit::{Exit, Outcome},
-    output::{Row, Show, cell, grid},
+    output::{Row, Show, cell, clean, grid},
     session::Session,
 };
 use mainstay_api_types::{Alert, Cluster, Operation, PublicCertificate, routes};
@@ -17,6 +17,9 @@ struct Overview {
     operations: Vec<Operation>,
     #[serde(skip_serializing_if = "Option::is_none")]
     public_certificate: Option<PublicCertificate>,
+    /// A sentence for each host on which a gateway of another version runs.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    old_gateways: Vec<String>,
 }
 
 pub async fn run(s: &Session) -> Outcome {
@@ -29,7 +32,9 @@ pub async fn run(s: &Session) -> Outcome {
     // An older server does not have this route.
     let acme = s.heard(s.client.send(&routes::show_acme()).await.optional())?;
     let public_certificate = acme.and_then(|acme| acme.certificate);
-    s.show(&Overview { clusters, alerts, operations, public_certificate })?;
+    let hosts = s.heard(s.client.all(&routes::list_hosts()).await.optional())?.unwrap_or_default();
+    let old_gateways = hosts.iter().filter_map(|host| host.gateway.as_ref()?.advice(&host.name)).collect();
+    s.show(&Overview { clusters, alerts, operations, public_certificate, old_gateways })?;
     Ok(Exit::Done)
 }
 
@@ -42,6 +47,7 @@ impl Show for Overview {
         let operations = if self.operations.is_empty() { "no operations in progress".into() } else { part(&self.operations) };
         let mut parts = vec![part(&self.clusters), part(&self.alerts), operations];
         parts.extend(self.public_certificate.as_ref().map(|certificate| cell(&certificate.sentence)));
+        parts.extend(self.old_gateways.iter().map(|sentence| clean(sentence)));
         parts.join("\n\n")
     }
 }

@@ -99,7 +99,7 @@ pub async fn stop_engines(data_dir: &Path) -> Result<Stopped> {
     let _lock = data_dir::Lock::take(data_dir)?;
     let runtime = up::open_runtime(data_dir)?;
     let all = runtime.list().await?;
-    let is_no_engine = |i: &&Instance| ["gateway", "etcd"].contains(&i.id.0.as_str()) || i.id.0.starts_with(mainstay_agent::POOLER);
+    let is_no_engine = |i: &&Instance| mainstay_agent::is_gateway(&i.id) || i.id.0 == "etcd" || i.id.0.starts_with(mainstay_agent::POOLER);
     let (gateways, engines): (Vec<_>, Vec<_>) = all.iter().partition(is_no_engine);
     // One that cannot be stopped does not keep the others running. etcd passes its leadership on when it is asked to stop.
     let mut ends = futures::future::join_all(engines.iter().map(|i| runtime.stop(&i.id, StopMode::Graceful))).await;

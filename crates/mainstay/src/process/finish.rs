@@ -127,8 +127,10 @@ impl Tries {
     }
 }
 
-/// The gateway's part: starts the process if clients wait and Mainstay does not run.
-pub async fn watch(data_dir: PathBuf, client: Client) {
+/// The gateway's part: starts the process if clients wait and Mainstay does not run. A draining gateway leaves that to the serving one.
+pub async fn watch(data_dir: PathBuf, socket: PathBuf) {
+    let client = Client::new(&socket);
+    let is_serving = || mainstay_gateway::serving_pid(&socket) == Some(std::process::id().cast_signed());
     let mut tries = Tries::default();
     // Kept, so that what it started is noticed when it ends.
     let mut runtime = None;
@@ -136,7 +138,7 @@ pub async fn watch(data_dir: PathBuf, client: Client) {
         tokio::time::sleep(LOOK_EVERY).await;
         let is_led = data_dir::holder(&data_dir).is_some();
         let matters = !is_led || tries.last.is_some();
-        let is_held = matters && client.status().await.is_ok_and(|all| all.values().any(|route| route.held));
+        let is_held = matters && is_serving() && client.status().await.is_ok_and(|all| all.values().any(|route| route.held));
         if tries.is_due(Instant::now(), is_led, is_held)
             && let Err(e) = start(&data_dir, &mut runtime).await
         {

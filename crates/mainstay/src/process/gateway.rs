@@ -21,7 +21,7 @@ pub fn socket(data_dir: &Path) -> Result<PathBuf> {
 pub async fn run(data_dir: &Path) -> Result<()> {
     let socket = socket(data_dir)?;
     outlive_hangups()?;
-    let watching = tokio::spawn(finish::watch(data_dir.into(), mainstay_gateway::Client::new(&socket)));
+    let watching = tokio::spawn(finish::watch(data_dir.into(), socket.clone()));
     let tls = TlsOptions { dir: tls::authority_dir(data_dir), clock: up::now };
     let tunnels = Some(TunnelOptions { file: data_dir.join("agent/tunnels.json"), identity: Identity::of(data_dir) });
     let options = Options {
@@ -33,7 +33,11 @@ pub async fn run(data_dir: &Path) -> Result<()> {
         tls: Some(tls),
         engines: mainstay_engines::all(),
     };
-    let served = mainstay_gateway::run(options, shutdown_on_signals()?).await;
+    let shutdown = shutdown_on_signals()?;
+    let served = match std::env::var_os(mainstay_agent::REPLACES_GATEWAY) {
+        Some(_) => mainstay_gateway::replace(options, shutdown).await,
+        None => mainstay_gateway::run(options, shutdown).await,
+    };
     watching.abort();
     served
 }

@@ -41,7 +41,7 @@ pub async fn stop(found: Vec<Orphan>) -> Result<()> {
 }
 
 fn is_engine(orphan: &Orphan) -> bool {
-    !["gateway", "finish", "etcd"].contains(&orphan.id.0.as_str())
+    !mainstay_agent::is_gateway(&orphan.id) && !["finish", "etcd"].contains(&orphan.id.0.as_str())
 }
 
 fn list(found: &[Orphan]) -> String {

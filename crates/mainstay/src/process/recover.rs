@@ -302,7 +302,7 @@ pub async fn end_idle_gateway(dir: &Path) -> Result<()> {
         return Ok(());
     }
     let all = up::open_runtime(dir)?.list().await?;
-    if all.is_empty() || all.iter().any(|i| i.id.0 != "gateway") {
+    if all.is_empty() || all.iter().any(|i| !mainstay_agent::is_gateway(&i.id)) {
         return Ok(());
     }
     super::down::stop_engines(&dir.canonicalize()?).await.map(drop)

@@ -10,7 +10,7 @@ use crate::{
     args::engine::Source,
     output::{self, note},
 };
-use mainstay_agent::{Agent, BorrowedStorages, Gateway, ensure_gateway};
+use mainstay_agent::{Agent, BorrowedStorages, Gateway, GatewayProcesses};
 use mainstay_builds::Catalogue;
 use mainstay_control::{
     App, Options, Parts,
@@ -248,6 +248,13 @@ fn url_here(address: SocketAddr, tls: bool) -> String {
 
 /// How often it is checked that clients have a gateway.
 const GATEWAY_LOOK: Duration = Duration::from_secs(3);
+async fn listen(address: SocketAddr) -> Result<TcpListener> {
+    TcpListener::bind(address).await.map_err(|e| {
+        let holder =
+            mainstay_gateway::holder_of(address).map(|(pid, name)| format!(", in use by {name} (process {pid})")).unwrap_or_default();
+        Error::conflict(ErrorCode::AddressInUse, format!("cannot listen on {address}{holder}: {e}; use another address with --listen"))
+    })
+}
 
 /// The agent as it is served.
 pub(super) struct Serving {
@@ -286,10 +293,9 @@ pub(super) async fn serve_agent_of(
     seat: Option<&Seat>,
 ) -> Result<Serving> {
     let runtime = open_runtime(data_dir)?;
-    let exe = std::env::current_exe()?;
-    ensure_gateway(&*runtime, exe.clone(), data_dir).await?;
+    let gateways = GatewayProcesses::open(runtime.clone(), std::env::current_exe()?, data_dir, gateway::socket(data_dir)?).await?;
     let stop = CancellationToken::new();
-    tokio::spawn(stop.clone().run_until_cancelled_owned(keep_gateway(runtime.clone(), exe, data_dir.to_path_buf())));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(gateways.clone().keep()));
     let borg = mainstay_storages::Borg::new(runtime.clone(), data_dir.join("agent/borg"));
     let own = mainstay_storages::OpenStorages::new().with_borg(borg).with_nodes(data_dir.join("nodes"));
     let own = own.with_elsewhere(seat.and_then(Seat::elsewhere));
@@ -302,7 +308,7 @@ pub(super) async fn serve_agent_of(
         engines: mainstay_engines::with_buckets(mainstay_storages::open_bucket),
         runtime,
         storages,
-        endpoint: Arc::new(Gateway(mainstay_gateway::Client::new(gateway::socket(data_dir)?))),
+        endpoint: Arc::new(Gateway(gateways)),
         sealer: Arc::new(BothKeys {
             own: data_dir::sealer(data_dir)?,
             store: seat.map_or_else(|| data_dir::sealer(data_dir), Seat::sealer)?,
@@ -336,17 +342,6 @@ pub(super) async fn serve_agent_of(
         }
     });
     Ok(Serving { socket, agent, stop, task })
-}
-
-/// The runtime starts a gateway again from the program it was started with. Where an upgrade removed that program, this
-/// one takes its place.
-async fn keep_gateway(runtime: Arc<dyn Runtime>, exe: PathBuf, data_dir: PathBuf) {
-    loop {
-        tokio::time::sleep(GATEWAY_LOOK).await;
-        if let Err(e) = ensure_gateway(&*runtime, exe.clone(), &data_dir).await {
-            tracing::error!("clients cannot connect: the gateway does not start: {e}");
-        }
-    }
 }
 
 /// The runtime of a data directory, also for `down`.

@@ -13,6 +13,7 @@ const VERBS: &[&str] = &[
     "plan list",
     "host add db2 --ssh root@db2.invalid",
     "host upgrade",
+    "host replace-gateway",
     "host ssh-key",
     "provider add hz --kind hetzner --token-file /mainstay-cli-nowhere",
     "provider list",

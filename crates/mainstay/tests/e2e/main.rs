@@ -29,6 +29,7 @@ mod failures;
 mod first_host;
 mod fleet;
 mod from_nothing;
+mod gateways;
 mod groups;
 mod hosts;
 mod isolation;

@@ -1,9 +1,10 @@
-//! The last release is killed in the middle of operations, and today's program finishes them.
+//! Today's program takes over from the last release: its unfinished operations, and its gateway.
 
 use crate::{
+    gateways::{self, Knocker},
     kills::{end, follow},
     soak::unpacked_dir,
-    support::{Mainstay, binary},
+    support::{Mainstay, binary, sql_load},
 };
 
 const ROWS: &str = "select count(*), sum(n) from w";
@@ -47,4 +48,36 @@ fn unfinished_operations_continue() {
         let m = interrupt(release.to_str().unwrap(), command, step);
         assert_eq!(m.psql(cluster, ROWS), "200000|20000100000", "{command}");
     }
+}
+
+#[test]
+#[ignore = "soak"]
+fn the_gateway_stays_until_it_is_replaced_by_the_command() {
+    let Some(dir) = unpacked_dir("last-release") else { return };
+    let mut m = Mainstay::start_through(&[], dir.join("usr/lib/mainstay/mainstay").to_str().unwrap(), &[]);
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
+    m.psql("shop", "create table w(n bigint primary key)");
+    let shop = m.credentials("shop");
+    let mut open = shop.session();
+    assert_eq!(open.ask("select 1").as_deref(), Some("1"));
+    let (load, knocker, former) = (sql_load(shop.clone()), Knocker::start(shop), gateways::pids(&m));
+
+    m.kill();
+    m.program = binary().into();
+    m.up();
+    // Mainstay looks at its gateway every three seconds.
+    std::thread::sleep(std::time::Duration::from_secs(4));
+    assert!(m.cli(&["status"])["old_gateways"][0].as_str().unwrap().contains("cannot hand"));
+    assert_eq!((open.ask("select 2").as_deref(), &gateways::pids(&m)), (Some("2"), &former));
+
+    m.cli(&["host", "replace-gateway", "--yes"]);
+    load.more(5);
+    assert_eq!(open.ask("select 3"), None);
+    assert_eq!(gateways::state(&m), serde_json::json!({ "outdated": null, "draining": [] }));
+    assert!(matches!(gateways::pids(&m)[..], [only] if !former.contains(&only)));
+    let log = std::fs::read_to_string(m.data().join("agent/gateway.log")).unwrap();
+    let errors = knocker.errors();
+    assert!(errors.is_empty() || log.contains("cannot be copied"), "{errors:?}");
+    let acknowledged = load.end();
+    assert!(m.psql("shop", "select count(*) from w").parse::<usize>().unwrap() >= acknowledged.len());
 }

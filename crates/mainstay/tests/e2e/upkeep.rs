@@ -7,7 +7,7 @@ use crate::{
     support::{Mainstay, binary, said, sql_load},
 };
 use mainstay_testkit::{saw, until, until_within};
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
 use std::time::Duration;
 
 fn etcd_runs(m: &Mainstay) {
@@ -126,8 +126,8 @@ fn hosts_are_upgraded_one_at_a_time_from_the_released_version() {
 
     for host in ["a", "b", "c"] {
         let why = || m.cli(&["host", "show", host])["status_reason"].as_str().map(String::from);
-        let pid = until("its gateway is named", || saw(why())?.split("`kill ").nth(1)?.split('`').next()?.parse().ok());
-        signal(&[Pid::from_raw(pid).unwrap()], Signal::TERM);
+        until("its gateway is named", || saw(why()).is_some_and(|why| why.contains("host replace-gateway")));
+        m.cli(&["host", "replace-gateway", host, "--yes"]);
         until("it is of this version", || saw(why()).is_none());
         is_ready(m, "postgres", 2);
     }

@@ -50,6 +50,13 @@ export function useDrainHost(project: string, id: string) {
   });
 }
 
+export function useReplaceGateway(project: string, id: string) {
+  return useMutation({
+    mutationFn: () => ask(api.POST('/api/v1/hosts/{id}/replace-gateway', { params: { path: { id }, query: { project } } })),
+    onSuccess: useReload(project),
+  });
+}
+
 export const removePlanQuery = (project: string, id: string, how: RemoveHost) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, id, 'remove', { ...how }),

@@ -18,7 +18,7 @@ import { useChangeHost } from '../queries';
 import { useProjectName } from './useProjectName';
 import classes from './Hosts.module.css';
 
-export type HostAsk = 'edit' | 'ssh' | 'drain' | 'replace' | 'remove';
+export type HostAsk = 'edit' | 'ssh' | 'gateway' | 'drain' | 'replace' | 'remove';
 
 const UNMEASURED = 'No current measurement';
 
@@ -29,6 +29,7 @@ export function HostCard({ project, host: h, hosts, onAsk }: { project: string; 
   const items: MenuItem[] = [
     { label: 'Edit…', onClick: () => onAsk('edit') },
     ...(h.first ? [] : [{ label: 'SSH login…', onClick: () => onAsk('ssh') }]),
+    ...(h.gateway?.outdated || h.gateway?.draining.length ? [{ label: 'Replace gateway…', onClick: () => onAsk('gateway') }] : []),
     { label: 'Drain…', blocked: drainBlocked(h, hosts), onClick: () => onAsk('drain') },
     ...(h.drained ? [{ label: 'Allow new nodes', onClick: () => change.mutate({ drained: false }) }] : []),
     { label: 'Replace…', blocked: h.first ? removeBlocked(h) : undefined, onClick: () => onAsk('replace') },

@@ -21,6 +21,7 @@ import { DrainHostDialog } from './DrainHostDialog';
 import { EditHostDialog } from './EditHostDialog';
 import { HostCard, type HostAsk } from './HostCard';
 import { RemoveHostDialog } from './RemoveHostDialog';
+import { ReplaceGatewayDialog } from './ReplaceGatewayDialog';
 import { ReplaceHostDialog } from './ReplaceHostDialog';
 import { SshLoginDialog } from './SshLoginDialog';
 import { UpgradeHostsDialog } from './UpgradeHostsDialog';
@@ -74,6 +75,7 @@ export function HostsPage() {
       {adding && hosts ? <AddHostDialog project={project} hosts={hosts} onClose={() => setAdding(false)} /> : null}
       {dialog && asked.what === 'edit' ? <EditHostDialog {...dialog} /> : null}
       {dialog && asked.what === 'ssh' ? <SshLoginDialog {...dialog} /> : null}
+      {dialog && asked.what === 'gateway' ? <ReplaceGatewayDialog {...dialog} /> : null}
       {dialog && asked.what === 'drain' ? <DrainHostDialog {...dialog} /> : null}
       {dialog && asked.what === 'replace' ? <ReplaceHostDialog {...dialog} /> : null}
       {dialog && asked.what === 'remove' ? <RemoveHostDialog {...dialog} /> : null}
