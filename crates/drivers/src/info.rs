@@ -62,6 +62,11 @@ pub struct Info {
     pub sorts_by_locale: bool,
     /// How many leading numbers of two versions are the same if the later one serves the data of the earlier.
     pub series_numbers: usize,
+    /// How many leading numbers of two versions are the same if the later one only fixes faults, and the earlier one still serves its
+    /// data. `None` if no update is safe without a person.
+    pub patch_numbers: Option<usize>,
+    /// The first numbers of versions, and the day of their last fixes as their makers have published it.
+    pub end_of_life: &'static [(&'static str, &'static str)],
     pub position_unit: PositionUnit,
     pub wire: WireProtocol,
     /// Whose client programs and libraries connect to it: the name of an engine.
@@ -101,6 +106,8 @@ impl Info {
         partitions_data: false,
         sorts_by_locale: false,
         series_numbers: 1,
+        patch_numbers: None,
+        end_of_life: &[],
         position_unit: PositionUnit::Bytes,
         wire: WireProtocol::PLAIN,
         client_family: "",

@@ -316,6 +316,11 @@ pub trait Runtime: Send + Sync {
 
     async fn usage(&self, id: &InstanceId) -> Result<Usage>;
 
+    /// The programs and libraries that the instance's main process runs, and that were replaced on disk since it started.
+    async fn replaced_files(&self, _id: &InstanceId) -> Result<Vec<String>> {
+        Ok(vec![])
+    }
+
     /// `data_dir` names the file system whose space is asked for.
     async fn host(&self, data_dir: &std::path::Path) -> Result<HostFacts>;
 }

@@ -105,6 +105,10 @@ pub enum AlertKind {
     SlotLost,
     /// A restart or resize could not start in its maintenance window.
     MaintenanceRefused,
+    /// An update or restart that waits did not start in the cluster's maintenance window.
+    MaintenanceSkipped,
+    /// An update or restart failed in the cluster's maintenance window.
+    MaintenanceFailed,
     /// One host has most primaries of a sharded cluster, so that no replica takes over if it is lost.
     PrimariesOnOneHost,
     /// After a move of slots was interrupted, keys had two different values or may be missing.
@@ -169,6 +173,8 @@ impl AlertKind {
             AlertKind::SlotBehind => "slot_behind",
             AlertKind::SlotLost => "slot_lost",
             AlertKind::MaintenanceRefused => "maintenance_refused",
+            AlertKind::MaintenanceSkipped => "maintenance_skipped",
+            AlertKind::MaintenanceFailed => "maintenance_failed",
             AlertKind::PrimariesOnOneHost => "primaries_on_one_host",
             AlertKind::KeysInDoubt => "keys_in_doubt",
             AlertKind::UnknownMachines => "unknown_machines",

@@ -4,6 +4,7 @@
 use crate::{
     AllowEntry, ClusterId, ClusterName, NodeId, ProjectId, Time,
     engine::RefusedTuning,
+    maintenance::{MaintenanceLog, MaintenanceWindow, RollingUpdate},
     node::NodeRole,
     shard::Shard,
     size_plan::SizePlan,
@@ -223,6 +224,12 @@ pub struct Setup {
     pub planned_upgrade: Option<PlannedUpgrade>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<Maintenance>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance_window: Option<Box<MaintenanceWindow>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance_log: Option<Box<MaintenanceLog>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rolling_update: Option<Box<RollingUpdate>>,
     /// Nodes that were added with another size than `plan`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_sizes: BTreeMap<NodeId, NodeSize>,
@@ -257,8 +264,8 @@ pub struct Setup {
 impl Setup {
     /// For a cluster that gets new nodes and new addresses: without what belongs to the old ones, or was planned for them.
     pub fn for_new_nodes(self) -> Setup {
-        let Setup { server_defaults, reasons, locale, plan, replication, require_tls, attached, .. } = self;
-        Setup { server_defaults, reasons, locale, plan, replication, require_tls, attached, ..Setup::default() }
+        let Setup { server_defaults, reasons, locale, plan, replication, require_tls, attached, maintenance_window, .. } = self;
+        Setup { server_defaults, reasons, locale, plan, replication, require_tls, attached, maintenance_window, ..Setup::default() }
     }
 
     /// `None` if the node shares the machine.

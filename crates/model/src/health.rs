@@ -21,6 +21,9 @@ pub struct Health {
     pub receive_error: Option<String>,
     /// Names of the replicas for which this primary no longer has the WAL that they need.
     pub lost_replicas: Vec<String>,
+    /// Some of the programs and libraries that the server runs, and that were replaced on disk. Empty also if that is not known.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replaced_files: Vec<String>,
 }
 
 /// The result of the check that runs in the background, less often than a probe.

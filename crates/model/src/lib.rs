@@ -36,6 +36,7 @@ pub mod left_behind;
 pub mod limits;
 pub mod locale;
 pub mod log;
+pub mod maintenance;
 pub mod metrics;
 pub mod migration;
 pub mod moment;

@@ -242,14 +242,29 @@ impl Window {
             let sentence = format!("\"{}\" is not a valid window; examples: sun 03:00-05:00, mon-fri 22-4, 2-3", shown(typed));
             Error::invalid("window", sentence)
         };
-        let text = ranges(typed.trim());
+        let words: Vec<&str> = typed.split_whitespace().collect();
+        let text = ranges(&words.join(" ").to_lowercase().replace(" to ", "-").replace("days", "day").replace("every day", EVERY));
+        let text = text.replace("weekday", "weekdays").replace("workday", "workdays");
         let (on, times) = text.rsplit_once(' ').unwrap_or((EVERY, text.as_str()));
+        let on = on.strip_prefix("every ").unwrap_or(on);
         let (from, to) = times.split_once('-').ok_or_else(bad)?;
+        let to = if matches!(to, "24" | "24:00") { "0" } else { to };
         let (from, to) = TimeOfDay::parse(from).ok().zip(TimeOfDay::parse(to).ok()).filter(|(from, to)| from != to).ok_or_else(bad)?;
         let of_day = |at: TimeOfDay| i64::from(at.hour) * 60 + i64::from(at.minute);
         // `22-4` goes over midnight.
         let minutes = (of_day(to) - of_day(from)).rem_euclid(24 * 60);
         Ok(Window { begins: Timing::at(days(on).map_err(|_| bad())?, [from].into(), time_zone)?, minutes })
+    }
+}
+
+/// As [`Window::parse`] reads it: `sat,sun 22:00-04:00`.
+impl std::fmt::Display for Window {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let days: Vec<_> = self.begins.days.iter().map(|day| day.as_str()).collect();
+        let days = if self.begins.is_every_day() { "daily".into() } else { days.join(",") };
+        let Some(from) = self.begins.times().first().copied() else { return f.write_str(&days) };
+        let to = (i64::from(from.hour) * 60 + i64::from(from.minute) + self.minutes).rem_euclid(24 * 60);
+        write!(f, "{days} {from}-{:02}:{:02}", to / 60, to % 60)
     }
 }
 
@@ -332,6 +347,19 @@ mod tests {
         assert_eq!(read("sun 03:00-05:00").unwrap(), ("sun at 03:00 (UTC)".into(), 120));
         assert_eq!(read("sat, sun 22 - 4").unwrap(), ("sat, sun at 22:00 (UTC)".into(), 360));
         assert_eq!(read("2-3:30").unwrap(), ("every day at 02:00 (UTC)".into(), 90));
+        for (typed, shown) in [
+            ("Sunday 3:00-5:00", "sun 03:00-05:00"),
+            ("Sundays,  03:00 – 05:00", "sun 03:00-05:00"),
+            ("every Sunday 3 to 5", "sun 03:00-05:00"),
+            ("sat 23:30-1", "sat 23:30-01:00"),
+            ("weekend 22-24", "sat,sun 22:00-00:00"),
+            ("Weekdays 1-2", "mon,tue,wed,thu,fri 01:00-02:00"),
+            ("every day 2-3", "daily 02:00-03:00"),
+        ] {
+            let window = Window::parse(typed, "UTC").unwrap();
+            assert_eq!(window.to_string(), shown, "{typed}");
+            assert_eq!(Window::parse(shown, "UTC").unwrap(), window, "{shown}");
+        }
         for bad in ["", "sun", "sun 3", "3-3", "sun 3-25", "someday 3-4"] {
             assert_eq!(read(bad).unwrap_err().field.as_deref(), Some("window"), "{bad}");
         }

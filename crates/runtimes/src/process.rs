@@ -22,6 +22,7 @@ pub mod orphans;
 mod owner;
 mod procs;
 mod record;
+mod replaced;
 mod sandbox;
 mod slot;
 mod spawn;
@@ -190,6 +191,11 @@ impl Runtime for ProcessRuntime {
         let [own, companion] = [own, companion].map(|r| r.filter(|r| matches!(r.phase, Phase::Running | Phase::Stopping)));
         let families: Vec<_> = [own.ok_or_else(|| not_running(id))?].iter().chain(&companion).map(|r| r.family()).collect();
         blocking(move || Ok(usage::of(&families))).await
+    }
+
+    async fn replaced_files(&self, id: &InstanceId) -> Result<Vec<String>> {
+        let pid = self.core.inspect(id).await?.pid.ok_or_else(|| not_running(id))?;
+        blocking(move || replaced::of(pid)).await
     }
 
     async fn host(&self, data_dir: &Path) -> Result<HostFacts> {

@@ -313,6 +313,7 @@ impl Engine for FakeEngine {
             tls_url: "tls://{}",
             download_extension: if pausing { "log" } else { "tar.zst" },
             peer_ports: Some(PeerPorts::NONE),
+            patch_numbers: pausing.then_some(1),
             ..Info::DEFAULT
         }
     }

@@ -171,6 +171,7 @@ fn capabilities(engine: &dyn Engine) -> Vec<String> {
         ("migration", engine.abilities().migration.is_some()),
         ("shards", engine.abilities().sharding.is_some()),
         ("quorum", votes(engine)),
+        ("auto_upgrade", engine.info().patch_numbers.is_some()),
         ("attached", engine.abilities().attached.is_some()),
     ];
     can.into_iter().filter(|(_, can)| *can).map(|(name, _)| name.to_string()).collect()
@@ -210,6 +211,8 @@ fn facts(engine: &dyn Engine) -> EngineFacts {
         clients: info.clients,
         pinned: info.is_pinned,
         series_numbers: info.series_numbers,
+        patch_numbers: info.patch_numbers,
+        end_of_life: info.end_of_life.iter().map(|(series, day)| (series.to_string(), day.to_string())).collect(),
         reads_backups_of: info.reads_backups_of.iter().map(|name| name.to_string()).collect(),
         keeps: engine.abilities().attached.and_then(|attached| attached.keeps()),
     }

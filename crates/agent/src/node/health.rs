@@ -1,6 +1,9 @@
 //! Adds the results of the engine's background checks to a probe.
 
-use crate::{node::paced::PacedCheck, text::clean};
+use crate::{
+    node::{paced::PacedCheck, replaced_files::ReplacedFiles},
+    text::clean,
+};
 use mainstay_drivers::engine::{Engine, Node};
 use mainstay_model::{
     NodeId, Result, Time,
@@ -31,6 +34,7 @@ struct OfProcess {
     sequence_cache: tokio::sync::Mutex<SequenceCache>,
     /// When each prepared transaction was first seen, by its name.
     first_seen: Mutex<HashMap<String, Instant>>,
+    replaced_files: ReplacedFiles,
 }
 
 impl OfProcess {
@@ -69,6 +73,7 @@ impl HealthResults {
             sequences: PacedCheck::new(CHECK_PAUSE),
             sequence_cache: tokio::sync::Mutex::default(),
             first_seen: Mutex::default(),
+            replaced_files: ReplacedFiles::default(),
         });
         all.insert(node.clone(), new.clone());
         new
@@ -85,6 +90,11 @@ impl HealthResults {
             Some(known) => known.with_ages(found),
             None => found.into_iter().map(cleaned).collect(),
         }
+    }
+
+    pub(crate) async fn replaced_files(&self, node: &Node, pid: Option<i32>) -> Vec<String> {
+        let known = self.of_process(&node.plan.id, pid);
+        known.replaced_files.latest(node).await
     }
 
     /// `seen` is a probe of the server process `pid`, which is ready. Starts the checks that are due, and waits for none.

@@ -18,6 +18,7 @@ pub mod probe;
 pub mod ready;
 pub mod registry;
 pub mod reindex;
+mod replaced_files;
 pub mod settings;
 mod shards;
 pub mod slow;

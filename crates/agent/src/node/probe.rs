@@ -67,6 +67,7 @@ impl Agent {
                 if seen.state == EngineState::Ready {
                     seen.changed_collations = self.findings.changed_collations(engine, &node, instance.pid).await;
                     self.health.add_to(&mut seen, engine, &node, instance.pid);
+                    seen.health.replaced_files = self.health.replaced_files(&node, instance.pid).await;
                 }
                 Observed { refused: record.refused, ..seen }
             }

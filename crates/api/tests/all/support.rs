@@ -53,6 +53,8 @@ fn facts() -> EngineFacts {
         clients: Default::default(),
         pinned: false,
         series_numbers: 1,
+        patch_numbers: Some(1),
+        end_of_life: Default::default(),
         reads_backups_of: vec![],
         keeps: None,
         has_peer_ports: false,

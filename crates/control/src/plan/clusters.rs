@@ -10,5 +10,7 @@ pub mod sizes;
 pub mod slots;
 pub mod status;
 pub mod topology;
+pub mod updates;
 pub mod urls;
 pub mod version_notes;
+pub mod windows;

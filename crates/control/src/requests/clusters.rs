@@ -8,6 +8,7 @@ pub mod endpoint;
 pub mod extensions;
 pub mod impact;
 pub mod login;
+pub mod maintenance_window;
 pub mod migrations;
 pub mod pooling;
 pub mod resize;
@@ -30,9 +31,9 @@ use crate::{
     plan::{
         backups::recoverability::{self, Drills, Kept, RECENT_DAYS, Recoverability},
         clusters::{
-            status,
+            status, updates,
             urls::{UrlForm, UrlForms},
-            version_notes,
+            version_notes, windows,
         },
         monitoring::node_limits,
         nodes::leader::Outlook,
@@ -52,11 +53,12 @@ use mainstay_model::{
     allow_list,
     cluster::{Cluster, ClusterStatus, Wanted},
     error::nearest,
+    maintenance::PendingUpdate,
     node::{Node, NodeRole, NodeStatus, Observed},
     node_limit::NodeLimit,
 };
 use mainstay_operations::Status;
-use mainstay_rpc::verbs::EngineFacts;
+use mainstay_rpc::verbs::Description;
 use mainstay_store::{self as store, Page, Paging, storages::StorageRow};
 use settings::Change;
 use std::{collections::BTreeMap, net::IpAddr};
@@ -88,6 +90,10 @@ pub struct ClusterView {
     pub pooler_problem: Option<String>,
     /// When the window of its planned restart or resize begins.
     pub maintenance_at: Option<mainstay_model::Time>,
+    pub next_window: Option<windows::Span>,
+    pub pending_updates: Vec<PendingUpdate>,
+    /// The day of the last fixes for its version, if that is known.
+    pub end_of_life: Option<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -157,9 +163,8 @@ pub async fn list(app: &App, project: &ProjectId, deleted: bool, paging: &Paging
 struct Shared {
     project: String,
     kept: Vec<Kept>,
-    facts: BTreeMap<String, EngineFacts>,
-    /// Installed versions of each engine.
-    versions: BTreeMap<String, Vec<String>>,
+    /// `None` if the first host does not answer.
+    description: Option<Description>,
     leaders: std::sync::Arc<leaders::Stored>,
     has_machines: bool,
 }
@@ -169,12 +174,10 @@ impl Shared {
         let leaders = leaders::stored(app).await?;
         let mut conn = app.store.read().await?;
         let storages = store::storages::list(&mut conn, project).await?;
-        let (facts, engines) = app.description().await.map(|d| (d.facts, d.engines)).unwrap_or_default();
         Ok(Shared {
             project: store::projects::get(&mut conn, project).await?.name.to_string(),
             kept: storages.into_iter().map(kept).collect(),
-            facts,
-            versions: engines.into_iter().map(|e| (e.name, e.versions)).collect(),
+            description: app.description().await.ok(),
             leaders,
             has_machines: !store::machines::all(&mut conn).await?.is_empty(),
         })
@@ -220,21 +223,19 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     let cluster = shards::as_seen(app, cluster);
     let nodes: Vec<NodeView> = nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();
     let (status, status_reason) = status_of(app, &cluster, &nodes).await?;
-    let facts = shared.facts.get(&cluster.engine);
+    let facts = shared.description.as_ref().and_then(|description| description.facts.get(&cluster.engine));
     let log = pitr::view(app, &cluster).await?;
     let moment = log.window().map(|w| w.to);
     let recoverability = recoverability::recoverability(good.as_ref(), &recent, &drills, &shared.kept, moment);
-    let installed = shared.versions.get(&cluster.engine).map_or(&[][..], Vec::as_slice);
-    let is_scheduled = schedules.iter().any(|schedule| schedule.enabled);
-    let mut notes = version_notes::notes(&cluster, installed, app.now());
-    notes.extend(version_notes::unscheduled(&cluster).filter(|_| !is_scheduled));
-    let closed = "on rented machines, the provider's firewall lets no client in until the cluster has an allow-list; see `cluster allow`";
-    notes.extend((shared.has_machines && cluster.is_open_to_all()).then(|| closed.into()));
-    notes.extend(app.limit_problems.get(&cluster.id));
-    notes.extend(clusters::certificates::problem(app, nodes.iter().map(|n| &n.node)));
+    let notes = notes(app, &cluster, &nodes, shared, schedules.iter().any(|schedule| schedule.enabled));
+    let pending = |description| clusters::updates::pending(app, description, &cluster, nodes.iter().map(|n| &n.node));
+    let pending = shared.description.as_ref().map(pending).unwrap_or_default();
     Ok(ClusterView {
         url_form: UrlForms::new(&cluster, facts, None).usual,
         maintenance_at: version_notes::maintenance_at(&cluster, app.now()),
+        next_window: windows::upcoming(&cluster, app.now()),
+        pending_updates: pending.sentences(&cluster, app.now()),
+        end_of_life: pending.end_of_life.map(updates::day),
         shared_address: if cluster.setup.attached { Default::default() } else { app.options.shared_address.clone() },
         pooler_problem: crate::state::clusters::pooling::problem(app, &cluster.id),
         host_failover: leaders::outlook(app, &shared.leaders, &cluster, nodes.iter().map(|n| &n.node).collect()).await?,
@@ -250,6 +251,18 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
         alerts,
         notes,
     })
+}
+
+fn notes(app: &App, cluster: &Cluster, nodes: &[NodeView], shared: &Shared, is_scheduled: bool) -> Vec<String> {
+    let engine = shared.description.iter().flat_map(|description| &description.engines).find(|engine| engine.name == cluster.engine);
+    let installed = engine.map_or(&[][..], |engine| engine.versions.as_slice());
+    let mut notes = version_notes::notes(cluster, installed, app.now());
+    notes.extend(version_notes::unscheduled(cluster).filter(|_| !is_scheduled));
+    let closed = "on rented machines, the provider's firewall lets no client in until the cluster has an allow-list; see `cluster allow`";
+    notes.extend((shared.has_machines && cluster.is_open_to_all()).then(|| closed.into()));
+    notes.extend(app.limit_problems.get(&cluster.id));
+    notes.extend(clusters::certificates::problem(app, nodes.iter().map(|n| &n.node)));
+    notes
 }
 
 async fn status_of(app: &App, cluster: &Cluster, nodes: &[NodeView]) -> Result<(ClusterStatus, Option<String>)> {

@@ -4,11 +4,13 @@ pub mod certificates;
 pub mod gateways;
 pub mod plans;
 pub mod pooling;
+pub(crate) mod rolling_update;
 pub mod routes;
 pub mod settings;
 pub mod slots;
 pub mod topology;
 pub mod unlogged;
+pub mod updates;
 
 use crate::{App, app, plan::hosts::placement::Placement, state::hosts::placement};
 use mainstay_model::{

@@ -49,6 +49,9 @@ impl Engine for MariaDb {
             download_extension: "xb",
             other_parameters: OTHER_PARAMETERS,
             series_numbers: 2,
+            patch_numbers: Some(2),
+            // From mariadb.org/about/#maintenance-policy.
+            end_of_life: &[("10.11", "2028-02-16"), ("11.4", "2029-05-29")],
             wire: WIRE,
             client_family: "mysql",
             download: "one .xb file, which mbstream unpacks",

@@ -50,6 +50,9 @@ fn client_tls() -> ClientTls {
     }
 }
 
+/// From postgresql.org/support/versioning.
+const END_OF_LIFE: &[(&str, &str)] = &[("15", "2027-11-11"), ("16", "2028-11-09"), ("17", "2029-11-08"), ("18", "2030-11-14")];
+
 #[async_trait]
 impl Engine for Postgres {
     fn info(&self) -> Info {
@@ -73,6 +76,9 @@ impl Engine for Postgres {
                 "parameters of a session, such as timezone, can be set with ALTER DATABASE … SET in `mainstay cluster connect`",
             ),
             sorts_by_locale: true,
+            // The extension of an edition has versions of its own, which need ALTER EXTENSION.
+            patch_numbers: self.0.is_none().then_some(1),
+            end_of_life: END_OF_LIFE,
             shared_settings: &["max_connections", "max_worker_processes"],
             wire: WIRE,
             client_family: "postgres",

@@ -20,6 +20,9 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, path::PathBuf};
 
+/// The end of security support, from valkey.io/topics/releases.
+const VALKEY_END_OF_LIFE: &[(&str, &str)] = &[("7.2", "2029-04-16"), ("8.0", "2027-09-15"), ("8.1", "2030-03-31"), ("9.0", "2028-10-21")];
+
 #[async_trait]
 impl Engine for RedisFamily {
     fn info(&self) -> Info {
@@ -42,6 +45,8 @@ impl Engine for RedisFamily {
             reads_backups_of: if self.flavour.name == VALKEY.name { &[keydb::NAME] } else { &[] },
             // Each reads the files of all that came before it.
             series_numbers: 0,
+            patch_numbers: (!self.is_keydb()).then_some(2),
+            end_of_life: if self.flavour.name == VALKEY.name { VALKEY_END_OF_LIFE } else { &[] },
             wire: WIRE,
             peer_ports: (!self.is_keydb()).then_some(cluster::PEER_PORTS),
             client_family: "redis",

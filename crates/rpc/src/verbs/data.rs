@@ -246,6 +246,12 @@ pub struct EngineFacts {
     /// As in [`mainstay_drivers::engine::Info`].
     #[serde(default)]
     pub series_numbers: usize,
+    /// As in [`mainstay_drivers::engine::Info`].
+    #[serde(default)]
+    pub patch_numbers: Option<usize>,
+    /// As in [`mainstay_drivers::engine::Info`].
+    #[serde(default)]
+    pub end_of_life: BTreeMap<String, String>,
     /// Other engines whose backups it restores too.
     #[serde(default)]
     pub reads_backups_of: Vec<String>,

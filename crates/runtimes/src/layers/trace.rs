@@ -120,6 +120,9 @@ impl Runtime for Traced {
     async fn usage(&self, id: &InstanceId) -> Result<Usage> {
         self.inner.usage(id).await
     }
+    async fn replaced_files(&self, id: &InstanceId) -> Result<Vec<String>> {
+        self.inner.replaced_files(id).await
+    }
     async fn host(&self, data_dir: &Path) -> Result<HostFacts> {
         self.inner.host(data_dir).await
     }

@@ -98,7 +98,7 @@ impl Slots<'_> {
 }
 
 /// The instant of a local time.
-fn instant(zone: &TimeZone, at: DateTime) -> Option<Time> {
+pub(crate) fn instant(zone: &TimeZone, at: DateTime) -> Option<Time> {
     let by = |offset: Offset| offset.to_timestamp(at).ok();
     let found = match zone.to_ambiguous_timestamp(at).offset() {
         AmbiguousOffset::Unambiguous { offset } => by(offset),

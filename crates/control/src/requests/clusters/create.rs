@@ -12,6 +12,8 @@ use crate::{
         self,
         backups::{pitr, schedules},
         hosts::machines::{self, Apart, Order, Ordered},
+        clusters::maintenance_window::{self, WindowChange},
+        hosts::machines::{self, Order, Ordered},
     },
     state::{
         clusters::{self, Deployment, MAX_REPLICAS, gateways, plans},
@@ -55,6 +57,7 @@ pub struct NewCluster {
     pub settings: BTreeMap<String, String>,
     pub allow_list: Vec<AllowEntry>,
     pub require_tls: bool,
+    pub maintenance_window: WindowChange,
     pub schedule: schedules::SetSchedule,
     /// Where no storage is named, the WAL goes where the schedule's backups go.
     pub pitr: pitr::Wanted,
@@ -119,6 +122,7 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
     if new.require_tls {
         gateways::check_can_require_tls(app, &ClusterId::new()).await?;
     }
+    maintenance_window::for_new(app, &entry.name, &new.maintenance_window).await?;
     let plan = plans::choose(app, new.plan.as_deref()).await?;
     let experimental = entry.experimental_note();
     let download = entry.builds.iter().find(|build| !build.installed && build.pinned() == version);
@@ -233,6 +237,7 @@ pub async fn submit_planned(
     cluster.log = wal_archive(app, &cluster, &new).await?;
     cluster.allow_list = new.allow_list;
     cluster.setup.require_tls = new.require_tls;
+    cluster.setup.maintenance_window = maintenance_window::for_new(app, &cluster.engine, &new.maintenance_window).await?.map(Box::new);
     let (shards, count) = (deployment.shards, deployment.replicas + 1);
     let nodes = match &ordered {
         // On hosts that never exist, until the machines are ready: one that fails must not seem to have a node.

@@ -133,7 +133,7 @@ async fn newest_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
 pub async fn upgrade(app: &App, by: &Actor, cluster: &Cluster, planned: Planned, rehearse: bool) -> Result<OperationId> {
     let (id, from, to) = (cluster.id.clone(), release_of(cluster), planned.to);
     match planned.how {
-        How::Restart => submit::<minor::UpdateCluster>(app, by, cluster, &minor::State { cluster: id, from, to }).await,
+        How::Restart => submit::<minor::UpdateCluster>(app, by, cluster, &minor::State::new(app, cluster, to).await?).await,
         How::Copy { node, backup } => {
             refuse_second(app, cluster).await?;
             let rehearsal = rehearse.then(|| rehearse::State::new(&id, &backup.id, &to));

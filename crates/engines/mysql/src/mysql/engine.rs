@@ -56,6 +56,17 @@ impl Engine for MySql {
             needs_tls: true,
             other_parameters: OTHER_PARAMETERS,
             series_numbers: 2,
+            patch_numbers: Some(2),
+            // From Oracle's lifetime support policy. An innovation release ends with the next one.
+            end_of_life: &[
+                ("8.4", "2032-04-30"),
+                ("9.0", "2024-10-15"),
+                ("9.1", "2025-01-21"),
+                ("9.2", "2025-04-15"),
+                ("9.3", "2025-07-22"),
+                ("9.4", "2025-10-21"),
+                ("9.5", "2026-01-20"),
+            ],
             wire: WIRE,
             client_family: "mysql",
             position_unit: PositionUnit::Transactions,

@@ -5,7 +5,7 @@ use crate::{
     app::act,
     ops::nodes::{cold_start, node_steps},
     state::{
-        clusters::{routes, settings, topology::Topology},
+        clusters::{rolling_update, routes, settings, topology::Topology},
         monitoring::probe,
     },
 };
@@ -55,6 +55,7 @@ impl Operation for RestartNode {
             Effect::Stop => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
             Effect::Start => {
                 take_own_user(cx, s).await?;
+                rolling_update::note_start(&cx.world, &s.cluster, &s.node).await?;
                 start(cx, s).await?;
                 check_settings(cx, s).await
             }
@@ -66,7 +67,7 @@ impl Operation for RestartNode {
     async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
             UndoEffect::Drain => routes::lead_by_role(cx, &s.cluster).await,
-            UndoEffect::Stop => start(cx, s).await,
+            UndoEffect::Stop => start_as_before(cx, s).await,
         }
     }
 
@@ -95,6 +96,15 @@ async fn take_own_user(cx: &Cx<App>, s: &State) -> Result<()> {
         act(cx, TakeOwnUser { plan: topology.plan(node)? }).await?;
     }
     Ok(())
+}
+
+/// During an update, that is with the old version: the new one may be why the restart failed.
+async fn start_as_before(cx: &Cx<App>, s: &State) -> Result<()> {
+    if rolling_update::turn_back(&cx.world, &s.cluster, &s.node).await? {
+        act(cx, StopNode { node: s.node.clone() }).await?;
+        rolling_update::note_return(&cx.world, &s.cluster, &s.node).await?;
+    }
+    start(cx, s).await
 }
 
 async fn start(cx: &Cx<App>, s: &State) -> Result<()> {

@@ -1,25 +1,54 @@
 //! Change to a version that uses the same data: the nodes restart one by one, as with `cluster restart`.
+//!
+//! Between two builds of one series, a failure returns all nodes to the old build. A package has replaced its old version, and
+//! another series may have written what the old one cannot read.
 
 use super::{record, release_of};
 use crate::{
     App,
-    ops::{clusters::start_stop::restart, submit::child},
+    ops::{
+        clusters::{
+            resize::change,
+            start_stop::{restart, restart_node, start},
+        },
+        submit::child,
+    },
+    plan::clusters::updates::is_patch,
+    state::{clusters::topology::Topology, hosts::engines},
 };
-use mainstay_model::{ClusterId, Error, ErrorCode, Result, cluster::Release, output};
-use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, NodeId, Result,
+    build::is_pinned,
+    cluster::{Cluster, Release},
+    maintenance::RollingUpdate,
+    output,
+};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
     pub from: Release,
     pub to: Release,
+    /// Whether the nodes return to `from` after a failure.
+    #[serde(default)]
+    pub goes_back: bool,
+}
+
+impl State {
+    pub async fn new(app: &App, cluster: &Cluster, to: Release) -> Result<State> {
+        let patch_numbers = engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.patch_numbers);
+        let goes_back = is_pinned(&cluster.version) && is_patch(&cluster.version, &to.version, patch_numbers);
+        Ok(State { cluster: cluster.id.clone(), from: release_of(cluster), to, goes_back })
+    }
 }
 
 steps! {
     Record = db("record", "Record the new version", undo),
-    Restart = effect("restart", "Restart the nodes one by one", no_undo("both versions serve the same data")),
+    Restart = effect("restart", "Restart the nodes one by one", undo),
 }
 
 pub struct UpdateCluster;
@@ -37,17 +66,56 @@ impl Operation for UpdateCluster {
     }
 
     async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if release_of(&store::clusters::get(tx, &s.cluster).await?) != s.from {
+        let cluster = store::clusters::get(tx, &s.cluster).await?;
+        if release_of(&cluster) != s.from {
             return Err(Error::conflict(ErrorCode::ClusterChanged, "the cluster was changed by another request; reload and retry"));
         }
+        let update = RollingUpdate { from: s.from.clone(), primary: cluster.primary, started: BTreeSet::new() };
+        let update = s.goes_back.then(|| Box::new(update));
+        change(tx, &s.cluster, |setup| setup.rolling_update = update).await?;
         record(tx, &s.cluster, &s.to).await
+    }
+
+    async fn undo(&self, UndoEffect::Restart: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        if s.goes_back { go_back(cx, s).await } else { Ok(()) }
     }
 
     async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         record(tx, &s.cluster, &s.from).await
     }
 
+    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if matches!(end, End::Stuck(_)) { Ok(()) } else { change(tx, &s.cluster, |setup| setup.rolling_update = None).await }
+    }
+
     fn output(&self, s: &State) -> impl Serialize {
         output::MinorUpgrade { cluster: s.cluster.clone(), version: s.to.version.clone() }
     }
+}
+
+/// Restarts the nodes that run the new version, as replicas where that is possible.
+async fn go_back(cx: &Cx<App>, s: &State) -> Result<()> {
+    let mut tx = cx.world.store.begin_write().await?;
+    record(&mut tx, &s.cluster, &s.from).await?;
+    store::commit(tx).await?;
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let Some(update) = &topology.cluster.setup.rolling_update else { return Ok(()) };
+    let started = topology.nodes.iter().filter(|node| update.started.contains(&node.id) && !node.is_fenced()).map(|node| &node.id);
+    let (primaries, replicas): (Vec<&NodeId>, Vec<&NodeId>) = started.partition(|node| topology.cluster.depends_on(node));
+    restart_all(cx, s, &replicas).await?;
+    if !topology.cluster.is_multi_primary() {
+        restart::hand_back(cx, &restart::State { primary: update.primary.clone(), ..restart::State::new(&s.cluster) }).await?;
+    }
+    restart_all(cx, s, &primaries).await?;
+    // An agent restarts a node with the version that it was last given, which may be the new one also for a node that never ran it.
+    let state = start::State { cluster: s.cluster.clone(), wanted_before: None };
+    child::<start::StartCluster>(cx, "start-back", &state).await.map(drop)
+}
+
+async fn restart_all(cx: &Cx<App>, s: &State, nodes: &[&NodeId]) -> Result<()> {
+    for &node in nodes {
+        let state = restart_node::State { cluster: s.cluster.clone(), node: node.clone(), takes_own_user: false };
+        child::<restart_node::RestartNode>(cx, &format!("restart-back-{node}"), &state).await?;
+    }
+    Ok(())
 }

@@ -1,0 +1,34 @@
+//! Adds to a probe which of a server's files were replaced since it started.
+
+use crate::{node::registry::served, text::clean};
+use mainstay_drivers::engine::Node;
+use parking_lot::Mutex;
+use std::time::{Duration, Instant};
+
+const INTERVAL: Duration = Duration::from_secs(30);
+/// A server that is short of memory can keep the kernel from answering, which must not delay the probe.
+const TIMEOUT: Duration = Duration::from_millis(250);
+const MOST_FILES: usize = 3;
+
+/// The last result for one server process, and when it was asked for.
+#[derive(Default)]
+pub(super) struct ReplacedFiles(Mutex<Option<(Instant, Vec<String>)>>);
+
+impl ReplacedFiles {
+    /// A check that fails keeps the last result.
+    pub(super) async fn latest(&self, node: &Node) -> Vec<String> {
+        let known = self.0.lock().clone();
+        let before = match known {
+            Some((at, files)) if at.elapsed() < INTERVAL => return files,
+            Some((_, files)) => files,
+            None => vec![],
+        };
+        let instance = served(&node.plan.id);
+        let files = match tokio::time::timeout(TIMEOUT, node.runtime.replaced_files(&instance)).await {
+            Ok(Ok(files)) => files.iter().take(MOST_FILES).map(|file| clean(file)).collect(),
+            _ => before,
+        };
+        *self.0.lock() = Some((Instant::now(), files.clone()));
+        files
+    }
+}
