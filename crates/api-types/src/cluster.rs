@@ -4,6 +4,7 @@ use crate::Node;
 use mainstay_model::{
     AllowEntry, Time,
     cluster::{ClusterStatus, Mode},
+    maintenance::PendingUpdate,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -46,6 +47,18 @@ pub struct Cluster {
     /// Planned restart or resize. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<crate::Maintenance>,
+    /// Window in which Mainstay applies updates and restarts by itself. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance_window: Option<crate::MaintenanceWindow>,
+    /// What happened in the last maintenance window. Absent if there was none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_maintenance: Option<crate::LastMaintenance>,
+    /// Updates that are known to wait. New builds are known only after a search, so an empty list does not mean that there are none.
+    #[serde(default)]
+    pub pending_updates: Vec<PendingUpdate>,
+    /// Day after which the makers of the engine publish no fixes for this version, such as `2029-11-08`. `null` if unknown.
+    #[serde(default)]
+    pub end_of_life: Option<String>,
     /// ID of the cluster that this one is a staging copy of. Absent if it is no copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<String>,
@@ -248,6 +261,9 @@ pub struct CreateCluster {
     /// Refuse clients that do not use TLS. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub require_tls: bool,
+    /// Maintenance window of the cluster, and what happens in it. Default: no window.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance_window: Option<crate::SetMaintenanceWindow>,
     /// First backup schedule of the cluster. Default: every day at 03:00, backups kept for 7 days, in the storage
     /// `local`. The storages do not have to be reachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]

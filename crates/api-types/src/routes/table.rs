@@ -182,6 +182,10 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         cancel_maintenance(id) -> no_content: Delete "/clusters/{id}/maintenance",
             "Cancel a planned restart or resize", OPERATOR checked => cancel;
     }
+    "maintenance" in maintenance_window {
+        set_maintenance_window(id) with SetMaintenanceWindow -> reply<Cluster>: Patch "/clusters/{id}/maintenance-window",
+            "Set the maintenance window of a cluster", ADMIN checked guarded => set;
+    }
     "shards" in shards {
         set_shards(id) with SetShards -> operation(Resharded): Put "/clusters/{id}/shards",
             "Change the number of a cluster's shards", ADMIN dry guarded => set;

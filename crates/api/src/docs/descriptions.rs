@@ -29,6 +29,7 @@ const ROWS: &[(&str, &str)] = &[
     ),
     ("setShards", "Backs up the cluster, then moves slots while clients continue. A cluster without shards is converted."),
     ("planMaintenance", "Replaces the restart or resize that was planned before. It runs once, in the next window."),
+    ("setMaintenanceWindow", "If the window is open when it is changed, its work starts at once. `GET /clusters/{id}` shows the values."),
     ("listAlerts", "Newest first. Shows open alerts unless `state` is given."),
     ("showThresholds", "Shows the limits at which alerts are raised, for the project or for one cluster."),
     ("patchThresholds", "Changes the alert thresholds for the project, or for one cluster if `cluster` is given."),

@@ -39,7 +39,7 @@ use mainstay_control::{
         clusters::{
             self, Deletion,
             create::{self, NewCluster},
-            impact, settings, test_copies,
+            impact, maintenance_window, settings, test_copies,
         },
         hosts::destruction,
         monitoring::activity,
@@ -84,6 +84,7 @@ pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q:
         settings: b.settings,
         allow_list: entries(b.allow_list)?,
         require_tls: b.require_tls,
+        maintenance_window: super::maintenance_window::change(b.maintenance_window.unwrap_or_default()),
         schedule: schedules::wish(b.schedule.unwrap_or_default())?,
         pitr: log::wish(b.point_in_time.unwrap_or_default()),
     };
@@ -105,6 +106,8 @@ pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q:
         };
         let would = would.warning(p.warnings.clone()).warning(assumed);
         let would = backups.into_iter().chain(new.require_tls.then(|| "clients must use TLS".into())).fold(would, Would::also);
+        let window = maintenance_window::for_new(&s.app, &p.engine, &new.maintenance_window).await?;
+        let would = window.iter().map(maintenance_window::in_words).fold(would, Would::also);
         let sentence = |r: mainstay_model::engine::RecommendedSetting| format!("{}={}: {}", r.name, r.value, r.reason);
         return fitting.into_iter().fold(would, |would, r| would.also(sentence(r))).planned(&s).await;
     }

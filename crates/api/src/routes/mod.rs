@@ -24,6 +24,7 @@ pub mod groups;
 mod host_setup;
 pub mod hosts;
 pub mod log;
+mod maintenance_window;
 pub mod me;
 pub mod members;
 pub mod metrics;

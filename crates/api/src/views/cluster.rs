@@ -23,15 +23,10 @@ const UNKNOWN: &str = "unknown";
 pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
     let has_replica = v.nodes.len() > 1;
     let endpoint = |a: &SocketAddress| dto::Endpoint { host: a.host.clone(), port: a.port, url: v.url_form.with(a) };
-    let pooling = v.cluster.setup.pooling.as_ref().filter(|_| v.cluster.deleted_at.is_none());
-    let pooling = pooling.map(|p| dto::Pooling {
-        mode: p.mode,
-        size: p.size,
-        endpoint: endpoint(&v.shared_address.of(&p.route.listen)),
-        problem: v.pooler_problem.clone(),
-    });
+    let pooling = pooling(&v, endpoint);
     let shards = v.cluster.setup.shards.iter().filter(|_| v.cluster.deleted_at.is_none()).map(|one| shard(&v, one)).collect();
     let warnings = warnings(&v, hosts);
+    let (maintenance_window, last_maintenance) = (maintenance_window(&v), last_maintenance(&v));
     let point_in_time = (v.log.keeping.is_some() || !v.log.spans.is_empty()).then(|| point_in_time(v.log));
     dto::Cluster {
         id: v.cluster.id.to_string(),
@@ -51,6 +46,10 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
             begins_at: v.maintenance_at,
             problem: m.problem,
         }),
+        maintenance_window,
+        last_maintenance,
+        pending_updates: v.pending_updates,
+        end_of_life: v.end_of_life,
         copy_of: v.cluster.setup.copy.map(|copy| copy.source.to_string()),
         status: v.status,
         status_reason: v.status_reason,
@@ -76,6 +75,29 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         warnings,
         alerts: v.alerts.into_iter().map(alert).collect(),
     }
+}
+
+fn pooling(v: &ClusterView, endpoint: impl Fn(&SocketAddress) -> dto::Endpoint) -> Option<dto::Pooling> {
+    let p = v.cluster.setup.pooling.as_ref().filter(|_| v.cluster.deleted_at.is_none())?;
+    let endpoint = endpoint(&v.shared_address.of(&p.route.listen));
+    Some(dto::Pooling { mode: p.mode, size: p.size, endpoint, problem: v.pooler_problem.clone() })
+}
+
+fn maintenance_window(v: &ClusterView) -> Option<dto::MaintenanceWindow> {
+    let wanted = v.cluster.setup.maintenance_window.as_ref().filter(|_| v.cluster.deleted_at.is_none())?;
+    Some(dto::MaintenanceWindow {
+        window: wanted.window.to_string(),
+        time_zone: wanted.window.begins.time_zone.clone(),
+        auto_upgrade: wanted.auto_upgrade,
+        weekly_restart: wanted.weekly_restart,
+        next_begins_at: v.next_window.map(|span| span.begins),
+        next_ends_at: v.next_window.map(|span| span.ends),
+    })
+}
+
+fn last_maintenance(v: &ClusterView) -> Option<dto::LastMaintenance> {
+    let last = v.cluster.setup.maintenance_log.as_ref()?.last.as_ref()?;
+    Some(dto::LastMaintenance { at: last.at, result: last.result, sentence: last.sentence.clone() })
 }
 
 fn recoverability(r: mainstay_control::plan::backups::recoverability::Recoverability) -> dto::Recoverability {

@@ -3,6 +3,7 @@
 pub mod certificates;
 pub mod keep_running;
 pub mod maintenance;
+pub mod maintenance_window;
 pub mod old_passwords;
 pub mod plan_limits;
 pub mod pooling;

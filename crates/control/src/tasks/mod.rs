@@ -95,6 +95,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("replication_rights", Duration::from_secs(60), |app| async move { clusters::replication_rights::all(&app).await });
     tasks.with_state("old_passwords", Duration::from_secs(3), |app, attempts| Box::pin(clusters::old_passwords::all(app, attempts)));
     tasks.every("maintenance", Duration::from_secs(15), |app| async move { clusters::maintenance::all(&app).await });
+    tasks.with_state("maintenance_window", Duration::from_secs(5), |app, memory| Box::pin(clusters::maintenance_window::all(app, memory)));
     tasks.every("lock_newest", Duration::from_secs(15), |app| async move { backups::object_lock::newest(&app).await });
     tasks.every("unused_machines", Duration::from_secs(60), |app| async move { hosts::providers::unused_machines(&app).await });
     tasks.every("task_alerts", Duration::from_secs(60), |app| async move { supervisor::settle_alerts(&app).await });

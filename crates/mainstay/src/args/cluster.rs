@@ -46,6 +46,7 @@ pub enum Verb {
     Start(Named),
     Restart(super::resize::Restart),
     Resize(super::resize::Resize),
+    Maintenance(super::maintenance::Maintenance),
     Shards(super::shards::Shards),
     Activity(super::inspect::Activity),
     Browse(super::inspect::Browse),
@@ -282,6 +283,8 @@ pub struct Create {
     /// Refuse clients that do not use TLS
     #[arg(long)]
     pub require_tls: bool,
+    #[command(flatten)]
+    pub maintenance: Box<super::maintenance::FirstWindow>,
     #[command(flatten)]
     pub schedule: FirstSchedule,
     /// Enable point-in-time recovery; WAL is archived to the same storages as the backups

@@ -14,6 +14,7 @@ pub mod extensions;
 pub mod group;
 pub mod host;
 pub mod inspect;
+pub mod maintenance;
 pub mod migration;
 pub mod node;
 pub mod notifier;

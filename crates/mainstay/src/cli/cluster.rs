@@ -36,6 +36,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Start(a) => show_after(s, routes::start_cluster(&a.name)).await,
         Verb::Restart(a) => super::resize::run(s, &a.cluster, None, a.when).await,
         Verb::Resize(a) => super::resize::resize(s, a).await,
+        Verb::Maintenance(a) => super::maintenance::run(s, a).await,
         Verb::Shards(a) => shards::run(s, a).await,
         Verb::Activity(a) => super::activity::run(s, a).await,
         Verb::Browse(a) => super::browse::run(s, a).await,
@@ -131,6 +132,7 @@ async fn create(s: &Session, mut a: Create) -> Outcome {
         settings: a.settings.into_iter().collect(),
         allow_list: input::list(&a.allow).into_iter().map(|cidr| AllowListEntry { cidr, note: String::new() }).collect(),
         require_tls: a.require_tls,
+        maintenance_window: a.maintenance.given(),
         schedule: first_schedule(a.schedule),
         point_in_time: a.pitr.then(|| SetPointInTime { on: true, ..SetPointInTime::default() }),
     };
@@ -293,6 +295,7 @@ impl Show for Cluster {
         let receiver = self.nodes.iter().find(|n| n.receives_clients && self.mode == Mode::MultiPrimary);
         fields.extend(receiver.map(|n| ("clients are sent to", n.name.clone())));
         fields.extend(super::node_limits::fields(&self.nodes));
+        fields.extend(super::maintenance::fields(self));
         fields.extend(self.point_in_time.as_ref().map(|p| ("point-in-time recovery", log::line(p))));
         fields.extend(self.recoverability.last_drill_seconds.map(|d| ("last restore test", seconds(d))));
         fields.extend(self.deleted_at.map(|t| ("deleted", local(t))));

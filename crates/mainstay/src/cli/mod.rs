@@ -34,6 +34,7 @@ mod kit;
 pub mod local_trouble;
 mod log;
 mod login;
+mod maintenance;
 pub mod man;
 mod member;
 mod metrics;

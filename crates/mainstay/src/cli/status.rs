@@ -46,6 +46,8 @@ impl Show for Overview {
     fn people(&self) -> String {
         let operations = if self.operations.is_empty() { "no operations in progress".into() } else { part(&self.operations) };
         let mut parts = vec![part(&self.clusters), part(&self.alerts), operations];
+        let maintenance: Vec<String> = self.clusters.iter().flat_map(super::maintenance::status_lines).collect();
+        parts.extend((!maintenance.is_empty()).then(|| maintenance.join("\n")));
         parts.extend(self.public_certificate.as_ref().map(|certificate| cell(&certificate.sentence)));
         parts.extend(self.old_gateways.iter().map(|sentence| clean(sentence)));
         parts.join("\n\n")

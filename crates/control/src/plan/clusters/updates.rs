@@ -1,9 +1,10 @@
 //! Which updates wait for a cluster, and which of them its maintenance window applies.
 
+use crate::plan::hosts::build_updates;
 use mainstay_drivers::upgrade::same_series;
 use mainstay_model::{
     Time,
-    build::{EngineBuild, Wanted, ids, is_pinned, numbers, plain},
+    build::{Wanted, is_pinned, plain},
     cluster::Cluster,
     engine::EngineEntry,
     maintenance::{BadBuild, PendingUpdate, PendingUpdateKind},
@@ -38,19 +39,12 @@ pub fn pending(cluster: &Cluster, nodes: &[(&Node, &Observed)], engine: &EngineE
     let is_on_first_host = nodes.iter().all(|(node, _)| node.host.is_none());
     let has_packages = engine.versions.iter().any(|installed| !is_pinned(installed));
     Pending {
-        new_build: newest_build(&engine.builds, version, series),
+        new_build: build_updates::newest(&engine.builds, &cluster.engine, version).filter(|to| same_series(version, to, series)),
         replaced_file: nodes.iter().find_map(|(node, seen)| Some((node.name.clone(), seen.health.replaced_files.first()?.clone()))),
         is_package_gone: is_on_first_host && has_packages && !is_pinned(version) && !engine.versions.contains(version),
         settings_wait: nodes.iter().any(|(_, seen)| !seen.waiting.is_empty()),
         end_of_life: end_of_life(&facts.end_of_life, version),
     }
-}
-
-/// With the same first `series` numbers and the same extensions. Of equal versions, the last was built last.
-fn newest_build(builds: &[EngineBuild], version: &str, series: usize) -> Option<String> {
-    let own = builds.iter().find(|build| ids(version).contains(&build.id.as_str()))?;
-    let successors = builds.iter().filter(|build| build.extensions == own.extensions && same_series(version, &build.version, series));
-    successors.max_by_key(|build| numbers(&build.version)).filter(|newest| newest.id != own.id).map(EngineBuild::pinned)
 }
 
 fn end_of_life(days: &BTreeMap<String, String>, version: &str) -> Option<Time> {
@@ -182,26 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_build_keeps_the_series_and_the_extensions() {
-        let build = |short: &str| EngineBuild {
-            id: ids(&full(short))[0].into(),
-            version: plain(&full(short)).into(),
-            extensions: Vec::from_iter(short.ends_with('e').then(|| "maps".into())),
-            ..EngineBuild::default()
-        };
-        for (known, current, newest) in [
-            (&["9.1.0a", "9.1.10b", "9.1.2c"][..], "9.1.0a", Some("9.1.10b")),
-            (&["9.1.0a", "9.2.0b", "10.1.0c"], "9.1.0a", None),
-            (&["9.1.0a", "9.1.0b"], "9.1.0a", Some("9.1.0b")),
-            (&["9.1.0a", "9.1.0b"], "9.1.0b", None),
-            (&["9.1.2a", "9.1.0b"], "9.1.2a", None),
-            (&["9.1.0e", "9.1.2b"], "9.1.0e", None),
-            (&["9.1.2b"], "9.1.0a", None),
-        ] {
-            let builds: Vec<EngineBuild> = known.iter().map(|short| build(short)).collect();
-            assert_eq!(newest_build(&builds, &full(current), 2), newest.map(full), "{current} among {known:?}");
-            assert_eq!(newest_build(&builds, "9.1.0", 2), None, "a package stays a package");
-        }
+    fn a_patch_keeps_the_series() {
         assert!(is_patch("7.0.15", "7.0.16", Some(2)) && is_patch("7.0.15", "7.0.15", None));
         assert!(!is_patch("7.0.15", "8.0.2", Some(2)) && !is_patch("7.0.15", "7.0.16", None));
     }

@@ -29,9 +29,6 @@ pub async fn set(app: &App, cluster: &Cluster, change: &WindowChange) -> Result<
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
     clusters::alive(&row)?;
     let wanted = changed(app, row.setup.maintenance_window.as_deref(), change)?;
-    if wanted.as_ref() == row.setup.maintenance_window.as_deref() && wanted.is_some() {
-        return Ok(row);
-    }
     if let Some(log) = &mut row.setup.maintenance_log {
         log.last.iter_mut().for_each(|last| last.alert_for = None);
         log.bad_build = log.bad_build.take().filter(|_| wanted.as_ref().is_some_and(|wanted| wanted.auto_upgrade));

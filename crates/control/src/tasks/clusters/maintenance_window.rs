@@ -1,0 +1,203 @@
+//! Applies updates and restarts in each cluster's maintenance window, with one operation at a time in the whole installation.
+//!
+//! The cluster's row names the operation that is under way, and is written in the transaction that submits it. So a restart of Mainstay
+//! neither repeats nor forgets work.
+
+mod outcome;
+mod search;
+mod stages;
+
+use crate::{
+    App,
+    app::census::Census,
+    plan::clusters::{
+        status, updates,
+        windows::{self, Span},
+    },
+    state::{
+        self,
+        clusters::topology::{Topology, census},
+        hosts::gateways,
+    },
+};
+use mainstay_model::{
+    ClusterId, OptionalExtension, Result, Time,
+    cluster::{Cluster, Wanted},
+    maintenance::{MaintenanceRun, MaintenanceStage},
+    node::NodeStatus,
+};
+use mainstay_operations::Status;
+use mainstay_rpc::verbs::Description;
+use outcome::Outcome;
+use std::{
+    collections::HashMap,
+    ops::Range,
+    sync::{Arc, Weak},
+};
+
+/// The pause after work could not start.
+const RETRY_SECONDS: i64 = 15;
+const NO_TURN: &str = "Mainstay was not running, or the work on other clusters took the whole window";
+
+#[derive(Default)]
+pub struct Memory {
+    /// No window is open in this time, unless a cluster changes.
+    idle: Option<(Weak<Census>, Range<Time>)>,
+    searches: search::Searches,
+    /// Why the work on a cluster has not gone on, and when it is tried again.
+    obstacles: HashMap<ClusterId, (String, Time)>,
+}
+
+pub async fn all(app: &App, memory: &mut Memory) -> Result<()> {
+    let (census, now) = (census(app).await?, app.now());
+    if memory.idle.as_ref().is_some_and(|(seen, time)| seen.ptr_eq(&Arc::downgrade(&census)) && time.contains(&now)) {
+        return Ok(());
+    }
+    outcome::settle_alerts(app, &census).await?;
+    let (due, next_window) = due(&census, now);
+    if due.is_empty() {
+        *memory = Memory { idle: Some((Arc::downgrade(&census), now..next_window)), ..Memory::default() };
+        return Ok(());
+    }
+    // Packages may have been upgraded since the first host was last asked.
+    if memory.idle.take().is_some() {
+        app.forget_description();
+    }
+    memory.searches.follow(app).await?;
+    let mut round = Round { app, description: app.description().await?, memory, is_busy: false };
+    let mut waiting = vec![];
+    for (topology, span) in due {
+        if round.follow(&topology.cluster).await? {
+            waiting.push((topology, span));
+        }
+    }
+    for (topology, span) in waiting {
+        if let Err(e) = round.visit(topology, span).await {
+            tracing::warn!(inside = e.inside, "the maintenance of cluster {} is tried again: {e}", topology.cluster.name);
+            round.postpone(&topology.cluster, e.message);
+        }
+    }
+    Ok(())
+}
+
+fn run_of(cluster: &Cluster) -> Option<&MaintenanceRun> {
+    cluster.setup.maintenance_log.as_ref()?.run.as_ref()
+}
+
+/// The clusters with work under way or with a window that has begun, and when the next other window begins. Work under way comes
+/// first, then the clusters that have waited longest.
+fn due(census: &Census, now: Time) -> (Vec<(&Topology, Option<Span>)>, Time) {
+    let (mut due, mut next_window) = (vec![], Time(i64::MAX));
+    for topology in census.staying() {
+        let cluster = &topology.cluster;
+        let span = windows::unhandled(cluster).unwrap_or_else(|e| {
+            tracing::warn!("the maintenance window of cluster {} cannot be found: {e}", cluster.name);
+            None
+        });
+        let begun = span.filter(|span| span.begins <= now);
+        if begun.is_some() || run_of(cluster).is_some() {
+            due.push((&**topology, begun));
+        } else if let Some(span) = span {
+            next_window = next_window.min(span.begins);
+        }
+    }
+    due.sort_by_key(|(topology, _)| {
+        let cluster = &topology.cluster;
+        (run_of(cluster).is_none(), cluster.setup.maintenance_log.as_ref().and_then(|log| log.restarted_in))
+    });
+    (due, next_window)
+}
+
+struct Round<'a> {
+    app: &'a App,
+    description: Description,
+    memory: &'a mut Memory,
+    /// Whether an operation of any cluster's window is under way.
+    is_busy: bool,
+}
+
+impl Round<'_> {
+    /// Looks at the cluster's operation, if it has one. Returns whether the cluster waits for its next.
+    async fn follow(&mut self, cluster: &Cluster) -> Result<bool> {
+        let Some(run) = run_of(cluster) else { return Ok(true) };
+        let outcome = match self.app.runner.get(&run.operation).await.optional()? {
+            None => Outcome::lost(run),
+            Some(operation) => match operation.status {
+                Status::Queued | Status::Running | Status::Unwinding => {
+                    self.is_busy = true;
+                    return Ok(false);
+                }
+                Status::Succeeded if run.stage != MaintenanceStage::Restart => return Ok(true),
+                Status::Succeeded => Outcome::done(run, self.memory.searches.problem(cluster, &run.from)),
+                Status::Failed | Status::Stuck | Status::Cancelled => Outcome::failed(cluster, run, &operation),
+            },
+        };
+        self.finish(cluster, outcome, run.ends).await.map(|()| false)
+    }
+
+    /// Starts the next operation of the cluster, or records what came of its window.
+    async fn visit(&mut self, topology: &Topology, span: Option<Span>) -> Result<()> {
+        let (app, cluster) = (self.app, &topology.cluster);
+        let Some(span) = span else { return self.finish(cluster, Outcome::withdrawn(), app.now()).await };
+        let pending = state::clusters::updates::pending(app, &self.description, cluster, &topology.nodes);
+        let work = updates::work(cluster, &pending, span.begins);
+        let obstacle = self.memory.obstacles.get(&cluster.id).cloned();
+        if span.is_too_late(app.now()) {
+            let why = obstacle.map_or(NO_TURN.into(), |(why, _)| why);
+            return self.finish(cluster, Outcome::skipped(cluster, work.as_ref(), &why), span.ends).await;
+        }
+        if obstacle.is_some_and(|(_, retry_at)| app.now() < retry_at) {
+            return Ok(());
+        }
+        if let Some(why) = unready(app, topology) {
+            self.postpone(cluster, why);
+            return Ok(());
+        }
+        if run_of(cluster).is_none() && !self.memory.searches.ensure(app, cluster, span).await? {
+            self.memory.obstacles.insert(cluster.id.clone(), ("the search for new builds took the rest of the window".into(), app.now()));
+            return Ok(());
+        }
+        let Some(work) = work else {
+            gateways::end_old_connections(app, &cluster.id).await?;
+            let outcome = Outcome::idle(cluster, &pending, self.memory.searches.problem(cluster, &cluster.version));
+            return self.finish(cluster, outcome, span.ends).await;
+        };
+        if self.is_busy {
+            self.memory.obstacles.remove(&cluster.id);
+            return Ok(());
+        }
+        let stage = stages::start_next(app, topology, span, &work).await?;
+        self.is_busy = true;
+        let why = if stage == MaintenanceStage::Install { "the download of the build" } else { "the backup" };
+        self.memory.obstacles.insert(cluster.id.clone(), (format!("{why} took the rest of the window"), app.now()));
+        Ok(())
+    }
+
+    fn postpone(&mut self, cluster: &Cluster, why: String) {
+        self.memory.obstacles.insert(cluster.id.clone(), (why, self.app.now().plus_seconds(RETRY_SECONDS)));
+    }
+
+    async fn finish(&mut self, cluster: &Cluster, outcome: Outcome, done_until: Time) -> Result<()> {
+        outcome::record(self.app, cluster, outcome, done_until).await?;
+        self.memory.obstacles.remove(&cluster.id);
+        Ok(())
+    }
+}
+
+/// By the latest probes. What waits for a node that does not run is not known.
+fn unready(app: &App, topology: &Topology) -> Option<String> {
+    let cluster = &topology.cluster;
+    if cluster.wanted == Wanted::Stopped {
+        return Some("the cluster is stopped".into());
+    }
+    if cluster.phase.is_some() {
+        return Some(format!("the cluster is not ready: {}", cluster.phase_reason.as_deref().unwrap_or("an operation works on it")));
+    }
+    // The engine may have changed the roles in a shard.
+    let as_seen = state::nodes::shards::as_seen(app, cluster.clone());
+    topology.nodes.iter().find_map(|node| {
+        let (found, why) = status::node_status(node, as_seen.role_of(&node.id), cluster.wanted, &app.observed(&node.id), app.now());
+        let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
+        (found != NodeStatus::Running).then(|| format!("node {} is not healthy{why}", node.name))
+    })
+}
