@@ -38,6 +38,8 @@ const kinds: Record<string, string> = {
   slot_behind: 'Replication slot behind',
   slot_lost: 'Replication slot lost',
   maintenance_refused: 'Planned maintenance could not start',
+  maintenance_skipped: 'Maintenance skipped',
+  maintenance_failed: 'Maintenance failed',
   primaries_on_one_host: 'Most primaries on one host',
   keys_in_doubt: 'Keys in doubt after a move of slots',
   machine_unused: 'Rented machine unused',

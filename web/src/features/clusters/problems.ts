@@ -46,6 +46,8 @@ const BY_KIND: Partial<Record<string, Remedy[]>> = {
   slot_behind: [{ label: 'View replication slots', page: 'users' }],
   slot_lost: [{ label: 'View replication slots', page: 'users' }],
   maintenance_refused: [NODES],
+  maintenance_skipped: [SETTINGS],
+  maintenance_failed: [NODES, SETTINGS],
   primaries_on_one_host: [NODES, HOSTS],
   operation_stuck: [STUCK],
   disk_filling: [METRICS, BACKUPS],

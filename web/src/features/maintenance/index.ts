@@ -1,4 +1,7 @@
 export { NO_SIZE, sizeOf } from './model';
+export { timeZone, useSetWindow } from './queries';
 export { MaintenanceDialog } from './ui/MaintenanceDialog';
 export { PlannedMaintenance } from './ui/PlannedMaintenance';
 export { SizeFields } from './ui/SizeFields';
+export { WindowFields } from './ui/WindowFields';
+export { savedWindow, suggestedWindow, windowBody, type WindowChoice } from './window';

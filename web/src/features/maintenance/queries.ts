@@ -1,7 +1,7 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, ask, askTagged } from '~/api/client';
 import { keys } from '~/api/keys';
-import type { NodeSize, Operation, Plan } from '~/api/schema';
+import type { NodeSize, Operation, Plan, SetMaintenanceWindow } from '~/api/schema';
 import { clusterQuery, type Planned } from '~/features/clusters';
 import { began } from '~/features/operations';
 
@@ -47,5 +47,13 @@ export function useCancelMaintenance(project: string, id: string) {
   return useMutation({
     mutationFn: () => ask(api.DELETE('/api/v1/clusters/{id}/maintenance', { params: { path: { id }, query: { project } } })),
     onSettled: () => client.invalidateQueries({ queryKey: clusterQuery(project, id).queryKey }),
+  });
+}
+
+export function useSetWindow(project: string, id: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: (body: SetMaintenanceWindow) => ask(api.PATCH('/api/v1/clusters/{id}/maintenance-window', { params: { path: { id }, query: { project } }, body })),
+    onSuccess: (cluster) => client.setQueryData(clusterQuery(project, id).queryKey, cluster),
   });
 }

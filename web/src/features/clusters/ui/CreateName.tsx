@@ -4,6 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
+import { suggestedWindow, timeZone, windowBody, WindowFields, type WindowChoice } from '~/features/maintenance';
 import { useFreshPrices } from '~/features/providers';
 import { MAX_SHARD_REPLICAS, MAX_SHARDS } from '~/shared/lib/shards';
 import { CountSelect } from '~/shared/ui/CountSelect';
@@ -29,6 +30,9 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
   const [failover, setFailover] = useState(true);
   const [tlsChoice, setTlsChoice] = useState<boolean>();
   const requireTls = tlsChoice ?? isReachable;
+  const canUpgrade = choice.engine.capabilities.includes('auto_upgrade');
+  const [windowChoice, setWindowChoice] = useState<WindowChoice>();
+  const maintenance = windowChoice ?? suggestedWindow(canUpgrade, timeZone());
   const act = useCreateCluster(project);
   const navigate = useNavigate();
   const name = search.name ?? '';
@@ -46,7 +50,7 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
       return;
     }
     act.mutate(
-      { key, body: { ...bodyOf(choice, name, failover, kept), require_tls: requireTls } },
+      { key, body: { ...bodyOf(choice, name, failover, kept), require_tls: requireTls, maintenance_window: windowBody(maintenance) } },
       { onSuccess: () => void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: name } }) },
     );
   };
@@ -100,6 +104,7 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
           />
         )}
         <CreateBackups project={project} kept={kept} choice={choice} change={change} />
+        <WindowFields value={maintenance} onChange={setWindowChoice} canUpgrade={canUpgrade} isSingle={choice.mode === 'single'} />
         <Switch label="Require TLS" description="Clients that connect without TLS are refused. You can change this later under Access." checked={requireTls} onChange={(e) => setTlsChoice(e.currentTarget.checked)} />
         {isReachable ? (
           <Sentence tone="idle">Other machines can connect. You can restrict the addresses later under Access.</Sentence>

@@ -45,6 +45,14 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
       <div className={classes.line}>
         <HostFailoverLine cluster={c} />
       </div>
+      {/* The warnings name each setting that waits for a restart. */}
+      {(c.pending_updates ?? [])
+        .filter((update) => update.kind !== 'restart')
+        .map((update) => (
+          <div key={update.kind} className={classes.line}>
+            <Sentence tone="warn"><Message text={update.sentence} /></Sentence>
+          </div>
+        ))}
       {(c.warnings ?? [])
         .filter((w) => !w.includes('any IP address can connect'))
         .map((w) => (

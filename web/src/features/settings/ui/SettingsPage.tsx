@@ -20,6 +20,7 @@ import { useLeaveGuard } from '~/shared/ui/useLeaveGuard';
 import { changed, fault, grouped, groupOf, matches } from '../model';
 import { settingsQuery } from '../queries';
 import { ExtensionsCard } from './ExtensionsCard';
+import { MaintenanceCard } from './MaintenanceCard';
 import { ParameterRow } from './ParameterRow';
 import { PoolingCard } from './PoolingCard';
 import { ReplicationCard } from './ReplicationCard';
@@ -45,6 +46,7 @@ export function SettingsPage() {
       {it ? <ExtensionsCard key={`extensions ${it.id}`} project={project} cluster={it} /> : null}
       {it ? <ReplicationCard key={it.id} project={project} cluster={it} /> : null}
       {it ? <PoolingCard key={`pooling ${it.id}`} project={project} cluster={it} /> : null}
+      {it ? <MaintenanceCard key={`maintenance ${it.id}`} project={project} cluster={it} /> : null}
       {it ? <SafeguardsCard project={project} cluster={it} /> : null}
     </Stack>
   );

@@ -1,0 +1,19 @@
+import type { MaintenanceWindow, SetMaintenanceWindow } from '~/api/schema';
+
+/** What the fields of a maintenance window hold. */
+export interface WindowChoice {
+  on: boolean;
+  window: string;
+  zone: string;
+  autoUpgrade: boolean;
+  weeklyRestart: boolean;
+}
+
+/** For a cluster that has no window yet. */
+export const suggestedWindow = (canUpgrade: boolean, zone: string): WindowChoice => ({ on: canUpgrade, window: 'sun 03:00-05:00', zone, autoUpgrade: canUpgrade, weeklyRestart: false });
+
+export const savedWindow = (saved: MaintenanceWindow): WindowChoice => ({ on: true, window: saved.window, zone: saved.time_zone, autoUpgrade: saved.auto_upgrade, weeklyRestart: saved.weekly_restart });
+
+export function windowBody({ on, window, zone, autoUpgrade, weeklyRestart }: WindowChoice): SetMaintenanceWindow {
+  return on ? { window, time_zone: zone.trim(), auto_upgrade: autoUpgrade, weekly_restart: weeklyRestart } : { window: 'off' };
+}
