@@ -140,7 +140,7 @@ fn the_table_says_what_was_agreed() {
         (
             Need::Role(Role::Admin),
             "createDbUser showDbUserCredentials rotateDbUser disableDbUser enableDbUser deleteDbUser createDatabase deleteDatabase \
-             deleteSlot freeDiskSpace browseData browseRows resizeCluster setShards",
+             deleteSlot freeDiskSpace browseData browseRows resizeCluster setMaintenanceWindow setShards",
         ),
         (Need::Open, "showSsoOffer startSsoSignIn signInWithSso"),
         (Need::Known, "showSsoLink startSsoLink"),

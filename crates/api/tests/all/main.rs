@@ -8,6 +8,7 @@ mod dry_runs;
 mod events;
 mod isolation;
 mod journey;
+mod maintenance_window;
 mod node_logs;
 mod notices;
 mod once;

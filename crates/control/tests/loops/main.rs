@@ -43,6 +43,7 @@ mod tuned;
 mod turns;
 mod undelete_storage;
 mod upgrades;
+mod windows;
 mod year;
 use mainstay_control::ops::{self, clusters::set_db_user::Change};
 use mainstay_model::migration::MigrationMethod;
@@ -190,6 +191,7 @@ loops! {
     upgrade_pair: upgrades::Upgrade(LEDGERS);
     upgrade_single: upgrades::Upgrade(MEMO);
     upgrade_minor: upgrades::Update(MEMO);
+    upgrade_patch_pair: upgrades::Patch(MEMOS);
     upgrade_rehearse: upgrades::Rehearse(LEDGER);
     upgrade_undo: upgrades::Undo(MEMOS);
 }

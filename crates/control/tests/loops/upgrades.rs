@@ -4,7 +4,15 @@ use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::clusters::upgrade::{major::UpgradeCluster, minor::UpdateCluster, rehearse::RehearseUpgrade, undo::UndoUpgrade},
+    ops::{
+        clusters::upgrade::{
+            major::UpgradeCluster,
+            minor::{self, UpdateCluster},
+            rehearse::RehearseUpgrade,
+            undo::UndoUpgrade,
+        },
+        submit,
+    },
     plan::clusters::version_notes,
     requests::clusters::upgrades,
 };
@@ -16,7 +24,7 @@ use mainstay_testkit::{
     world::{Ack, Desk, cluster, ended, somebody},
 };
 
-const OLD: &str = "3.1.4";
+pub const OLD: &str = "3.1.4";
 const NEW: &str = "4.0.1";
 
 async fn upgrade(app: &App, to: Option<&str>) -> Result<OperationId> {
@@ -28,6 +36,14 @@ async fn upgrade(app: &App, to: Option<&str>) -> Result<OperationId> {
 async fn has_version(app: &App, wanted: &str) -> Result<()> {
     let found = cluster(app, "shop").await?.version;
     if found == wanted { Ok(()) } else { wrong(format!("it has version {found}, not {wanted}")) }
+}
+
+pub async fn set_version(app: &App, version: &str) -> Result<()> {
+    let mut shop = cluster(app, "shop").await?;
+    shop.version = version.into();
+    let mut tx = app.store.begin_write().await?;
+    store::clusters::update(&mut tx, &shop).await?;
+    store::commit(tx).await
 }
 
 /// The data that the last upgrade or undo replaced.
@@ -128,7 +144,7 @@ impl Story for Rehearse {
 #[derive(Clone)]
 pub struct Update(pub Shop);
 
-const GONE: &str = "3.1.2";
+pub const GONE: &str = "3.1.2";
 
 #[async_trait(?Send)]
 impl Story for Update {
@@ -136,11 +152,8 @@ impl Story for Update {
         UpdateCluster::KIND
     }
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
-        let (mut shop, _) = self.0.open(world, desk).await?;
-        shop.version = GONE.into();
-        let mut tx = desk.app.store.begin_write().await?;
-        store::clusters::update(&mut tx, &shop).await?;
-        store::commit(tx).await
+        self.0.open(world, desk).await?;
+        set_version(&desk.app, GONE).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let notes = version_notes::notes(&cluster(app, "shop").await?, &[OLD.into(), NEW.into()], app.now());
@@ -149,6 +162,34 @@ impl Story for Update {
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         has_version(app, if succeeded { OLD } else { GONE }).await
+    }
+}
+
+/// As between two builds: a failure returns the nodes to the old version.
+#[derive(Clone)]
+pub struct Patch(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for Patch {
+    fn kind(&self) -> &'static str {
+        UpdateCluster::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        Update(self.0).prepare(world, desk).await
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let shop = cluster(app, "shop").await?;
+        let to = upgrades::plan(app, &shop, None).await?.to;
+        let state = minor::State { goes_back: true, ..minor::State::new(app, &shop, to).await? };
+        let subject = Some(submit::subject(&shop));
+        app.runner.submit(submit::submission::<UpdateCluster>(&state, subject, UpdateCluster::LOCK, &somebody().name)?).await
+    }
+    fn leaves(&self) -> Option<BackupKind> {
+        Some(BackupKind::Promotion)
+    }
+    async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
+        has_version(app, if succeeded { OLD } else { GONE }).await?;
+        cluster(app, "shop").await?.setup.rolling_update.map_or(Ok(()), |update| wrong(format!("{update:?} is left")))
     }
 }
 

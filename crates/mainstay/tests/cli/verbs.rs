@@ -65,6 +65,7 @@ const VERBS: &[&str] = &[
     "cluster browse abc",
     "cluster slots abc",
     "cluster resize abc --plan small --yes",
+    "cluster maintenance shop --auto-upgrade on",
     "cluster shards abc --set 3 --yes",
     "database create abc x",
     "database list abc",

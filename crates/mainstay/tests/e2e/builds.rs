@@ -2,6 +2,7 @@
 
 pub mod channel;
 mod updates;
+mod maintenance;
 
 use crate::{
     clients::{self, Client},

@@ -68,6 +68,7 @@ pub static COMMANDS: &[Command] = &[
     command("pooling", Needs::Postgres, 1, options::pooling),
     command("protect", Needs::Nothing, 1, options::protect),
     command("failover", Needs::Nothing, 1, options::failover),
+    command("maintenance window", Needs::Nothing, 1, options::maintenance_window),
     command("mistakes", Needs::Nothing, 1, options::mistakes),
 ];
 

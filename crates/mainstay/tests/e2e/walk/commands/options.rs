@@ -49,6 +49,19 @@ pub fn failover(walk: &mut Walk) -> Option<()> {
     Some(())
 }
 
+/// The window is half a day away, so that it does not restart the nodes in the middle of another command.
+pub fn maintenance_window(walk: &mut Walk) -> Option<()> {
+    let hour = (jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).hour() + 12) % 24;
+    let times = format!("{hour:02}:00-{hour:02}:45");
+    walk.run(&format!("cluster maintenance shop --window {times} --time-zone UTC --auto-upgrade on --weekly-restart on"))?;
+    assert_eq!(walk.m.cli(&["cluster", "show", "shop"])["maintenance_window"]["window"], format!("daily {times}"));
+    if walk.rng.random() {
+        walk.insist("cluster maintenance shop --window off");
+        assert!(walk.m.cli(&["cluster", "show", "shop"])["maintenance_window"].is_null());
+    }
+    Some(())
+}
+
 pub fn mistakes(walk: &mut Walk) -> Option<()> {
     let primary = walk.primary();
     walk.expect_refusal(&format!("node remove shop {primary}"));
