@@ -83,6 +83,7 @@ table! {
     Reindex => reindex,
     FindPort => find_port,
     LastActs => last_acts,
+    ExamineHost => examine_host,
     CheckEngine => check_engine,
     ListBuilds => list_builds,
     BuildLacks => build_lacks,

@@ -41,6 +41,8 @@ pub struct Info {
     pub experimental: Option<&'static str>,
     /// What clients need besides the URL.
     pub login_note: Option<&'static str>,
+    /// The setting with the URL at which users reach the engine. It must begin with `https://` if TLS is required.
+    pub public_url_setting: Option<&'static str>,
     /// What follows a URL that names several hosts, if the engine's usual clients accept such a URL.
     pub multi_host_options: Option<&'static str>,
     /// How users set parameters that are not listed, for one database or role.
@@ -95,6 +97,7 @@ impl Info {
         download_extension: "tar.zst",
         experimental: None,
         login_note: None,
+        public_url_setting: None,
         multi_host_options: None,
         other_parameters: None,
         shared_settings: &[],

@@ -86,6 +86,7 @@ pub const READ_ONLY: &[&str] = &[
     DiscoverStorage::NAME,
     Disks::NAME,
     ExamineAttached::NAME,
+    ExamineHost::NAME,
     FindDeletions::NAME,
     FindLargeKeys::NAME,
     ListBuilds::NAME,

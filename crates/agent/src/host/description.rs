@@ -197,6 +197,7 @@ fn facts(engine: &dyn Engine) -> EngineFacts {
         needs_tls: info.needs_tls,
         has_node_certificates: engine.abilities().certificates.is_some(),
         login_note: info.login_note.map(Into::into),
+        public_url_setting: info.public_url_setting.map(Into::into),
         multi_host_options: info.multi_host_options.map(Into::into),
         position_unit: info.position_unit,
         download_extension: info.download_extension.into(),

@@ -22,5 +22,6 @@ pub mod owner;
 mod peer_ports;
 pub mod pooler;
 pub mod report;
+mod setup;
 pub(crate) mod users;
 pub mod watcher;

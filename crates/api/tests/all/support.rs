@@ -44,6 +44,7 @@ fn facts() -> EngineFacts {
         needs_tls: false,
         has_node_certificates: false,
         login_note: None,
+        public_url_setting: None,
         multi_host_options: None,
         position_unit: Default::default(),
         download_extension: "tar.zst".into(),

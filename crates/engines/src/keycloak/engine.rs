@@ -48,6 +48,7 @@ impl Engine for Keycloak {
             install_hint: "download the .tar.gz of Keycloak 26 or later from keycloak.org",
             archive: Some(Archive { folder: "keycloak-", home: "opt/keycloak", lacks, prepare: server::build, ..Archive::DEFAULT }),
             tls_url: "https://{}",
+            public_url_setting: Some(server::HOSTNAME),
             modes: postgres.modes,
             peer_ports: Some(PeerPorts { of: |_, at| PeerPorts::at(at, [database::PORT]), have_login: true }),
             chunking: postgres.chunking,

@@ -31,7 +31,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 
 pub(super) const HEAP: &str = "heap_size";
-const HOSTNAME: &str = "hostname";
+pub(super) const HOSTNAME: &str = "hostname";
 
 pub(super) fn parameters() -> Vec<Parameter> {
     use ParameterKind::{Integer, OneOf, Size, Text};

@@ -209,6 +209,9 @@ pub struct EngineFacts {
     pub has_node_certificates: bool,
     #[serde(default)]
     pub login_note: Option<String>,
+    /// As in [`mainstay_drivers::engine::Info`].
+    #[serde(default)]
+    pub public_url_setting: Option<String>,
     /// What follows a URL with several hosts, if the engine's clients accept one.
     #[serde(default)]
     pub multi_host_options: Option<String>,

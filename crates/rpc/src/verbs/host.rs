@@ -12,6 +12,14 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr};
 
+/// `None` is what the host could not find out.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct HostSetup {
+    pub is_clock_synchronized: Option<bool>,
+    /// Whether systemd runs the agent in a unit of Mainstay.
+    pub is_service: Option<bool>,
+}
+
 verbs! {
     /// What this agent is and has.
     Describe {} -> Description;
@@ -42,6 +50,8 @@ verbs! {
     FindPort { address: IpAddr, port: u16, #[serde(default)] node: Option<NodeId>, #[serde(default)] cluster: Option<ClusterId> } -> FoundPort;
     /// What this agent has done last, by its own records.
     LastActs {} -> ActedLast;
+    /// How the machine is set up. An older host refuses it.
+    ExamineHost {} -> HostSetup;
 
     /// An error unless this version of the engine is installed, or one that serves its data, or this host can install its builds.
     CheckEngine { engine: String, version: String } -> Done;
