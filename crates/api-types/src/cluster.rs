@@ -110,6 +110,9 @@ pub struct Cluster {
     /// Warnings about the cluster, one sentence each.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// `warnings` without those about schedules, shared hosts and the allow-list, which `GET /doctor` reports.
+    #[serde(default)]
+    pub notes: Vec<String>,
     /// Open alerts of the cluster, newest first.
     #[serde(default)]
     pub alerts: Vec<crate::Alert>,

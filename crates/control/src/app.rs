@@ -204,6 +204,8 @@ pub struct App {
     pub(crate) resumed_at: Latest<OperationId, Time>,
     /// Set only with `--acme`.
     pub(crate) public_certificate: Mutex<Option<PublicCertificate>>,
+    /// Why the identity provider with this issuer could not be reached at the last attempt.
+    pub(crate) sso_failures: Latest<String, String>,
     pub disks: disks::Disks,
     pub machines: machine::Machines,
     pub measures: measures::Measures,
@@ -302,6 +304,7 @@ impl App {
             slots: Latest::new(),
             resumed_at: Latest::new(),
             public_certificate: Default::default(),
+            sso_failures: Latest::new(),
             disks: Default::default(),
             machines: Default::default(),
             measures: Default::default(),

@@ -18,6 +18,8 @@ pub enum Exit {
     TimedOut = 6,
     Unreachable = 7,
     Integrity = 8,
+    /// `mainstay doctor` has a finding that nobody accepted.
+    Findings = 9,
     /// The operation goes on; its id was printed.
     Interrupted = 130,
 }

@@ -226,6 +226,19 @@ pub async fn last_good_of_all(conn: &mut AnyConnection) -> Result<Vec<(ClusterId
     of_clusters(sqlx::query(sql).fetch_all(conn).await.map_err(error)?)
 }
 
+/// The same without reading the backups.
+pub async fn last_good_ids(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, BackupId)>> {
+    let sql = "SELECT b.cluster, b.id FROM clusters c JOIN backups b ON b.id = (SELECT n.id FROM backups n \
+        WHERE n.cluster = c.id AND n.good = 1 ORDER BY n.created_at DESC, n.id DESC LIMIT 1) WHERE c.deleted_at IS NULL";
+    let rows = sqlx::query(sql).fetch_all(conn).await.map_err(error)?;
+    let read = |row: &AnyRow| {
+        let cluster = ClusterId::try_from(row.try_get::<String, _>(0).map_err(error)?)?;
+        let backup = BackupId::try_from(row.try_get::<String, _>(1).map_err(error)?)?;
+        Ok((cluster, backup))
+    };
+    rows.iter().map(read).collect()
+}
+
 /// Of each schedule when its last good one was made that lies in all its storages, where there is one.
 pub async fn last_whole_of_schedules(conn: &mut AnyConnection) -> Result<Vec<(ScheduleId, Time)>> {
     let sql = "SELECT s.id, (SELECT MAX(b.created_at) FROM backups b WHERE b.schedule = s.id AND b.good = 1 AND b.status = 'completed') \

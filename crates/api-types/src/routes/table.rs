@@ -461,6 +461,11 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         show_alert(id) -> reply<Alert>: Get "/alerts/{id}", "Show an alert", VIEWER => show;
         acknowledge_alert(id) -> reply<Alert>: Post "/alerts/{id}/acknowledge", "Acknowledge an alert", OPERATOR checked => acknowledge;
     }
+    "doctor" in doctor {
+        run_doctor() -> reply<DoctorReport>: Get "/doctor", "Check the readiness for production", VIEWER => show;
+        accept_finding() with AcceptFinding -> no_content: Post "/doctor/accept", "Accept a finding", ADMIN checked => accept;
+        reopen_finding() with ReopenFinding -> no_content: Post "/doctor/reopen", "Reopen an accepted finding", ADMIN checked => reopen;
+    }
     "audit" in audit {
         list_audit() -> list<AuditEntry>: Get "/audit", "List audit log entries", ADMIN query(AUDIT_FILTERS) => list;
         verify_audit() -> reply<AuditVerified>: Post "/audit/verify", "Verify the audit log", ADMINISTRATOR => verify;

@@ -34,6 +34,8 @@ const ROWS: &[(&str, &str)] = &[
     ("showThresholds", "Shows the limits at which alerts are raised, for the project or for one cluster."),
     ("patchThresholds", "Changes the alert thresholds for the project, or for one cluster if `cluster` is given."),
     ("acknowledgeAlert", "The alert stays open until the problem is gone."),
+    ("runDoctor", "Without `project`, checks all projects that the caller can see. Only administrators see hosts and the installation."),
+    ("acceptFinding", "The finding stays accepted until it is reopened. Findings of hosts and the installation require an administrator."),
     ("listAudit", "Newest first."),
     (
         "exportAudit",

@@ -1,6 +1,6 @@
 //! Fields that hold one of a fixed set of words: enums in the document.
 
-use mainstay_control::ops;
+use mainstay_control::plan::monitoring::doctor::checks::CHECKS;
 use mainstay_model::{audit::AuditResult, error::Kind, notice::NoticeKind, threshold};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -17,8 +17,6 @@ const CHANNELS: [&str; 6] = ["email", "webhook", "slack", "discord", "teams", "n
 fn rows() -> Vec<(&'static str, &'static str, Words)> {
     let events = || [words(["all", "problems"]), words(NoticeKind::SWITCHES), words([NoticeKind::Heartbeat])].concat();
     let told = [words(NoticeKind::SWITCHES), words([NoticeKind::Heartbeat, NoticeKind::Test])].concat();
-    let mut operations: Vec<&str> = ops::registry().kinds().collect();
-    operations.sort_unstable();
     vec![
         ("AddNotifier", "events", events()),
         ("AddNotifier", "kind", words(CHANNELS)),
@@ -60,6 +58,8 @@ fn rows() -> Vec<(&'static str, &'static str, Words)> {
                 "quorum",
             ]),
         ),
+        ("Finding", "code", words(CHECKS.iter().map(|check| check.code))),
+        ("Finding", "object_kind", words(["cluster", "project", "host", "installation"])),
         ("Found", "holds", words(["cluster", "control_plane", "nothing"])),
         ("Me", "kind", words(["user", "token"])),
         ("Notifier", "events", events()),

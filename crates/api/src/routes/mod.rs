@@ -16,6 +16,7 @@ pub mod coordination;
 mod databases;
 mod db_users;
 pub mod disks;
+mod doctor;
 pub mod drills;
 pub mod engines;
 pub mod events;

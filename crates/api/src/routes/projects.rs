@@ -76,6 +76,7 @@ pub async fn recovery_key(State(s): State<Shared>, Extension(c): Extension<Calle
 pub async fn export_kit(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer<Response> {
     let project = seen(&s, &c, &id).await?;
     let made = recovery_kit::make(&s.app, &project).await?;
+    state::restores::recovery_keys::note_kit_exported(&s.app, &project.id, made.made_at).await?;
     mark_exported(&s, &project.id).await?;
     Ok(Json(kit::of(&project, made)).into_response())
 }

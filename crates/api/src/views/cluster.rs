@@ -2,7 +2,7 @@
 
 use mainstay_api_types as dto;
 use mainstay_control::{
-    plan::{backups::pitr::Span, hosts::placement::shared_hosts, nodes::shards},
+    plan::{backups::pitr::Span, clusters::version_notes, hosts::placement::shared_hosts, nodes::shards},
     requests::{
         backups::pitr,
         clusters::{ClusterView, NodeView, settings},
@@ -27,6 +27,7 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
     let shards = v.cluster.setup.shards.iter().filter(|_| v.cluster.deleted_at.is_none()).map(|one| shard(&v, one)).collect();
     let warnings = warnings(&v, hosts);
     let (maintenance_window, last_maintenance) = (maintenance_window(&v), last_maintenance(&v));
+    let notes = notes(&v);
     let point_in_time = (v.log.keeping.is_some() || !v.log.spans.is_empty()).then(|| point_in_time(v.log));
     dto::Cluster {
         id: v.cluster.id.to_string(),
@@ -73,6 +74,7 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         point_in_time,
         previous_version: v.cluster.setup.previous_version.map(previous_version),
         warnings,
+        notes,
         alerts: v.alerts.into_iter().map(alert).collect(),
     }
 }
@@ -174,7 +176,13 @@ pub fn alert(a: mainstay_model::alert::Alert) -> dto::Alert {
     }
 }
 
-fn warnings(v: &ClusterView, hosts: &[Host]) -> Vec<String> {
+/// Without the warnings that most clusters share, which `GET /doctor` groups.
+fn notes(v: &ClusterView) -> Vec<String> {
+    let unscheduled = version_notes::unscheduled(&v.cluster);
+    own_warnings(v).into_iter().filter(|warning| unscheduled.as_ref() != Some(warning)).collect()
+}
+
+fn own_warnings(v: &ClusterView) -> Vec<String> {
     let mut out = v.retention_warnings.clone();
     if v.cluster.deleted_at.is_some() {
         return out;
@@ -182,6 +190,14 @@ fn warnings(v: &ClusterView, hosts: &[Host]) -> Vec<String> {
     let waiting = v.nodes.iter().find(|n| n.role == NodeRole::Primary).map(|n| &n.observed.waiting);
     out.extend(settings::notes(&v.cluster, waiting.map_or(&[][..], |w| &w[..])));
     out.extend(v.notes.iter().cloned());
+    out
+}
+
+fn warnings(v: &ClusterView, hosts: &[Host]) -> Vec<String> {
+    let mut out = own_warnings(v);
+    if v.cluster.deleted_at.is_some() {
+        return out;
+    }
     let on: Vec<&str> = v.nodes.iter().map(|n| host_name(&n.node, hosts)).collect();
     // Nodes of different shards are meant to share hosts.
     out.extend(shared_hosts(&on).filter(|_| !on.contains(&UNKNOWN) && (!v.cluster.is_sharded() || on.iter().all(|host| *host == on[0]))));

@@ -27,6 +27,7 @@ pub fn body(endpoint: &Endpoint) -> serde_json::Value {
         "createCluster" | "attachCluster" => json!({ "name": "x", "engine": "nothing" }),
         "planRestore" | "runRestore" => json!({ "backup": "nobody", "new": "abc" }),
         "addRecoveryKey" => json!({ "name": "laptop" }),
+        "acceptFinding" | "reopenFinding" => json!({ "code": "no_schedule", "name": "nobody" }),
         "confirmControlPlaneKit" => json!({ "key": "x" }),
         "lookForBackups" => json!({ "storage": "nobody", "key": "x" }),
         "lookForDeletions" => json!({ "storage": "nobody" }),
@@ -145,7 +146,7 @@ fn the_table_says_what_was_agreed() {
         (Need::Open, "showSsoOffer startSsoSignIn signInWithSso"),
         (Need::Known, "showSsoLink startSsoLink"),
         (Need::Administrator, "showSso setSso removeSso requireSso mapSsoGroup unmapSsoGroup listSsoAccounts"),
-        (Need::Role(Role::Admin), "setDbUser endDbUserOverlap"),
+        (Need::Role(Role::Admin), "setDbUser endDbUserOverlap acceptFinding reopenFinding"),
         (Need::Open, "signIn lookAtLink acceptLink"),
         (Need::Open, "setUpRequiredSecondFactor startCliLogin pollCliLogin"),
         (
@@ -154,7 +155,7 @@ fn the_table_says_what_was_agreed() {
         ),
         (Need::Administrator, "resetSecondFactor showSecondFactorPolicy setSecondFactorPolicy"),
         (Need::Administrator, "listUsers showUser patchUser deleteUser createPasswordLink createFirstLink createProject addMember"),
-        (Need::Role(Role::Viewer), "showAcme"),
+        (Need::Role(Role::Viewer), "showAcme runDoctor"),
         (Need::Administrator, "verifyAudit listControlPlaneBackups backUpControlPlane"),
         (Need::Administrator, "exportControlPlaneKit confirmControlPlaneKit rotateControlPlaneKey"),
     ];

@@ -7,6 +7,7 @@ pub mod connections;
 pub mod damaged_nodes;
 pub mod delivery;
 pub mod disk_alerts;
+pub mod doctor;
 pub mod health;
 pub mod kernel;
 pub mod metrics;

@@ -3,6 +3,7 @@
 pub mod activity;
 pub mod alerts;
 pub mod connections;
+pub mod doctor;
 pub mod inspect;
 pub mod metrics;
 pub mod notifiers;

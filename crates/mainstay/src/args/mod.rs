@@ -9,6 +9,7 @@ pub mod connections;
 pub mod copy;
 pub mod db_user;
 pub mod disk;
+pub mod doctor;
 pub mod engine;
 pub mod extensions;
 pub mod group;
@@ -64,12 +65,14 @@ First steps:
   mainstay backup create NAME                   back up the cluster
   mainstay restore run BACKUP --new OTHER       restore the backup to a new cluster
   mainstay status                               show clusters, alerts and operations
+  mainstay doctor                               show what is missing for production
 
 The server is chosen in this order: --server and --token; MAINSTAY_SERVER and MAINSTAY_TOKEN; the Mainstay server on
 the local machine; ~/.config/mainstay/context.json with {\"server\": \"…\", \"token\": \"…\"}; the last `mainstay login`.
 
 Exit codes: 0 success, 1 failed, 2 wrong usage, 3 not found, 4 conflict or busy, 5 not allowed,
-6 timed out (the operation continues), 7 server unreachable, 8 integrity check failed, 130 interrupted."
+6 timed out (the operation continues), 7 server unreachable, 8 integrity check failed, 9 findings of doctor,
+130 interrupted."
 )]
 pub struct Args {
     #[command(flatten)]
@@ -93,6 +96,15 @@ pub enum Command {
     /// Show clusters, active alerts and running operations
     #[command(after_help = "On a host that runs only an agent, it shows what that host knows by itself.\n\nExample:\n  mainstay status")]
     Status,
+    /// Show what stands between this installation and production, and what to do
+    #[command(after_help = "\
+Checks backups, recovery kits, notifications, access from the network, updates and hosts. Without --project, it checks all
+projects that you can see. Exits with 9 if a finding is open or a check could not be made.
+
+Examples:
+  mainstay doctor
+  mainstay doctor --project shop --output json")]
+    Doctor(doctor::Doctor),
     /// List and install database engines
     Engine(engine::Engine),
     /// Show the plans (node sizes) for new clusters
@@ -251,8 +263,9 @@ impl OfCluster {
 }
 
 /// The nouns whose verbs talk to a server.
-const NOUNS: [&str; 30] = [
+const NOUNS: [&str; 31] = [
     "status",
+    "doctor",
     "engine",
     "plan",
     "cluster",

@@ -21,6 +21,7 @@ mod control_plane;
 mod coordination;
 mod db_user;
 mod disk;
+mod doctor;
 mod download;
 mod drill;
 mod engine;
@@ -71,6 +72,7 @@ use mainstay_model::Error;
 pub async fn run(s: &Session, command: Command) -> Outcome {
     match command {
         Command::Status => status::run(s).await,
+        Command::Doctor(a) => doctor::run(s, a.verb).await,
         Command::Engine(a) => engine::run(s, a.verb).await,
         Command::Plan(a) => plans::run(s, a.verb).await,
         Command::Cluster(a) => cluster::run(s, a.verb).await,

@@ -50,6 +50,7 @@ impl Show for Overview {
         parts.extend((!maintenance.is_empty()).then(|| maintenance.join("\n")));
         parts.extend(self.public_certificate.as_ref().map(|certificate| cell(&certificate.sentence)));
         parts.extend(self.old_gateways.iter().map(|sentence| clean(sentence)));
+        parts.push("to see what is missing for production: mainstay doctor".into());
         parts.join("\n\n")
     }
 }

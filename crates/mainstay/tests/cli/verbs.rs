@@ -184,6 +184,8 @@ const VERBS: &[&str] = &[
     "alert show al",
     "alert acknowledge al",
     "alert thresholds abc",
+    "doctor accept no_schedule abc",
+    "doctor reopen no_schedule abc",
     "coordination show",
     "coordination rebuild",
     "coordination set --lease 15s",

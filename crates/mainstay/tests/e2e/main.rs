@@ -22,6 +22,7 @@ mod daily;
 mod damage;
 mod deleted_backups;
 mod deletes;
+mod doctor;
 mod drills;
 mod experimental;
 mod fails_over;

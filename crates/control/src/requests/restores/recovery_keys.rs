@@ -111,6 +111,7 @@ pub async fn rotate(app: &App, by: &Actor, project: &Project) -> Result<(Secret,
     let mut tx = app.store.begin_write().await?;
     let key = new_key();
     store::secrets::put(&mut tx, app.store.sealer(), project.id.as_str(), RECOVERY, &key).await?;
+    recovery_keys::forget_kit(&mut tx, &project.id).await?;
     Ok((key, submit(app, by, project, tx).await?))
 }
 

@@ -28,13 +28,18 @@ pub async fn provider(app: &App) -> Result<(SsoSettings, IdentityProvider)> {
     let settings = settings(&mut conn).await?;
     let secret = store::sso::client_secret(&mut conn, app.store.sealer()).await?;
     drop(conn);
-    let provider = discover(app, &settings, &secret).await?;
-    Ok((settings, provider))
+    let provider = discover(app, &settings, &secret).await;
+    if let Err(e) = &provider {
+        app.sso_failures.replace_all([(settings.issuer.clone(), e.message.clone())].into());
+    }
+    Ok((settings, provider?))
 }
 
 /// The endpoints of clusters are allowed, as the provider may be one of them.
 pub async fn discover(app: &App, settings: &SsoSettings, secret: &Secret) -> Result<IdentityProvider> {
-    IdentityProvider::discover(settings, secret, Outgoing::new(app.options.own_addresses.clone())).await
+    let provider = IdentityProvider::discover(settings, secret, Outgoing::new(app.options.own_addresses.clone())).await?;
+    app.sso_failures.keep_only(|issuer| *issuer != settings.issuer);
+    Ok(provider)
 }
 
 /// Called before a password is accepted.

@@ -87,3 +87,23 @@ pub(crate) async fn note_applied(tx: &mut Tx, project: &ProjectId, mark: &str, n
 pub(crate) async fn current_mark(app: &App, project: &ProjectId) -> Result<String> {
     Ok(mark(&all(app, project).await?))
 }
+
+fn kit_key(project: &ProjectId) -> String {
+    format!("recovery_kit_exported/{project}")
+}
+
+/// When a kit with the current first key was last made. Earlier versions did not record that.
+pub(crate) async fn kit_exported_at(conn: &mut Tx, project: &ProjectId) -> Result<Option<Time>> {
+    let kept = store::kv::get(conn, &kit_key(project)).await?;
+    Ok(kept.as_deref().and_then(Time::parse))
+}
+
+pub async fn note_kit_exported(app: &App, project: &ProjectId, made_at: Time) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    store::kv::put(&mut tx, &kit_key(project), &made_at.to_string()).await?;
+    store::commit(tx).await
+}
+
+pub(crate) async fn forget_kit(tx: &mut Tx, project: &ProjectId) -> Result<()> {
+    store::kv::delete(tx, &kit_key(project)).await
+}

@@ -1,0 +1,71 @@
+//! What stands between the installation and production.
+
+use crate::{
+    auth::Caller,
+    body::{Json as Body, Query},
+    problem::Answer,
+    shared::Shared,
+};
+use axum::{Extension, Json, extract::State, http::StatusCode, response::IntoResponse};
+use mainstay_api_types as dto;
+use mainstay_control::{
+    plan::monitoring::doctor::{self as planner, Finding, Object},
+    requests::monitoring::doctor::{self, Target},
+};
+use mainstay_model::Result;
+
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+    let only = q.get("project").map(|_| &c.project.id);
+    let findings = doctor::examine(&s.app, &c.actor, only).await?;
+    let report = dto::DoctorReport {
+        ready: findings.iter().all(|finding| finding.state == planner::State::Accepted),
+        includes_installation: c.actor.administrator,
+        findings: findings.into_iter().map(finding).collect(),
+    };
+    Ok(Json(report).into_response())
+}
+
+pub async fn accept(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AcceptFinding>) -> Answer {
+    let target = target(&s, &c, &b.code, b.name.as_deref()).await?;
+    doctor::accept(&s.app, &c.actor, &target, b.reason.as_deref()).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+pub async fn reopen(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::ReopenFinding>) -> Answer {
+    let target = target(&s, &c, &b.code, b.name.as_deref()).await?;
+    doctor::reopen(&s.app, &target).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+async fn target(s: &Shared, c: &Caller, code: &str, name: Option<&str>) -> Result<Target> {
+    let target = doctor::resolve(&s.app, &c.actor, &c.project, code, name).await?;
+    c.on(target.check.test.object_kind(), &target.id, &target.name);
+    Ok(target)
+}
+
+fn finding(found: Finding) -> dto::Finding {
+    let state = match found.state {
+        planner::State::Open => dto::FindingState::Open,
+        planner::State::Unknown => dto::FindingState::Unknown,
+        planner::State::Accepted => dto::FindingState::Accepted,
+    };
+    dto::Finding {
+        code: found.check.code.into(),
+        state,
+        title: found.check.title.into(),
+        remedy: found.check.remedy.into(),
+        object_kind: found.check.test.object_kind().into(),
+        count: found.count as u64,
+        objects: found.objects.into_iter().map(object).collect(),
+    }
+}
+
+fn object(found: Object) -> dto::FindingObject {
+    dto::FindingObject {
+        name: found.name,
+        project: found.project,
+        detail: found.gap.detail,
+        command: found.gap.command,
+        accepted: found.acceptance.map(|a| dto::FindingAcceptance { by: a.by, at: a.at, reason: a.reason }),
+    }
+}

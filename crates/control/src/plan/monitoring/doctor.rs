@@ -1,0 +1,104 @@
+//! What stands between an installation and production: runs every check on every object, and groups what they find.
+
+pub mod checks;
+mod clusters;
+pub mod facts;
+mod installation;
+#[cfg(test)]
+mod tests;
+
+use checks::{CHECKS, Check, Test};
+use facts::{Facts, Gap};
+use mainstay_model::Time;
+use serde::{Deserialize, Serialize};
+use std::collections::HashSet;
+
+/// How many objects a finding names.
+pub const OBJECTS_SHOWN: usize = 20;
+/// The ID and the name of the installation as an object.
+pub const INSTALLATION: &str = "installation";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum State {
+    Open,
+    /// The check could not be made.
+    Unknown,
+    Accepted,
+}
+
+/// The objects on which one check has the same state.
+#[derive(Debug)]
+pub struct Finding {
+    pub check: &'static Check,
+    pub state: State,
+    pub count: usize,
+    /// The first [`OBJECTS_SHOWN`], by project and name.
+    pub objects: Vec<Object>,
+}
+
+#[derive(Debug)]
+pub struct Object {
+    pub id: String,
+    pub name: String,
+    pub project: Option<String>,
+    pub gap: Gap,
+    /// The planner leaves it empty.
+    pub acceptance: Option<Acceptance>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Acceptance {
+    pub by: String,
+    pub at: Time,
+    pub reason: Option<String>,
+}
+
+/// Identifies the result of one check on one object.
+pub fn acceptance_key(object: &str, code: &str) -> String {
+    format!("{object}/{code}")
+}
+
+/// Open findings come first and accepted ones last. `accepted` holds values of [`acceptance_key`].
+pub fn examine(facts: &Facts, accepted: &HashSet<String>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for check in CHECKS {
+        let mut objects = failing(check, facts);
+        objects.sort_by(|a, b| (&a.project, &a.name).cmp(&(&b.project, &b.name)));
+        let mut groups = [State::Open, State::Unknown, State::Accepted].map(|state| Finding { check, state, count: 0, objects: vec![] });
+        for object in objects {
+            let [open, unknown, on_purpose] = &mut groups;
+            let group = match () {
+                () if accepted.contains(&acceptance_key(&object.id, check.code)) => on_purpose,
+                () if object.gap.is_unknown => unknown,
+                () => open,
+            };
+            group.count += 1;
+            if group.objects.len() < OBJECTS_SHOWN {
+                group.objects.push(object);
+            }
+        }
+        findings.extend(groups.into_iter().filter(|group| group.count > 0));
+    }
+    findings.sort_by_key(|finding| finding.state);
+    findings
+}
+
+fn failing(check: &Check, facts: &Facts) -> Vec<Object> {
+    match check.test {
+        Test::Cluster(test) => {
+            let clusters = facts.clusters.iter();
+            clusters.filter_map(|f| Some(object(test(f)?, f.cluster.id.as_str(), f.cluster.name.as_str(), Some(f.project)))).collect()
+        }
+        Test::Project(test) => {
+            facts.projects.iter().filter_map(|f| Some(object(test(f)?, &f.id, &f.name, Some(f.name.as_str())))).collect()
+        }
+        Test::Host(test) => facts.hosts.iter().filter_map(|f| Some(object(test(f)?, &f.id, &f.name, None))).collect(),
+        Test::Installation(test) => {
+            facts.installation.iter().filter_map(|f| Some(object(test(f)?, INSTALLATION, INSTALLATION, None))).collect()
+        }
+    }
+}
+
+fn object(gap: Gap, id: &str, name: &str, project: Option<&str>) -> Object {
+    Object { id: id.into(), name: name.into(), project: project.map(String::from), gap, acceptance: None }
+}

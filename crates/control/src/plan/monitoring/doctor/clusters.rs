@@ -1,0 +1,173 @@
+//! The checks of one cluster.
+
+use crate::plan::monitoring::doctor::facts::{ClusterFacts, Gap, HostLoss, NodeCertificate, ScheduleFacts};
+use mainstay_model::{cluster::Wanted, maintenance::PendingUpdateKind};
+
+/// A renewal is due 30 days before the end, so it has failed for more than a week by then.
+const CERTIFICATE_DAYS_LEFT: i64 = 21;
+/// The removal of an old password may wait this long for another operation.
+const OVERLAP_GRACE_SECONDS: i64 = 600;
+
+/// A copy gets its data from another cluster, and needs no backups of its own.
+fn needs_backups(f: &ClusterFacts) -> bool {
+    f.cluster.setup.copy.is_none()
+}
+
+/// Whether Mainstay runs its nodes and endpoints.
+fn is_managed(f: &ClusterFacts) -> bool {
+    !f.cluster.setup.attached
+}
+
+fn is_running(f: &ClusterFacts) -> bool {
+    is_managed(f) && f.cluster.wanted == Wanted::Running
+}
+
+/// The arguments that name a schedule.
+fn schedule_arguments(f: &ClusterFacts, schedule: &ScheduleFacts) -> String {
+    match &schedule.group {
+        Some(group) => format!("--group {group} --name {}", schedule.name),
+        None => format!("{} --name {}", f.cluster.name, schedule.name),
+    }
+}
+
+pub fn no_schedule(f: &ClusterFacts) -> Option<Gap> {
+    if !needs_backups(f) || f.schedules.iter().any(|schedule| schedule.is_enabled) {
+        return None;
+    }
+    let Some(paused) = f.schedules.iter().find(|schedule| schedule.group.is_none()) else {
+        return Some(Gap::new("the cluster has no schedule").run_in(f.project, &format!("schedule set {}", f.cluster.name)));
+    };
+    let command = format!("schedule resume {}", schedule_arguments(f, paused));
+    Some(Gap::new(format!("the schedule {} is paused", paused.name)).run_in(f.project, &command))
+}
+
+/// A project without off-site storage, and a cluster without an active schedule, have findings of their own.
+pub fn backups_only_local(f: &ClusterFacts) -> Option<Gap> {
+    let off_site = f.off_site.first()?;
+    let active: Vec<&ScheduleFacts> = f.schedules.iter().filter(|schedule| schedule.is_enabled).collect();
+    let first = active.first()?;
+    let is_sent_off_site = active.iter().flat_map(|schedule| &schedule.storages).any(|storage| f.off_site.contains(storage));
+    if is_sent_off_site || !needs_backups(f) {
+        return None;
+    }
+    let storages: Vec<String> = first.storages.iter().chain([off_site]).map(|storage| format!("--storage {storage}")).collect();
+    let command = format!("schedule set {} {}", schedule_arguments(f, first), storages.join(" "));
+    Some(Gap::new(format!("the schedule {} writes only to {}", first.name, first.storages.join(", "))).run_in(f.project, &command))
+}
+
+pub fn restore_not_tested(f: &ClusterFacts) -> Option<Gap> {
+    if f.is_restore_tested || !needs_backups(f) || !is_managed(f) {
+        return None;
+    }
+    Some(match &f.last_backup {
+        Some(backup) => Gap::new("no restore test has passed").run_in(f.project, &format!("backup test {backup}")),
+        None => Gap::new("the cluster has no good backup yet").run_in(f.project, &format!("backup create {}", f.cluster.name)),
+    })
+}
+
+pub fn tls_not_required(f: &ClusterFacts) -> Option<Gap> {
+    let cluster = f.cluster;
+    if cluster.setup.require_tls || cluster.read_write.is_local() || !is_managed(f) {
+        return None;
+    }
+    let detail = format!("the endpoint {} accepts connections without TLS", cluster.read_write);
+    Some(Gap::new(detail).run_in(f.project, &format!("cluster tls {} require", cluster.name)))
+}
+
+pub fn no_allow_list(f: &ClusterFacts) -> Option<Gap> {
+    if !f.cluster.is_open_to_all() {
+        return None;
+    }
+    let detail = format!("the endpoint {} has no allow-list", f.cluster.read_write);
+    Some(Gap::new(detail).run_in(f.project, &format!("cluster allow {} --set NETWORK", f.cluster.name)))
+}
+
+pub fn no_host_failover(f: &ClusterFacts) -> Option<Gap> {
+    if !is_running(f) {
+        return None;
+    }
+    let name = &f.cluster.name;
+    Some(match &f.host_loss {
+        HostLoss::Survives => return None,
+        HostLoss::OnlyHost => Gap::new("Mainstay has only one host").run("mainstay host add NAME --ssh USER@ADDRESS"),
+        HostLoss::NodesOnOneHost => Gap::new("all nodes are on one host").run_in(f.project, &format!("node add {name}")),
+        HostLoss::NotReady(why) if f.cluster.auto_failover => Gap::new(why).run_in(f.project, &format!("cluster show {name}")),
+        HostLoss::NotReady(why) => Gap::new(why).run_in(f.project, &format!("cluster failover {name} on")),
+    })
+}
+
+pub fn updates_pending(f: &ClusterFacts) -> Option<Gap> {
+    let all = f.updates.sentences(f.cluster, f.now);
+    let waiting: Vec<String> =
+        all.into_iter().filter(|update| update.kind != PendingUpdateKind::EndOfLife).map(|update| update.sentence).collect();
+    if waiting.is_empty() {
+        return None;
+    }
+    let name = &f.cluster.name;
+    let command = match &f.updates.new_build {
+        Some(version) => format!("cluster upgrade {name} --to {}", shell_word(version)),
+        None if f.updates.is_package_gone => format!("cluster upgrade {name}"),
+        None => format!("cluster restart {name}"),
+    };
+    Some(Gap::new(waiting.join("; ")).run_in(f.project, &command))
+}
+
+pub fn end_of_life(f: &ClusterFacts) -> Option<Gap> {
+    let all = f.updates.sentences(f.cluster, f.now);
+    let update = all.into_iter().find(|update| update.kind == PendingUpdateKind::EndOfLife)?;
+    Some(Gap::new(update.sentence).run_in(f.project, &format!("cluster upgrade {} --to VERSION", f.cluster.name)))
+}
+
+pub fn no_maintenance_window(f: &ClusterFacts) -> Option<Gap> {
+    let window = f.cluster.setup.maintenance_window.as_ref();
+    if window.is_some_and(|window| window.auto_upgrade) || !is_managed(f) {
+        return None;
+    }
+    if window.is_some() {
+        let command = format!("cluster maintenance {} --auto-upgrade on", f.cluster.name);
+        return Some(Gap::new("automatic updates are turned off").run_in(f.project, &command));
+    }
+    let command = format!("cluster maintenance {} --window 'sun 03:00-05:00' --auto-upgrade on", f.cluster.name);
+    Some(Gap::new("the cluster has no maintenance window").run_in(f.project, &command))
+}
+
+pub fn limits_not_enforced(f: &ClusterFacts) -> Option<Gap> {
+    f.limit_problem.as_ref().map(Gap::new)
+}
+
+pub fn node_certificate_not_renewed(f: &ClusterFacts) -> Option<Gap> {
+    let soon = f.now.plus_days(CERTIFICATE_DAYS_LEFT);
+    let gaps = f.certificates.iter().filter_map(|(node, certificate)| match *certificate {
+        NodeCertificate::ValidUntil(until) if until > soon => None,
+        NodeCertificate::ValidUntil(until) => Some(Gap::new(format!("the certificate of node {node} is valid only until {until}"))),
+        NodeCertificate::Refused => Some(Gap::new(format!("node {node} did not take its certificate at the last attempt"))),
+        NodeCertificate::Unknown => Some(Gap::unknown(format!("node {node} has not confirmed its certificate since Mainstay started"))),
+    });
+    let worst = gaps.min_by_key(|gap| gap.is_unknown)?;
+    Some(worst.run_in(f.project, &format!("cluster show {}", f.cluster.name)))
+}
+
+pub fn old_password_overdue(f: &ClusterFacts) -> Option<Gap> {
+    if !is_running(f) {
+        return None;
+    }
+    let (user, until) = f.overlaps.iter().find(|(_, until)| until.plus_seconds(OVERLAP_GRACE_SECONDS) <= f.now)?;
+    let detail = format!("the old password of user {user} should have been removed at {until}");
+    Some(Gap::new(detail).run_in(f.project, &format!("db-user end-overlap {} {}", f.cluster.name, shell_word(user))))
+}
+
+/// The name of a database user can have any character, and people paste commands into a shell.
+fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "_.+-".contains(c));
+    if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+pub fn public_url_not_https(f: &ClusterFacts) -> Option<Gap> {
+    let setting = f.public_url_setting?;
+    let is_https = f.cluster.settings.get(setting).is_some_and(|url| url.starts_with("https://"));
+    if is_https || !f.cluster.setup.require_tls {
+        return None;
+    }
+    let command = format!("cluster settings {} --set {setting}=https://NAME", f.cluster.name);
+    Some(Gap::new(format!("the setting {setting} is not an https:// address")).run_in(f.project, &command))
+}

@@ -1,0 +1,154 @@
+//! `mainstay doctor`: the findings that a caller may see, and accepting one on purpose.
+
+mod clusters;
+mod installation;
+mod projects;
+
+use crate::{
+    Actor, App,
+    plan::monitoring::doctor::{
+        self as planner, Acceptance, Finding, INSTALLATION, State, acceptance_key,
+        checks::{CHECKS, Check, Test},
+        facts::Facts,
+    },
+    requests,
+    state::{clusters::topology::census, hosts},
+};
+use mainstay_model::{
+    ClusterId, Error, HostId, ProjectId, Result,
+    error::{nearest, shown},
+    project::Project,
+};
+use mainstay_store as store;
+use std::collections::HashSet;
+
+/// The prefix of the stored acceptances.
+const ACCEPTED: &str = "doctor_accepted/";
+const REASON_MAX: usize = 500;
+
+/// One check on one object.
+pub struct Target {
+    pub check: &'static Check,
+    pub id: String,
+    pub name: String,
+}
+
+/// The findings of `only`, or of all projects that the caller sees. Those of hosts and the installation are for administrators.
+pub async fn examine(app: &App, by: &Actor, only: Option<&ProjectId>) -> Result<Vec<Finding>> {
+    let mut visible = store::projects::list(&mut *app.store.read().await?).await?;
+    visible.retain(|project| by.sees(&project.id) && only.is_none_or(|id| *id == project.id));
+    let census = census(app).await?;
+    let projects = projects::gather(app, &census, visible).await?;
+    let description = app.description().await?;
+    let mut facts = Facts {
+        clusters: clusters::gather(app, &census, &projects, &description).await?,
+        projects: projects.values().map(|project| project.facts.clone()).collect(),
+        ..Facts::default()
+    };
+    if by.administrator {
+        facts.hosts = installation::hosts(app).await?;
+        facts.installation = Some(installation::gather(app).await?);
+    }
+    let accepted = accepted_keys(app).await?;
+    let mut findings = planner::examine(&facts, &accepted);
+    add_acceptances(app, &mut findings).await?;
+    Ok(findings)
+}
+
+async fn accepted_keys(app: &App) -> Result<HashSet<String>> {
+    let keys = store::kv::keys(&mut *app.store.read().await?, ACCEPTED).await?;
+    Ok(keys.iter().filter_map(|key| key.strip_prefix(ACCEPTED)).map(String::from).collect())
+}
+
+async fn add_acceptances(app: &App, findings: &mut [Finding]) -> Result<()> {
+    let mut conn = app.store.read().await?;
+    for finding in findings.iter_mut().filter(|finding| finding.state == State::Accepted) {
+        for object in &mut finding.objects {
+            let stored = store::kv::get(&mut conn, &stored_key(&object.id, finding.check)).await?;
+            object.acceptance = stored.and_then(|text| serde_json::from_str(&text).ok());
+        }
+    }
+    Ok(())
+}
+
+fn stored_key(object: &str, check: &Check) -> String {
+    format!("{ACCEPTED}{}", acceptance_key(object, check.code))
+}
+
+/// `name` is that of a cluster or a host. The object need not have the finding now.
+pub async fn resolve(app: &App, by: &Actor, project: &Project, code: &str, name: Option<&str>) -> Result<Target> {
+    let check = check_with(code)?;
+    let kind = check.test.object_kind();
+    if !by.administrator && matches!(check.test, Test::Host(_) | Test::Installation(_)) {
+        return Err(Error::forbidden(format!("the finding {code} requires an administrator of the installation")));
+    }
+    let (id, name) = match (check.test, name) {
+        (Test::Cluster(_), Some(name)) => {
+            let cluster = requests::clusters::resolve(app, &project.id, name).await?;
+            (cluster.id.to_string(), cluster.name.to_string())
+        }
+        (Test::Host(_), Some(name)) => {
+            let host = hosts::all(app).await?.into_iter().find(|host| host.name == name || host.id.as_str() == name);
+            let host = host.ok_or_else(|| Error::not_found("host", name))?;
+            (host.id.to_string(), host.name)
+        }
+        (Test::Cluster(_) | Test::Host(_), None) => {
+            return Err(Error::invalid("name", format!("the finding {code} is about a {kind}; give its name")));
+        }
+        (Test::Project(_), None) => (project.id.to_string(), project.name.to_string()),
+        (Test::Installation(_), None) => (INSTALLATION.to_string(), INSTALLATION.to_string()),
+        (Test::Project(_) | Test::Installation(_), Some(_)) => {
+            return Err(Error::invalid("name", format!("the finding {code} is about the whole {kind}; leave out the name")));
+        }
+    };
+    Ok(Target { check, id, name })
+}
+
+fn check_with(code: &str) -> Result<&'static Check> {
+    if let Some(check) = CHECKS.iter().find(|check| check.code == code) {
+        return Ok(check);
+    }
+    let unknown = Error::invalid("code", format!("no finding has the code \"{}\"", shown(code)));
+    Err(match nearest(code, CHECKS.iter().map(|check| check.code)) {
+        Some(near) => unknown.with_hint(format!("did you mean {near}?")),
+        None => unknown.with_hint("`mainstay doctor` shows the codes"),
+    })
+}
+
+/// Also deletes the acceptances of clusters and hosts that no longer exist.
+pub async fn accept(app: &App, by: &Actor, target: &Target, reason: Option<&str>) -> Result<()> {
+    let reason = reason.map(str::trim).filter(|reason| !reason.is_empty());
+    if reason.is_some_and(|reason| reason.chars().count() > REASON_MAX || reason.contains(char::is_control)) {
+        return Err(Error::invalid("reason", format!("the reason must be one line of at most {REASON_MAX} characters")));
+    }
+    let acceptance = Acceptance { by: by.name.clone(), at: app.now(), reason: reason.map(String::from) };
+    let text = serde_json::to_string(&acceptance).map_err(Error::internal)?;
+    let orphans = orphaned_keys(app).await?;
+    let mut tx = app.store.begin_write().await?;
+    for key in orphans {
+        store::kv::delete(&mut tx, &format!("{ACCEPTED}{key}")).await?;
+    }
+    store::kv::put(&mut tx, &stored_key(&target.id, target.check), &text).await?;
+    store::commit(tx).await
+}
+
+/// The keys are read first, so that none of an object that is created meanwhile is among them.
+async fn orphaned_keys(app: &App) -> Result<HashSet<String>> {
+    let mut keys = accepted_keys(app).await?;
+    let census = census(app).await?;
+    let hosts = hosts::all(app).await?;
+    keys.retain(|key| {
+        let object = key.split('/').next().unwrap_or_default();
+        let is_deleted_cluster = ClusterId::parse(object).is_some_and(|id| census.get(&id).is_none());
+        let is_removed_host = HostId::parse(object).is_some_and(|id| hosts.iter().all(|host| host.id != id));
+        is_deleted_cluster || is_removed_host
+    });
+    Ok(keys)
+}
+
+/// Done as well if the finding was not accepted.
+pub async fn reopen(app: &App, target: &Target) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    store::kv::delete(&mut tx, &stored_key(&target.id, target.check)).await?;
+    store::commit(tx).await
+}

@@ -1,0 +1,143 @@
+//! Gathers the facts of clusters from the census, from memory and from a few queries for all of them. No node is asked.
+
+use crate::{
+    App,
+    app::census::Census,
+    plan::{
+        clusters::topology::Topology,
+        monitoring::doctor::facts::{ClusterFacts, HostLoss, NodeCertificate, ScheduleFacts},
+        nodes::{leader::spans_hosts, survival},
+    },
+    requests::monitoring::doctor::projects::Gathered,
+    state::{
+        clusters::updates,
+        nodes::leaders::{self, Stored},
+    },
+};
+use mainstay_model::{
+    BackupId, ClusterId, ProjectId, Result, Time,
+    cluster::ClusterStatus,
+    drill::DrillResult,
+    schedule::{Owner, Schedule},
+};
+use mainstay_rpc::verbs::{Description, EngineFacts};
+use mainstay_store as store;
+use std::collections::HashMap;
+
+/// Clusters that are being created or deleted are left out.
+pub(super) async fn gather<'a>(
+    app: &App,
+    census: &'a Census,
+    projects: &'a HashMap<ProjectId, Gathered>,
+    description: &'a Description,
+) -> Result<Vec<ClusterFacts<'a>>> {
+    let mut schedules = schedules(app, projects).await?;
+    let backups = store::backups::last_good_ids(&mut *app.store.read().await?).await?;
+    let backups: HashMap<ClusterId, BackupId> = backups.into_iter().collect();
+    let tested = store::drills::newest_of_all(&mut *app.store.read().await?, DrillResult::Passed).await?;
+    let tested: HashMap<ClusterId, Time> = tested.into_iter().collect();
+    let stored = leaders::stored(app).await?;
+    let topologies: Vec<&Topology> = census.staying().map(|topology| &**topology).collect();
+    let mut all = Vec::new();
+    for topology in topologies {
+        let cluster = &topology.cluster;
+        let Some(project) = projects.get(&cluster.project) else { continue };
+        if cluster.phase == Some(ClusterStatus::Creating) {
+            continue;
+        }
+        let engine = description.facts.get(&cluster.engine);
+        let host_loss = host_loss(app, &stored, topology, engine).await?;
+        all.push(ClusterFacts {
+            cluster,
+            project: &project.facts.name,
+            now: app.now(),
+            schedules: schedules.remove(&cluster.id).unwrap_or_default(),
+            off_site: &project.off_site,
+            last_backup: backups.get(&cluster.id).map(ToString::to_string),
+            is_restore_tested: tested.contains_key(&cluster.id),
+            host_loss,
+            limit_problem: app.limit_problems.get(&cluster.id),
+            certificates: certificates(app, topology, engine),
+            overlaps: overlaps(topology),
+            public_url_setting: engine.and_then(|engine| engine.public_url_setting.as_deref()),
+            updates: updates::pending(app, description, cluster, &topology.nodes),
+        });
+    }
+    Ok(all)
+}
+
+/// The schedules that back up each cluster of these projects.
+async fn schedules(app: &App, projects: &HashMap<ProjectId, Gathered>) -> Result<HashMap<ClusterId, Vec<ScheduleFacts>>> {
+    let mut conn = app.store.read().await?;
+    let mut rows = store::schedules::of_all(&mut conn).await?;
+    rows.extend(store::schedules::of_groups(&mut conn).await?);
+    let mut members = HashMap::new();
+    for project in projects.keys() {
+        for group in store::groups::list(&mut conn, project).await? {
+            members.insert(group.id, group.members);
+        }
+    }
+    let mut all: HashMap<ClusterId, Vec<ScheduleFacts>> = HashMap::new();
+    for schedule in rows {
+        let Some(project) = projects.get(&schedule.project) else { continue };
+        let clusters = match &schedule.owner {
+            Owner::Cluster { cluster, .. } => vec![cluster.clone()],
+            Owner::Group { group, .. } => members.get(group).cloned().unwrap_or_default(),
+        };
+        for cluster in clusters {
+            all.entry(cluster).or_default().push(schedule_facts(&schedule, project));
+        }
+    }
+    Ok(all)
+}
+
+fn schedule_facts(schedule: &Schedule, project: &Gathered) -> ScheduleFacts {
+    ScheduleFacts {
+        name: schedule.name.to_string(),
+        group: schedule.owner.group().map(|_| schedule.owner.name().to_string()),
+        is_enabled: schedule.enabled,
+        storages: schedule.storages.iter().filter_map(|id| project.storage_names.get(id).cloned()).collect(),
+    }
+}
+
+async fn host_loss(app: &App, stored: &Stored, topology: &Topology, engine: Option<&EngineFacts>) -> Result<HostLoss> {
+    if app.agent.is_alone() {
+        return Ok(HostLoss::OnlyHost);
+    }
+    if !spans_hosts(&topology.nodes) {
+        return Ok(HostLoss::NodesOnOneHost);
+    }
+    let cluster = &topology.cluster;
+    // For these, `leaders::outlook` would copy the description of all engines each time.
+    let outlook = if cluster.has_own_failover() {
+        let looks: Vec<_> = topology.nodes.iter().map(|node| (node, app.observed(&node.id))).collect();
+        Some(survival::outlook(cluster, &looks, engine.is_some_and(|engine| engine.partitions_data)))
+    } else {
+        leaders::outlook(app, stored, cluster, topology.nodes.iter().collect()).await?
+    };
+    Ok(match outlook {
+        Some(outlook) if outlook.is_ready => HostLoss::Survives,
+        Some(outlook) => HostLoss::NotReady(outlook.sentence),
+        None => HostLoss::OnlyHost,
+    })
+}
+
+fn certificates<'a>(app: &App, topology: &'a Topology, engine: Option<&EngineFacts>) -> Vec<(&'a str, NodeCertificate)> {
+    if topology.cluster.setup.attached || !engine.is_some_and(|engine| engine.has_node_certificates) {
+        return vec![];
+    }
+    let mut all = Vec::new();
+    for node in topology.nodes.iter().filter(|node| node.phase.is_none()) {
+        let state = match app.node_certificates.get(&node.id) {
+            Some(Ok(certificate)) => NodeCertificate::ValidUntil(certificate.until),
+            Some(Err(_)) => NodeCertificate::Refused,
+            None => NodeCertificate::Unknown,
+        };
+        all.push((node.name.as_str(), state));
+    }
+    all
+}
+
+fn overlaps(topology: &Topology) -> Vec<(&str, Time)> {
+    topology.accounts.users.iter().filter_map(|account| Some((account.user.name.as_str(), account.user.old_password_until?))).collect()
+}

@@ -1,0 +1,91 @@
+//! Gathers the facts of hosts and of the installation as a whole.
+
+use crate::{
+    App,
+    plan::monitoring::doctor::facts::{HostFacts, InstallationFacts, KitFacts},
+    requests::{monitoring::doctor::projects, people::second_factors},
+    state::{
+        self,
+        backups::{control_plane_key, self_backup},
+        hosts::gateways,
+        people::sso,
+    },
+};
+use futures::future::{join, join_all};
+use mainstay_model::{Result, cluster::SocketAddress, fleet::Host, host};
+use mainstay_rpc::verbs::ExamineHost;
+use mainstay_store as store;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+
+/// All hosts are asked at once.
+pub(super) async fn hosts(app: &App) -> Result<Vec<HostFacts>> {
+    let hosts = state::hosts::all(app).await?;
+    let mut asked = Vec::new();
+    for host in &hosts {
+        asked.push(ask(app, host));
+    }
+    Ok(join_all(asked).await)
+}
+
+async fn ask(app: &App, host: &Host) -> HostFacts {
+    let key = host.key();
+    let verb = ExamineHost {};
+    let setup = timeout(ANSWER_WITHIN, app.agent.on(key.as_ref()).look(&verb));
+    let (setup, gateway) = join(setup, gateways::describe(app, host)).await;
+    let setup = setup.ok().and_then(Result::ok);
+    let has_answered = setup.is_some();
+    let setup = setup.unwrap_or_default();
+    HostFacts {
+        id: host.id.to_string(),
+        name: host.name.clone(),
+        has_answered,
+        is_clock_synchronized: setup.is_clock_synchronized,
+        is_service: setup.is_service,
+        gateway: gateway.ok(),
+    }
+}
+
+pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
+    let settings = store::sso::settings(&mut *app.store.read().await?).await?;
+    let is_sso_required = settings.as_ref().is_some_and(|settings| settings.required);
+    let password_only = if is_sso_required { vec![] } else { password_only(app).await? };
+    let sso_failure = settings.and_then(|settings| app.sso_failures.get(&settings.issuer));
+    Ok(InstallationFacts { kit: kit(app).await?, is_on_network: is_on_network(app), password_only, sso_failure })
+}
+
+async fn kit(app: &App) -> Result<Option<KitFacts>> {
+    if app.options.control_plane_copies.is_none() {
+        return Ok(None);
+    }
+    let saved_at = control_plane_key::saved_at(app).await?;
+    let storages = self_backup::all_storages(app).await?;
+    Ok(Some(projects::kit(saved_at, &storages)))
+}
+
+/// A public URL counts too: behind a proxy, Mainstay itself listens on loopback.
+fn is_on_network(app: &App) -> bool {
+    let listens = app.options.own_addresses.iter().any(|address| !address.ip().is_loopback());
+    let public = app.options.dashboard_url.as_deref().and_then(|url| host::with_port("public_url", host::of_url(url)).ok());
+    listens || public.is_some_and(|(host, _)| !SocketAddress { host, port: 0 }.is_local())
+}
+
+/// The names of the administrators who have a password and need no second factor.
+async fn password_only(app: &App) -> Result<Vec<String>> {
+    let policy = second_factors::policy(app).await?;
+    if policy.required {
+        return Ok(vec![]);
+    }
+    let mut conn = app.store.read().await?;
+    let mut names = Vec::new();
+    for user in policy.without {
+        let account = store::sso::account(&mut conn, &user.id).await?;
+        let rights = sso::rights_with(&mut conn, &user, account.as_ref()).await?;
+        if rights.administrator && user.disabled_at.is_none() {
+            names.push(user.name);
+        }
+    }
+    Ok(names)
+}

@@ -1,0 +1,118 @@
+//! `mainstay doctor`: what stands between the installation and production.
+
+use crate::{
+    args::doctor::{self, Verb},
+    exit::{Exit, Outcome},
+    output::{Show, cell, clean, grid, local, note, word},
+    session::Session,
+};
+use mainstay_api_types::{AcceptFinding, DoctorReport, Finding, FindingObject, FindingState, ReopenFinding, routes};
+use mainstay_model::{project, text::count};
+
+/// How many objects a row of the table names.
+const NAMES_SHOWN: usize = 3;
+
+pub async fn run(s: &Session, verb: Option<Verb>) -> Outcome {
+    match verb {
+        None => report(s).await,
+        Some(Verb::Accept { finding, reason }) => {
+            let what = in_words(&finding);
+            let ask = routes::accept_finding(&AcceptFinding { code: finding.code, name: finding.name, reason });
+            if s.at_once(ask, &format!("accept {what}")).await?.is_some() {
+                note(format!("{what} is accepted"));
+            }
+            Ok(Exit::Done)
+        }
+        Some(Verb::Reopen(finding)) => {
+            let what = in_words(&finding);
+            let ask = routes::reopen_finding(&ReopenFinding { code: finding.code, name: finding.name });
+            if s.at_once(ask, &format!("reopen {what}")).await?.is_some() {
+                note(format!("{what} is no longer accepted"));
+            }
+            Ok(Exit::Done)
+        }
+    }
+}
+
+async fn report(s: &Session) -> Outcome {
+    let report = s.get(routes::run_doctor()).await?;
+    let exit = if report.ready { Exit::Done } else { Exit::Findings };
+    match s.show(&report) {
+        // A reader that has gone, such as `head`, does not make the installation ready.
+        Err(failure) if failure.exit != Exit::Done => Err(failure),
+        _ => Ok(exit),
+    }
+}
+
+fn in_words(finding: &doctor::Finding) -> String {
+    match &finding.name {
+        Some(name) => format!("the finding {} of {name}", finding.code),
+        None => format!("the finding {}", finding.code),
+    }
+}
+
+impl Show for DoctorReport {
+    fn people(&self) -> String {
+        let mut parts = Vec::new();
+        if !self.findings.is_empty() {
+            parts.push(grid(&["code", "state", "about", "finding"], self.findings.iter().map(row)));
+        }
+        parts.extend(self.findings.iter().map(details));
+        parts.push(summary(self));
+        parts.join("\n\n")
+    }
+}
+
+fn row(finding: &Finding) -> Vec<String> {
+    let state = if finding.state == FindingState::Unknown { "could not check".into() } else { word(&finding.state) };
+    let names: Vec<String> = finding.objects.iter().take(NAMES_SHOWN).map(|object| label(finding, object)).collect();
+    let about = match finding.count.saturating_sub(names.len() as u64) {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
+    };
+    vec![finding.code.clone(), state, about, finding.title.clone()]
+}
+
+fn label(finding: &Finding, object: &FindingObject) -> String {
+    match (finding.object_kind.as_str(), object.project.as_deref()) {
+        ("cluster", Some(project)) if project != project::DEFAULT => format!("{project}/{}", object.name),
+        ("cluster" | "installation", _) => object.name.clone(),
+        (kind, _) => format!("{kind} {}", object.name),
+    }
+}
+
+fn details(finding: &Finding) -> String {
+    let heading = match finding.state {
+        FindingState::Open => finding.remedy.as_str(),
+        FindingState::Unknown => "This check could not be made.",
+        FindingState::Accepted => "This finding is accepted.",
+    };
+    let mut lines = vec![cell(&format!("{}: {heading}", finding.code))];
+    for object in &finding.objects {
+        lines.push(cell(&format!("  {}: {}", label(finding, object), object.detail)));
+        if let Some(accepted) = &object.accepted {
+            let reason = accepted.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+            lines.push(cell(&format!("    accepted by {} at {}{reason}", accepted.by, local(accepted.at))));
+        } else if let Some(command) = &object.command {
+            lines.push(format!("    {}", clean(command)));
+        }
+    }
+    let more = finding.count.saturating_sub(finding.objects.len() as u64);
+    if more > 0 {
+        lines.push(format!("  and {more} more"));
+    }
+    lines.join("\n")
+}
+
+fn summary(report: &DoctorReport) -> String {
+    let with = |state: FindingState| report.findings.iter().filter(|finding| finding.state == state).count();
+    let open = count(with(FindingState::Open), "open finding");
+    let mut lines = vec![format!("{open}, {} not checked, {} accepted", with(FindingState::Unknown), with(FindingState::Accepted))];
+    if !report.ready {
+        lines.push("to leave a finding as it is: mainstay doctor accept CODE [NAME] --reason TEXT".into());
+    }
+    if !report.includes_installation {
+        lines.push("hosts and the installation are checked only for administrators".into());
+    }
+    lines.join("\n")
+}

@@ -1,0 +1,68 @@
+//! The findings of `mainstay doctor` go when the commands that it prints are run.
+
+use crate::support::{Mainstay, said};
+use serde_json::Value;
+
+fn findings(m: &Mainstay) -> Vec<Value> {
+    let report = m.say(&["doctor"]);
+    assert_eq!(report.code, 9, "{report:?}");
+    report.json()["findings"].as_array().unwrap().clone()
+}
+
+fn open(m: &Mainstay, code: &str) -> Option<Value> {
+    findings(m).into_iter().find(|finding| finding["code"] == code && finding["state"] == "open")
+}
+
+/// Runs the printed command in a shell, in a new directory, with a value for the placeholder `URL`.
+fn run_remedy(m: &Mainstay, code: &str) {
+    let finding = open(m, code).unwrap_or_else(|| panic!("{code} is not open"));
+    let command = finding["objects"][0]["command"].as_str().unwrap();
+    let printed = said(m.command(&["doctor"]).output().unwrap());
+    assert!(printed.out.lines().any(|line| line.trim() == command), "{command}: {printed:?}");
+    let mainstay = m.command(&[]);
+    let line = command.replacen("mainstay", "\"$0\"", 1).replace("URL", "http://127.0.0.1:9/hook");
+    let dir = tempfile::tempdir().unwrap();
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-c", &line]).arg(mainstay.get_program()).current_dir(dir.path());
+    shell.envs(mainstay.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let ran = said(shell.output().unwrap());
+    assert_eq!(ran.code, 0, "{command}: {ran:?}");
+}
+
+fn mend(m: &Mainstay, code: &str) {
+    run_remedy(m, code);
+    assert_eq!(open(m, code), None);
+}
+
+#[test]
+fn the_printed_remedies_end_their_findings() {
+    let m = Mainstay::start();
+    m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
+    m.cli(&["schedule", "pause", "cache"]);
+    m.redis("cache", &["SET", "a", "1"]);
+    m.cli(&["backup", "create", "cache"]);
+    let kits = ["recovery_kit_not_saved", "control_plane_kit_not_saved"];
+    for code in kits.into_iter().chain(["restore_not_tested", "no_schedule", "no_maintenance_window", "no_notification_channel"]) {
+        mend(&m, code);
+    }
+
+    m.cli(&["storage", "add", "second", "--kind", "local", "--path", m.dir.join("second").to_str().unwrap()]);
+    assert!(open(&m, "no_offsite_storage").is_some(), "a directory is on this machine");
+    for code in kits {
+        let finding = open(&m, code).unwrap_or_else(|| panic!("{code}: the kit does not name the new storage"));
+        assert!(finding["objects"][0]["detail"].as_str().unwrap().ends_with("second"), "{finding}");
+        mend(&m, code);
+    }
+
+    // What is left needs a second machine, or depends on the one of this test.
+    for finding in findings(&m) {
+        let mut accept = vec!["doctor", "accept", finding["code"].as_str().unwrap()];
+        let has_name = finding["object_kind"] == "cluster" || finding["object_kind"] == "host";
+        accept.extend(finding["objects"][0]["name"].as_str().filter(|_| has_name));
+        m.cli(&accept);
+    }
+    assert_eq!(m.cli(&["doctor"])["ready"], true);
+    m.cli(&["doctor", "reopen", "no_host_failover", "cache"]);
+    assert!(open(&m, "no_host_failover").is_some());
+    assert!(said(m.command(&["status"]).output().unwrap()).out.contains("mainstay doctor"));
+}
