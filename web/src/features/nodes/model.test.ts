@@ -1,15 +1,9 @@
 import { expect, it } from 'vitest';
 import type { Cluster, Node } from '~/api/schema';
-import { edge, promoteBlocked, removeBlocked, together } from './model';
+import { edge, promoteBlocked, removeBlocked } from './model';
 
 const node = (name: string, more: Partial<Node> = {}): Node => ({ name, role: 'replica', host: 'a', status: 'running', lag_bytes: 0, ...more }) as Node;
 const cluster = (...nodes: Node[]): Cluster => ({ nodes }) as Cluster;
-
-it('says what is lost together', () => {
-  expect(together(cluster(node('x-1'), node('x-2', { host: 'b' }), node('x-3')))).toBe('x-1 and x-3 run on host a. If it fails, all of them are down.');
-  expect(together(cluster(node('x-1'), node('x-2')))).toBe('Both nodes run on host a. If it fails, the cluster is down.');
-  expect(together(cluster(node('x-1'), node('x-2', { host: 'b' })))).toBeUndefined();
-});
 
 it('keeps the primary and the last node', () => {
   const primary = node('x-1', { role: 'primary' });
@@ -27,12 +21,10 @@ it('promotes none of several primaries, and removes each', () => {
   expect([one, node('x-3'), node('x-4', { status: 'stopped' })].map((n) => promoteBlocked(cluster(one, two), n))).toEqual(['This node is already the primary.', undefined, 'The node’s status is “stopped”.']);
 });
 
-it('keeps the primary of each shard, and lets shards share hosts', () => {
+it('keeps the primary of each shard', () => {
   const nodes = [node('x-1', { role: 'primary', shard: 1 }), node('x-2', { shard: 1, host: 'b' }), node('x-3', { role: 'primary', shard: 2 })];
   const sharded = { ...cluster(...nodes), mode: 'sharded' } as Cluster;
   expect(nodes.map((n) => removeBlocked(sharded, n))).toEqual([expect.stringMatching(/^Promote a replica of shard 1/), undefined, expect.stringMatching(/only node of shard 2/)]);
-  expect(together(sharded)).toBeUndefined();
-  expect(together({ ...sharded, nodes: nodes.filter((n) => n.host === 'a') })).toMatch(/the cluster is down/);
 });
 
 it('draws no line as good that nobody knows of', () => {

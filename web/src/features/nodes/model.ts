@@ -1,6 +1,6 @@
 import type { Cluster, Node } from '~/api/schema';
 import { sizeText } from '~/features/clusters/create';
-import { isMultiPrimary, isSharded } from '~/shared/lib/nodes';
+import { isMultiPrimary } from '~/shared/lib/nodes';
 import { lookOf } from '~/shared/lib/statuses';
 
 /** Why a node cannot be taken away, or nothing; the server has the last word. */
@@ -21,20 +21,6 @@ export function promoteBlocked(c: Cluster, n: Node): string | undefined {
 }
 
 export const planName = (n: Node): string => (n.size ? `${n.size.title}: ${sizeText(n.size)}` : 'Whole machine');
-
-const list = new Intl.ListFormat('en', { type: 'conjunction' });
-
-/** Which nodes go together when one host is lost. */
-export function together(c: Cluster): string | undefined {
-  const hosts = new Map<string, string[]>();
-  // The host is unknown until the machine of the node is ready.
-  for (const n of c.nodes.filter(({ host }) => host !== 'unknown')) hosts.set(n.host, [...(hosts.get(n.host) ?? []), n.name]);
-  const [host, names] = [...hosts].find(([, on]) => on.length > 1) ?? [];
-  // Nodes of different shards are meant to share hosts.
-  if (!host || !names || (isSharded(c) && hosts.size > 1)) return undefined;
-  if (names.length < c.nodes.length) return `${list.format(names)} run on host ${host}. If it fails, all of them are down.`;
-  return `${names.length === 2 ? 'Both' : `All ${names.length}`} nodes run on host ${host}. If it fails, the cluster is down.`;
-}
 
 export type Edge = 'streaming' | 'catching_up' | 'no_news';
 

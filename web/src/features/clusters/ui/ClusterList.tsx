@@ -4,6 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import { Link, useNavigate, useParams, useSearch } from '@tanstack/react-router';
 import { useCallback, useMemo, useRef, useState } from 'react';
 import type { Cluster } from '~/api/schema';
+import { DoctorCard } from '~/features/doctor';
 import { Checklist } from '~/features/setup';
 import { useKeys } from '~/shared/lib/hotkeys';
 import { useMay, useStanding } from '~/shared/lib/role';
@@ -47,6 +48,7 @@ export function ClusterList() {
       ) : (
         <>
           <Checklist project={project} />
+          <DoctorCard project={project} />
           <List project={project} clusters={clusters ?? []} />
         </>
       )}

@@ -60,6 +60,11 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
             <Sentence tone="warn"><Message text={w} /></Sentence>
           </div>
         ))}
+      {(c.notes ?? []).map((note) => (
+        <div key={note} className={classes.line}>
+          <Sentence tone="idle"><Message text={note} /></Sentence>
+        </div>
+      ))}
       <ActError error={patch.error} />
     </Section>
   );

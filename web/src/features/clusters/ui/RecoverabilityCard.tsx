@@ -55,11 +55,6 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
         </Sentence>
         {starting ? <Sentence tone={starting.tone}>{starting.text}</Sentence> : null}
         {backups && backups.items.length > 0 ? <Week backups={backups.items} /> : null}
-        {cluster.recoverability.three_two_one ? (
-          <Text size="sm" c="dimmed">
-            {cluster.recoverability.three_two_one}
-          </Text>
-        ) : null}
         <Group gap="sm">
           <CopyButton value={cluster.recoverability.sentence} what="the recovery status" />
           <RoleGate needs="operator">

@@ -16,12 +16,11 @@ import { useMay } from '~/shared/lib/role';
 import { DataTable, type Column, type MenuItem } from '~/shared/ui/DataTable';
 import { Lag } from '~/shared/ui/Lag';
 import { ActButton } from '~/shared/ui/RoleGate';
-import { Sentence } from '~/shared/ui/Sentence';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
 import { clean, sortOf, sortText } from '~/search';
 import { WithCommands } from '~/shared/ui/Message';
-import { planName, promoteBlocked, removeBlocked, together } from '../model';
+import { planName, promoteBlocked, removeBlocked } from '../model';
 import { NodeDrawer } from './NodeDrawer';
 import { TakeoverCard } from './TakeoverCard';
 import { TakeoverTimeline } from './TakeoverTimeline';
@@ -52,7 +51,6 @@ export function NodesPage() {
       {n.name}
     </Link>
   );
-  const lost = together(cluster);
   const timeline = cluster.host_failover?.timeline;
   return (
     <Stack gap="md">
@@ -75,15 +73,6 @@ export function NodesPage() {
         </Group>
       </Group>
       <PlannedMaintenance project={project} cluster={cluster} />
-      {cluster.nodes.length === 1 ? (
-        <Sentence tone="warn" banner>
-          Single node: if its host is lost, you can recover only from backups.
-        </Sentence>
-      ) : lost ? (
-        <Sentence tone="warn" banner>
-          {lost}
-        </Sentence>
-      ) : null}
       {cluster.host_failover ? <TakeoverCard cluster={cluster} /> : null}
       {timeline?.under_way ? <TakeoverTimeline timeline={timeline} /> : null}
       {search.view === 'topology' ? (

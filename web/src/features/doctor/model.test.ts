@@ -1,0 +1,20 @@
+import { expect, it } from 'vitest';
+import { placeOf, summaryOf, withoutCommands } from './model';
+
+it('is good only if every check was made and nothing is open', () => {
+  expect(summaryOf([])).toEqual({ tone: 'good', text: 'No open findings.' });
+  expect(summaryOf([{ state: 'accepted' }])).toEqual({ tone: 'good', text: 'No open findings. 1 finding accepted.' });
+  expect(summaryOf([{ state: 'unknown' }])).toEqual({ tone: 'unknown', text: 'No open findings. 1 check could not be made.' });
+  expect(summaryOf([{ state: 'open' }, { state: 'open' }, { state: 'unknown' }]).tone).toBe('warn');
+});
+
+it('leads to the page of the cluster, the project or the installation', () => {
+  expect(placeOf('no_allow_list', 'lab', 'shop').to).toBe('/p/lab/clusters/shop/access');
+  expect(placeOf('no_offsite_storage', 'lab', 'lab')).toMatchObject({ to: '/p/lab/storages', opens: true });
+  expect(placeOf('control_plane_kit_not_saved', 'lab', 'installation').to).toBe('/p/default/recovery');
+});
+
+it('leaves out advice for the command line', () => {
+  expect(withoutCommands('etcd does not answer; see `mainstay coordination show`')).toBe('etcd does not answer');
+  expect(withoutCommands('a build waits; to use it: mainstay cluster upgrade shop; settings wait')).toBe('a build waits; settings wait');
+});

@@ -1,0 +1,79 @@
+import type { Finding, FindingObject } from '~/api/schema';
+import { count } from '~/shared/lib/bytes';
+import type { Tone } from '~/shared/lib/statuses';
+
+export const TONES: Record<Finding['state'], Tone> = { open: 'warn', unknown: 'unknown', accepted: 'idle' };
+
+/** Where a finding is mended. `opens` is set if the page has a dialog for it. */
+export interface Place {
+  label: string;
+  to: string;
+  opens?: true;
+}
+
+const BACKUPS: Place = { label: 'View backups', to: '{cluster}/backups' };
+const ACCESS: Place = { label: 'View access', to: '{cluster}/access' };
+const NODES: Place = { label: 'View nodes', to: '{cluster}/nodes' };
+const OVERVIEW: Place = { label: 'View cluster', to: '{cluster}' };
+const HOSTS: Place = { label: 'View hosts', to: '{project}/hosts' };
+
+const PLACES: Record<Finding['code'], Place> = {
+  no_offsite_storage: { label: 'Add storage', to: '{project}/storages', opens: true },
+  backups_only_local: BACKUPS,
+  no_schedule: BACKUPS,
+  restore_not_tested: BACKUPS,
+  recovery_kit_not_saved: { label: 'Export kit', to: '{project}/recovery', opens: true },
+  control_plane_kit_not_saved: { label: 'View recovery kit', to: '/p/default/recovery' },
+  no_notification_channel: { label: 'Add channel', to: '{project}/alerts', opens: true },
+  tls_not_required: ACCESS,
+  no_allow_list: ACCESS,
+  no_second_factor: { label: 'View users', to: '/users' },
+  identity_provider_unreachable: { label: 'View single sign-on', to: '/sso' },
+  old_password_overdue: { label: 'View database users', to: '{cluster}/users' },
+  node_certificate_not_renewed: NODES,
+  public_url_not_https: { label: 'View settings', to: '{cluster}/settings' },
+  end_of_life: OVERVIEW,
+  updates_pending: OVERVIEW,
+  no_maintenance_window: OVERVIEW,
+  no_host_failover: NODES,
+  limits_not_enforced: HOSTS,
+  gateway_outdated: HOSTS,
+  clock_not_synchronized: HOSTS,
+  not_a_service: HOSTS,
+};
+
+/** With the address for this object. */
+export function placeOf(code: Finding['code'], project: string, name: string): Place {
+  const place = PLACES[code];
+  const cluster = `/p/${project}/clusters/${encodeURIComponent(name)}`;
+  return { ...place, to: place.to.replace('{cluster}', cluster).replace('{project}', `/p/${project}`) };
+}
+
+/** What the server takes as `name`: a project and the installation have none. */
+export const nameOf = (f: Finding, o: FindingObject): string | undefined => (f.object_kind === 'cluster' || f.object_kind === 'host' ? o.name : undefined);
+
+export function labelOf(f: Finding, o: FindingObject): string {
+  if (f.object_kind === 'installation') return 'Installation';
+  if (f.object_kind === 'cluster') return o.name;
+  return `${f.object_kind === 'host' ? 'Host' : 'Project'} ${o.name}`;
+}
+
+/** Without the clauses that advise a command, as a link takes their place. The first clause always stays. */
+export const withoutCommands = (detail: string): string =>
+  detail
+    .split('; ')
+    .filter((clause, n) => n === 0 || !/`|\bmainstay [a-z]/.test(clause))
+    .join('; ');
+
+/** A check that could not be made is never good. */
+export function summaryOf(findings: readonly Pick<Finding, 'state'>[]): { tone: Tone; text: string } {
+  const inState = (state: Finding['state']) => findings.filter((f) => f.state === state).length;
+  const open = inState('open');
+  const unknown = inState('unknown');
+  const accepted = inState('accepted');
+  const parts = [open > 0 ? `${count(open, 'open finding')}.` : 'No open findings.'];
+  if (unknown > 0) parts.push(`${count(unknown, 'check')} could not be made.`);
+  if (accepted > 0) parts.push(`${count(accepted, 'finding')} accepted.`);
+  const rest = unknown > 0 ? 'unknown' : 'good';
+  return { tone: open > 0 ? 'warn' : rest, text: parts.join(' ') };
+}

@@ -1,0 +1,31 @@
+import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
+import { api, ask } from '~/api/client';
+import { keys } from '~/api/keys';
+import type { AcceptFinding, ReopenFinding } from '~/api/schema';
+
+/** The stream of events does not bring findings, and each look asks all hosts. */
+const LOOK_AGAIN = 60_000;
+
+export const doctorQuery = (project: string) =>
+  queryOptions({
+    queryKey: keys.part(project, 'doctor', project, 'report'),
+    queryFn: () => ask(api.GET('/api/v1/doctor', { params: { query: { project } } })),
+    refetchInterval: LOOK_AGAIN,
+    // People come back from the page on which they mended a finding.
+    refetchOnMount: 'always',
+  });
+
+function useChanged(project: string) {
+  const client = useQueryClient();
+  return () => client.invalidateQueries({ queryKey: keys.all(project, 'doctor') });
+}
+
+export function useAcceptFinding(project: string) {
+  const onSuccess = useChanged(project);
+  return useMutation({ mutationFn: (body: AcceptFinding) => ask(api.POST('/api/v1/doctor/accept', { params: { query: { project } }, body })), onSuccess });
+}
+
+export function useReopenFinding(project: string) {
+  const onSuccess = useChanged(project);
+  return useMutation({ mutationFn: (body: ReopenFinding) => ask(api.POST('/api/v1/doctor/reopen', { params: { query: { project } }, body })), onSuccess });
+}

@@ -1,0 +1,91 @@
+import { useState } from 'react';
+import { TextInput } from '@mantine/core';
+import type { Finding, FindingObject } from '~/api/schema';
+import { localTimes } from '~/shared/lib/localTimes';
+import { useMay } from '~/shared/lib/role';
+import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { ActError } from '~/shared/ui/ErrorCard';
+import { LinkButton } from '~/shared/ui/LinkButton';
+import { ActButton, RoleGate } from '~/shared/ui/RoleGate';
+import { Sentence } from '~/shared/ui/Sentence';
+import { Time } from '~/shared/ui/Time';
+import { labelOf, nameOf, placeOf, TONES, withoutCommands } from '../model';
+import { useAcceptFinding, useReopenFinding } from '../queries';
+import classes from './Doctor.module.css';
+
+interface Props {
+  project: string;
+  finding: Finding;
+}
+
+const PREFIXES: Record<Finding['state'], string> = { open: '', unknown: 'Could not check: ', accepted: 'Accepted: ' };
+
+export function FindingItem({ project, finding: f }: Props) {
+  const title = `${PREFIXES[f.state]}${f.title}`;
+  const more = f.count - f.objects.length;
+  return (
+    <li aria-label={title}>
+      <Sentence tone={TONES[f.state]}>
+        <strong>{title}.</strong> {f.state === 'open' ? f.remedy : null}
+      </Sentence>
+      <ul className={classes.objects}>
+        {f.objects.map((o) => (
+          <ObjectRow key={o.name} project={project} finding={f} object={o} />
+        ))}
+        {more > 0 ? <li className={classes.dim}>And {more} more.</li> : null}
+      </ul>
+    </li>
+  );
+}
+
+function ObjectRow({ project, finding: f, object: o }: Props & { object: FindingObject }) {
+  const [asked, setAsked] = useState(false);
+  const reopen = useReopenFinding(project);
+  const owner = useMay('owner');
+  const place = placeOf(f.code, project, o.name);
+  const label = labelOf(f, o);
+  return (
+    <li className={classes.object} aria-label={label}>
+      <span className={classes.about}>
+        {label}: <span className={classes.dim}>{localTimes(withoutCommands(o.detail))}.</span>
+        {o.accepted ? (
+          <>
+            {' '}
+            Accepted by {o.accepted.by} at <Time at={o.accepted.at} />
+            {o.accepted.reason ? `: ${o.accepted.reason}` : '.'}
+          </>
+        ) : null}
+      </span>
+      <LinkButton size="compact-sm" to={place.to} search={place.opens && owner ? { open: true } : undefined}>
+        {place.label}
+      </LinkButton>
+      <RoleGate needs="admin">
+        {f.state === 'accepted' ? (
+          <ActButton variant="subtle" size="compact-sm" loading={reopen.isPending} onClick={() => reopen.mutate({ code: f.code, name: nameOf(f, o) })}>
+            Reopen
+          </ActButton>
+        ) : (
+          <ActButton variant="subtle" size="compact-sm" onClick={() => setAsked(true)}>
+            Accept…
+          </ActButton>
+        )}
+      </RoleGate>
+      <ActError error={reopen.error} />
+      {asked ? <AcceptDialog project={project} finding={f} object={o} onClose={() => setAsked(false)} /> : null}
+    </li>
+  );
+}
+
+function AcceptDialog({ project, finding: f, object: o, onClose }: Props & { object: FindingObject; onClose: () => void }) {
+  const [reason, setReason] = useState('');
+  const accept = useAcceptFinding(project);
+  const confirm = () => accept.mutate({ code: f.code, name: nameOf(f, o), reason }, { onSuccess: onClose });
+  return (
+    <ConfirmDialog opened onClose={onClose} title="Accept this finding" action="Accept" busy={accept.isPending} error={accept.error} onConfirm={confirm}>
+      <p style={{ margin: 0 }}>
+        {labelOf(f, o)}: {f.title}. The finding no longer counts until you reopen it. Your decision is recorded in the audit log.
+      </p>
+      <TextInput label="Reason (optional)" maxLength={500} value={reason} onChange={(event) => setReason(event.currentTarget.value)} />
+    </ConfirmDialog>
+  );
+}
