@@ -27,8 +27,7 @@ use mainstay_drivers::{
     runtime::{InstanceState, Runtime},
     storage::Storages,
 };
-use mainstay_model::{ClusterId, NodeId, Result, Seal, Time, fleet::FarNode, kernel::KernelReport};
-use mainstay_model::{ClusterId, NodeId, Result, Seal, Time, build::Build, fleet::FarNode, route::ClusterRoute};
+use mainstay_model::{ClusterId, NodeId, Result, Seal, Time, build::Build, fleet::FarNode, kernel::KernelReport};
 use mainstay_rpc::Out;
 use parking_lot::Mutex;
 use std::{

@@ -23,9 +23,8 @@ pub use host::pooler::POOLER;
 pub use host::{
     endpoint::{Endpoint, Gateway},
     firewall::free_all_ports,
-    network::{STANDBY, dial, dial_first, has_other_hosts},
     gateway_processes::{GatewayProcesses, REPLACES_GATEWAY, is_gateway},
-    network::{STANDBY, dial, dial_first},
+    network::{STANDBY, dial, dial_first, has_other_hosts},
 };
 pub use node::registry::Wanted;
 pub use peers::borrowed::BorrowedStorages;

@@ -17,7 +17,7 @@ pub struct ClusterEvent {
     /// When the event happened.
     #[schema(value_type = String, format = DateTime)]
     pub at: Time,
-    /// Type of the event: `operation`, `alert`, or `node` for a database server that crashed and restarted, or that failover killed.
+    /// Type of the event: `operation`, `alert`, or `node` for a database server that crashed and restarted, or that was killed.
     pub noun: String,
     /// Kind of the operation or alert, such as `restore_in_place` or `disk_full`. `crash` or `kill` for a node.
     pub kind: String,

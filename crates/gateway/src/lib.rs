@@ -55,10 +55,8 @@ pub use certificates::{
     identity::{Identity, Peer, Role, connect_to_join},
     server::{TlsNotes, TlsOptions, read_certificate, server_config},
 };
-pub use control::client::Client;
-pub use routing::state_file::saved_routes;
-pub use system::port_holder::{holder_of, stranger_at};
 pub use control::{client::Client, protocol::Description, socket::serving_pid};
+pub use routing::state_file::saved_routes;
 pub use system::{
     port_holder::{holder_of, stranger_at},
     process::ProgramId,

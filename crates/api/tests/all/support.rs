@@ -17,9 +17,8 @@ use mainstay_rpc::{
     Call, Out, Performer, Verb,
     verbs::{
         AccountNames, AdmitDirectory, CheckSettings, CheckStorage, Describe, Description, Disks, EngineFacts, GiveReserve, Given,
-        ImportUpload, ListBuilds, ListExtensions, NameAccounts, Probe, RecommendSettings, RouteStatuses, ShareBuilds, ShowSettings,
-        ImportUpload, ListBuilds, ListExtensions, NameAccounts, Probe, RecommendSettings, ReplaceGateway, RouteStatuses, ShowSettings,
-        StoreUpload,
+        ImportUpload, ListBuilds, ListExtensions, NameAccounts, Probe, RecommendSettings, ReplaceGateway, RouteStatuses, ShareBuilds,
+        ShowSettings, StoreUpload,
     },
 };
 use mainstay_store::{Sealer, Store};

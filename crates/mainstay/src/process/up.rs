@@ -246,16 +246,6 @@ fn url_here(address: SocketAddr, tls: bool) -> String {
     format!("{}://{}", if tls { "https" } else { "http" }, SocketAddr::new(ip, address.port()))
 }
 
-/// How often it is checked that clients have a gateway.
-const GATEWAY_LOOK: Duration = Duration::from_secs(3);
-async fn listen(address: SocketAddr) -> Result<TcpListener> {
-    TcpListener::bind(address).await.map_err(|e| {
-        let holder =
-            mainstay_gateway::holder_of(address).map(|(pid, name)| format!(", in use by {name} (process {pid})")).unwrap_or_default();
-        Error::conflict(ErrorCode::AddressInUse, format!("cannot listen on {address}{holder}: {e}; use another address with --listen"))
-    })
-}
-
 /// The agent as it is served.
 pub(super) struct Serving {
     pub(super) socket: PathBuf,

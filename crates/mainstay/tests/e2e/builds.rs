@@ -1,8 +1,8 @@
 //! Engines that Mainstay installs, with the real packages of the channel.
 
 pub mod channel;
-mod updates;
 mod maintenance;
+mod updates;
 
 use crate::{
     clients::{self, Client},

@@ -11,9 +11,8 @@ use crate::{
     requests::{
         self,
         backups::{pitr, schedules},
-        hosts::machines::{self, Apart, Order, Ordered},
         clusters::maintenance_window::{self, WindowChange},
-        hosts::machines::{self, Order, Ordered},
+        hosts::machines::{self, Apart, Order, Ordered},
     },
     state::{
         clusters::{self, Deployment, MAX_REPLICAS, gateways, plans},
