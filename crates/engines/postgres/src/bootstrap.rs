@@ -4,7 +4,7 @@
 
 use crate::{
     access::ADMIN,
-    accounts, edition,
+    accounts, edition, icu,
     tools::{SHORT, Tool},
 };
 use mainstay_drivers::{Result, engine::Node, files};
@@ -40,7 +40,7 @@ pub(super) async fn initdb(node: &Node, fresh: &Path, password: &Path) -> Result
     let mut args: Vec<String> = vec!["-D".into(), arg(fresh), "-U".into(), ADMIN.into()];
     args.extend(["--no-sync", "--data-checksums", "--no-instructions", "--auth=scram-sha-256"].map(String::from));
     args.push(format!("--pwfile={}", arg(password)));
-    args.extend(order(node.plan.locale.as_deref()));
+    args.extend(order(node)?);
     // The C library's own order changes with the host, and an index sorted by one host's rules is corrupt
     // under another's.
     args.extend(["--encoding=UTF8", "--lc-collate=C", "--lc-ctype=C.UTF-8", "--lc-messages=C"].map(String::from));
@@ -50,11 +50,16 @@ pub(super) async fn initdb(node: &Node, fresh: &Path, password: &Path) -> Result
 }
 
 /// Order of text in all databases, templates among them. ICU's root order suits every language, and PostgreSQL
-/// notes the version it was made with and warns where another host has another one.
-fn order(locale: Option<&str>) -> Vec<String> {
-    match locale.unwrap_or("und") {
-        locale::BYTES => vec![],
-        language => vec!["--locale-provider=icu".into(), format!("--icu-locale={language}")],
+/// notes the version it was made with and warns where another host has another one. Without ICU, text is sorted by bytes.
+fn order(node: &Node) -> Result<Vec<String>> {
+    let lacks_icu = icu::is_missing(node);
+    let default = if lacks_icu { locale::BYTES } else { "und" };
+    match node.plan.locale.as_deref().unwrap_or(default) {
+        locale::BYTES => Ok(vec![]),
+        language if lacks_icu => {
+            Err(icu::refusal(node, &format!("which the locale {language} needs; leave the locale out, or {}", icu::OTHER_SERVERS)))
+        }
+        language => Ok(vec!["--locale-provider=icu".into(), format!("--icu-locale={language}")]),
     }
 }
 

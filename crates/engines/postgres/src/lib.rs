@@ -30,6 +30,7 @@ mod former_owner;
 mod grants;
 mod health;
 mod hold;
+mod icu;
 mod in_force;
 mod log_format;
 mod login_role;

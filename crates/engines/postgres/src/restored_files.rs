@@ -2,7 +2,7 @@
 
 use crate::{
     config::{auto_conf, cleaned, isolated_files, read_auto_conf},
-    edition,
+    edition, icu,
     tools::{ControlData, LONG, Tool},
     trouble::is_of_the_host,
 };
@@ -49,6 +49,7 @@ pub(crate) enum Reread {
 pub(crate) async fn prepare(node: &Node, facts: &Facts, reread: Reread) -> Result<Vec<Check>> {
     let data = &node.paths.data;
     same_major(node, facts).await?;
+    icu::check_restore(node, facts)?;
     if let Some(edition) = edition::of(node) {
         edition.same_version(&node.installed, facts).await?;
     }

@@ -8,7 +8,7 @@ use crate::{
     collations::{self, Scope, databases},
     config::config_files,
     connect::{Session, admin_in, literal, sql},
-    edition, own, roles,
+    edition, icu, own, roles,
     tools::{ControlData, LONG, Tool},
     views,
 };
@@ -37,6 +37,7 @@ const LATER_MINOR: &str = "the cluster's minor version was probably released aft
 impl Upgrades for Postgres {
     async fn obstacles(&self, node: &Node, to: &Node) -> Result<Vec<String>> {
         const CREATED: &str = "SELECT extname::text FROM pg_extension";
+        icu::check_upgrade(node, to).await?;
         let mut created: BTreeSet<String> = BTreeSet::new();
         for database in databases(node).await? {
             let Some(session) = admin_in(node, &database).await? else { continue };

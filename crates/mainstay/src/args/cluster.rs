@@ -271,7 +271,7 @@ pub struct Create {
     pub hosts: Vec<String>,
     #[command(flatten)]
     pub machines: super::provider::NewMachines,
-    /// Sort order of text (collation): a language such as de or en-US, "und" for language-neutral, "C" for byte order [default: und]
+    /// Sort order of text (collation): a language such as de or en-US, "und" for language-neutral, "C" for byte order [default: und; C without ICU]
     #[arg(long, value_name = "LOCALE")]
     pub locale: Option<String>,
     /// Set an engine parameter; may be repeated

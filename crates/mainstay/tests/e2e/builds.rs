@@ -148,6 +148,21 @@ fn postgres_keeps_its_build_until_it_is_upgraded() {
 }
 
 #[test]
+fn postgres_16_works_without_icu() {
+    let m = Mainstay::start();
+    let version = m.cli(&words("engine install postgres@16"))[0]["version"].as_str().unwrap().to_string();
+    let create = format!("cluster create --engine postgres --version {version}+pgvector");
+    let shop = m.cli(&words(&format!("{create} shop --replicas 1")));
+    assert!(shop["build"].is_string(), "{shop}");
+    m.psql("shop", "create extension vector; create table v as select '[1,2]'::vector as v");
+    let backup = m.cli(&words("backup create shop"));
+    assert_eq!(m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--new", "copy"])["status"], "completed");
+    assert_eq!(m.psql("copy", "select v, 'Z' < 'a', upper('ä') from v"), "[1,2]|t|Ä");
+    let german = m.say(&words(&format!("{create} german --locale de")));
+    assert!(german.code != 0 && german.err.contains("has no ICU"), "{german:?}");
+}
+
+#[test]
 fn a_cluster_moves_from_a_package_to_a_build_with_a_rehearsal() {
     let dir = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o755)).tempdir().unwrap();
     let package = dir.path().join("package");

@@ -12,6 +12,7 @@ use crate::{
     connect::{ident, literal, sql},
     edition,
     extensions::is_offered,
+    icu,
 };
 use mainstay_drivers::{
     Result,
@@ -61,6 +62,7 @@ SELECT json_build_object(
     'bytes', pg_database_size(d.oid),
     'encoding', pg_encoding_to_char(d.encoding),
     'collation', d.datcollate,
+    'uses_icu', {uses_icu},
     'owned_by', CASE WHEN NOT pg_has_role(d.datdba, 'USAGE') THEN pg_get_userbyid(d.datdba) END,
     'standby', pg_is_in_recovery(),
     'tables', (SELECT count(*) FROM mine WHERE relkind = 'r' AND name !~ '^_timescaledb_internal[.]'),
@@ -89,6 +91,7 @@ struct Facts {
     bytes: u64,
     encoding: String,
     collation: String,
+    uses_icu: bool,
     /// Only where the role may not change the database.
     owned_by: Option<String>,
     standby: bool,
@@ -130,6 +133,10 @@ pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey
     let free = node.runtime.host(&node.paths.root).await?.disk_free_bytes;
     checks.push(room(facts.bytes, free));
     checks.extend(judge(&facts, source));
+    if facts.uses_icu && icu::is_missing(node) {
+        let found = "the source sorts text with ICU, which the cluster's build of PostgreSQL lacks";
+        checks.push(MigrationCheck::stop("collations", found, icu::OTHER_SERVERS));
+    }
     checks.extend(extensions(node, &facts.extensions).await?);
     let before = serde_json::to_string(&Before { read_only: facts.before, keyless: facts.keyless }).map_err(Error::internal)?;
     Ok(Survey { checks, bytes: facts.bytes, tables: facts.tables, before: Some(before), is_live: facts.is_live })
@@ -155,7 +162,8 @@ async fn facts(node: &Node, source: &Source, checks: &mut Vec<MigrationCheck>) -
     if !fits {
         return Ok(None);
     }
-    let answer = ask(node, login.clone(), "the source", &FACTS.replace("{strangers}", &strangers())).await?;
+    let question = FACTS.replace("{strangers}", &strangers()).replace("{uses_icu}", icu::IS_USED);
+    let answer = ask(node, login.clone(), "the source", &question).await?;
     let unread = |e| Error::failed(ErrorCode::SourceUnreadable, "the answer of the source is not understood").with_inside(e);
     let facts: Facts = serde_json::from_str(&answer).map_err(unread)?;
     let hypertables = Hypertables::of(node, &login).await?;
