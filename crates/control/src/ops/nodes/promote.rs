@@ -15,6 +15,7 @@ use crate::{
     plan::{backups::damage, nodes::candidate},
     state::{
         clusters::{
+            rolling_update,
             routes::{self, Lead},
             slots,
             topology::Topology,
@@ -31,7 +32,7 @@ use mainstay_model::{
     route::MovedSessions,
 };
 use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
-use mainstay_rpc::verbs::{Promote as PromoteVerb, ResumeWrites, StopWrites, WaitFor};
+use mainstay_rpc::verbs::{Promote as PromoteVerb, ResumeWrites, StopNode, StopWrites, WaitFor};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -116,7 +117,7 @@ impl Operation for Promote {
             Effect::WaitForPosition => wait_for_position(cx, s).await,
             Effect::Promote => promote(cx, s).await,
             Effect::OpenEndpoint => open(cx, s).await,
-            Effect::Follow => new_primary::follow(cx, &s.cluster).await,
+            Effect::Follow => follow(cx, s).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
             Effect::BackUp if s.backs_up_later => new_primary::back_up_later(&cx.world, &s.cluster).await,
             Effect::BackUp => {
@@ -200,6 +201,8 @@ async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
 async fn stop_writes(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     routes::lead(cx, &topology, &Lead::HoldAndCutWriters).await?;
+    // An engine may stop its server for this, which then starts with the cluster's version.
+    rolling_update::note_start(&cx.world, &s.cluster, &s.old).await?;
     let stopped = act(cx, StopWrites { plan: topology.plan_of(&s.old)? }).await?;
     s.position = Some(stopped.position);
     Ok(())
@@ -216,6 +219,19 @@ async fn promote(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
     act(cx, PromoteVerb { plan, replicas: topology.others(&s.node)? }).await.map(drop)
+}
+
+/// During an update, an old primary that does not start with the new version follows with the old one.
+async fn follow(cx: &Cx<App>, s: &State) -> Result<()> {
+    let Err(e) = new_primary::follow(cx, &s.cluster).await else { return Ok(()) };
+    let did_not_start = matches!(e.code, ErrorCode::StartFailed | ErrorCode::EngineHangs);
+    if !did_not_start || !rolling_update::turn_back(&cx.world, &s.cluster, &s.old).await? {
+        return Err(e);
+    }
+    tracing::warn!(node = %s.old, "the old primary gets its old version again: {e}");
+    act(cx, StopNode { node: s.old.clone() }).await?;
+    rolling_update::note_return(&cx.world, &s.cluster, &s.old).await?;
+    new_primary::follow(cx, &s.cluster).await
 }
 
 async fn open(cx: &Cx<App>, s: &mut State) -> Result<()> {

@@ -166,6 +166,8 @@ async fn release(tx: &mut Tx, mut cluster: Cluster) -> Result<()> {
     if cluster.wanted == Wanted::Deleted {
         cluster.wanted = Wanted::Running;
     }
+    // Otherwise a restart that fails much later would return to the version before that update.
+    cluster.setup.rolling_update = None;
     let reason = format!("{WHY}; delete the cluster, or restore a backup into it");
     (cluster.phase, cluster.phase_reason) = match unfinished {
         true => (Some(ClusterStatus::Failed), Some(reason)),

@@ -29,6 +29,9 @@ pub async fn users(app: &App, id: &str) -> Result<Vec<String>> {
     let uses = |version: &String| build::ids(version).contains(&id);
     let user = |Cluster { name, version, setup, .. }: &Cluster| match () {
         () if uses(version) => Some(format!("cluster {name}")),
+        () if setup.rolling_update.as_ref().is_some_and(|update| uses(&update.from.version)) => {
+            Some(format!("the running update of {name}"))
+        }
         () if setup.previous_version.as_ref().is_some_and(|old| uses(&old.release.version)) => {
             Some(format!("the undo of the upgrade of {name}"))
         }

@@ -8,15 +8,15 @@ use crate::{
     App,
     ops::{
         clusters::start_stop::restart_node,
-        nodes::{promote, shards::promote as in_shard},
+        nodes::{node_steps, promote, shards::promote as in_shard},
         submit::child,
     },
     state::{
-        clusters::{slots, topology::Topology, unlogged},
+        clusters::{rolling_update, slots, topology::Topology, unlogged},
         monitoring::probe,
     },
 };
-use mainstay_model::{ClusterId, NodeId, Result, output};
+use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, output};
 use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
 use mainstay_rpc::verbs::WaitFor;
 use mainstay_store as store;
@@ -134,15 +134,20 @@ async fn keep_unlogged_rows(cx: &Cx<App>, s: &mut State, topology: &Topology) {
 async fn slots_stay(cx: &Cx<App>, topology: &Topology, next: &NodeId) -> Option<String> {
     match slots::wait_for_copies(&cx.world, topology, next).await {
         Ok(()) => slots::lost_by_promotion(&cx.world, topology).await,
-        Err(e) => (e.code == mainstay_model::ErrorCode::SlotNotSynced).then_some(e.message),
+        Err(e) => (e.code == ErrorCode::SlotNotSynced).then_some(e.message),
     }
 }
 
 async fn hand_over(cx: &Cx<App>, s: &State) -> Result<()> {
     match (&s.next, &s.primary) {
-        (Some(next), Some(old)) if !s.primary_first => promote(cx, s, "hand-over", next, old).await,
-        _ => Ok(()),
+        (Some(next), Some(old)) if !s.primary_first => promote(cx, s, "hand-over", next, old).await?,
+        _ => return Ok(()),
     }
+    if rolling_update::has_turned_back(&cx.world, &s.cluster).await? {
+        let why = "the old primary did not start with the new version after the promotion; its log says why";
+        return Err(Error::failed(ErrorCode::StartFailed, why));
+    }
+    Ok(())
 }
 
 /// Promotes the first primary again.
@@ -150,7 +155,11 @@ pub(crate) async fn hand_back(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     let current = &topology.primary()?.id;
     match &s.primary {
-        Some(first) if first != current && !topology.cluster.is_sharded() => promote(cx, s, "hand-back", first, current).await,
+        Some(first) if first != current && !topology.cluster.is_sharded() => {
+            // It may have just started, and cannot be promoted before it replicates.
+            node_steps::wait_running(cx, &s.cluster).await?;
+            promote(cx, s, "hand-back", first, current).await
+        }
         _ => Ok(()),
     }
 }
