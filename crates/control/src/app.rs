@@ -31,6 +31,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, HostId, NodeId, OperationId, ProjectId, ProviderId, Result, Secret, SessionId, Time, TokenId, UserId,
+    build::EngineBuild,
     db_user::ReplicationSlot,
     node::Observed,
     provider::MachinePlan,
@@ -188,6 +189,8 @@ pub struct App {
     pub(crate) claims: tokio::sync::Mutex<HashMap<mainstay_model::cluster::SocketAddress, ClusterId>>,
     /// Held while the agent is given the found builds, so that an older list never comes last.
     pub(crate) sharing_builds: tokio::sync::Mutex<()>,
+    /// What the first host knew after that. Its description lacks the builds that are no engine, such as Java.
+    pub(crate) known_builds: Mutex<Vec<EngineBuild>>,
     pub leaders: leaders::Leaders,
     pub(crate) shutdowns: shutdowns::Shutdowns,
     /// With the number of the last change that it has.
@@ -295,6 +298,7 @@ impl App {
             archive_locks: Default::default(),
             claims: Default::default(),
             sharing_builds: Default::default(),
+            known_builds: Default::default(),
             leaders: Default::default(),
             shutdowns: Default::default(),
             census: Default::default(),

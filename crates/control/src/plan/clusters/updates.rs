@@ -4,7 +4,7 @@ use crate::plan::hosts::build_updates;
 use mainstay_drivers::upgrade::same_series;
 use mainstay_model::{
     Time,
-    build::{Wanted, is_pinned, plain},
+    build::{EngineBuild, Wanted, is_pinned, plain},
     cluster::Cluster,
     engine::EngineEntry,
     maintenance::{BadBuild, PendingUpdate, PendingUpdateKind},
@@ -32,14 +32,20 @@ pub struct Pending {
     pub end_of_life: Option<Time>,
 }
 
-/// `engine` and `facts` are as the first host has them.
-pub fn pending(cluster: &Cluster, nodes: &[(&Node, &Observed)], engine: &EngineEntry, facts: &EngineFacts) -> Pending {
+/// `engine` and `facts` are as the first host has them. `builds` are those of the engine and of what it needs, such as Java.
+pub fn pending(
+    cluster: &Cluster,
+    nodes: &[(&Node, &Observed)],
+    engine: &EngineEntry,
+    facts: &EngineFacts,
+    builds: &[EngineBuild],
+) -> Pending {
     let version = &cluster.version;
     let series = facts.patch_numbers.unwrap_or(facts.series_numbers).max(1);
     let is_on_first_host = nodes.iter().all(|(node, _)| node.host.is_none());
     let has_packages = engine.versions.iter().any(|installed| !is_pinned(installed));
     Pending {
-        new_build: build_updates::newest(&engine.builds, &cluster.engine, version).filter(|to| same_series(version, to, series)),
+        new_build: build_updates::newest(builds, &cluster.engine, version).filter(|to| same_series(version, to, series)),
         replaced_file: nodes.iter().find_map(|(node, seen)| Some((node.name.clone(), seen.health.replaced_files.first()?.clone()))),
         is_package_gone: is_on_first_host && has_packages && !is_pinned(version) && !engine.versions.contains(version),
         settings_wait: nodes.iter().any(|(_, seen)| !seen.waiting.is_empty()),

@@ -5,6 +5,7 @@ use crate::{
     plan::clusters::updates::{self, Pending},
 };
 use mainstay_model::{
+    build::EngineBuild,
     cluster::{Cluster, Wanted},
     node::{Node, Observed},
 };
@@ -19,5 +20,11 @@ pub fn pending<'a>(app: &App, description: &Description, cluster: &Cluster, node
     };
     let seen: Vec<(&Node, Observed)> = nodes.into_iter().map(|node| (node, app.observed(&node.id))).collect();
     let nodes: Vec<(&Node, &Observed)> = seen.iter().map(|(node, seen)| (*node, seen)).collect();
-    updates::pending(cluster, &nodes, engine, facts)
+    let mut builds = engine.builds.clone();
+    let is_needed = |build: &&EngineBuild| build.name != engine.name && cluster.version.contains(&build.id);
+    let known = app.known_builds.lock();
+    for needed in known.iter().filter(is_needed) {
+        builds.extend(known.iter().filter(|build| build.name == needed.name).cloned());
+    }
+    updates::pending(cluster, &nodes, engine, facts, &builds)
 }

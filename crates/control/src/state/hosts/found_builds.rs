@@ -36,6 +36,8 @@ pub(crate) async fn change(tx: &mut Tx, added: Vec<Build>, removed: &[String]) -
 pub(crate) async fn share(app: &App) -> Result<()> {
     let _held = app.sharing_builds.lock().await;
     let from_backups = app.agent.look(&ShareBuilds { found: all(app).await? }).await?;
+    let known = builds::known(app).await?;
+    *app.known_builds.lock() = known;
     if from_backups.is_empty() {
         return Ok(());
     }
