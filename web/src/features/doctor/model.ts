@@ -14,7 +14,7 @@ export interface Place {
 const BACKUPS: Place = { label: 'View backups', to: '{cluster}/backups' };
 const ACCESS: Place = { label: 'View access', to: '{cluster}/access' };
 const NODES: Place = { label: 'View nodes', to: '{cluster}/nodes' };
-const OVERVIEW: Place = { label: 'View cluster', to: '{cluster}' };
+const MAINTENANCE: Place = { label: 'View maintenance', to: '{cluster}/settings' };
 const HOSTS: Place = { label: 'View hosts', to: '{project}/hosts' };
 
 const PLACES: Record<Finding['code'], Place> = {
@@ -32,9 +32,9 @@ const PLACES: Record<Finding['code'], Place> = {
   old_password_overdue: { label: 'View database users', to: '{cluster}/users' },
   node_certificate_not_renewed: NODES,
   public_url_not_https: { label: 'View settings', to: '{cluster}/settings' },
-  end_of_life: OVERVIEW,
-  updates_pending: OVERVIEW,
-  no_maintenance_window: OVERVIEW,
+  end_of_life: MAINTENANCE,
+  updates_pending: MAINTENANCE,
+  no_maintenance_window: MAINTENANCE,
   no_host_failover: NODES,
   limits_not_enforced: HOSTS,
   gateway_outdated: HOSTS,
