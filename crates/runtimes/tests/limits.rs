@@ -26,7 +26,9 @@ async fn an_instance_is_held_to_its_limits() {
     std::fs::remove_dir(&group).unwrap();
     drop(runtime);
     let runtime = (mainstay_runtimes::all()[0].open)(place.state()).unwrap();
-    let _ = runtime.ensure(&id, &place.spec("/usr/bin/dd", &["if=/dev/zero", "of=/dev/null", "bs=64M"])).await;
+    // Memory that a process has before it is moved into its group is not counted.
+    let fill = "until grep -q /mainstay/limited- /proc/$$/cgroup; do sleep 0.1; done; exec dd if=/dev/zero of=/dev/null bs=64M";
+    runtime.ensure(&id, &place.spec("/bin/sh", &["-c", fill])).await.unwrap();
     eventually("it is killed at its memory limit", async || !saw(read("memory.events")).contains("oom_kill 0")).await;
     assert_eq!(read("memory.swap.max"), "0\n");
     let names_limit = |instance: Instance| instance.crash.is_some_and(|crash| crash.detail.contains("memory limit of 32MB"));

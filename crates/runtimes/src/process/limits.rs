@@ -61,7 +61,7 @@ impl Limiter {
         Limiter { id: id.clone(), file: records.join(format!("{id}.limits")), changing: Arc::default() }
     }
 
-    /// The processes of `record` are moved into the group.
+    /// All processes of `record` are moved into the group, also those that were forked before their parent was in it.
     pub async fn set(&self, limits: Limits, record: Option<Record>) -> Result<()> {
         self.locked(move |limiter| {
             cgroup::require()?;
@@ -87,7 +87,9 @@ impl Limiter {
             let Some(mut saved) = limiter.read()? else { return Ok(None) };
             // A kill that could not be saved is reported by the first check that can save it.
             let written = if limiter.count_kills(&mut saved) { limiter.write(&saved) } else { Ok(()) };
-            let applied = limiter.apply(saved.limits, record.as_ref());
+            // Children are born in the group of their parent, so a check searches for them only if the main process is outside.
+            let outside = record.filter(|record| record.main.as_ref().is_some_and(|main| !cgroup::contains(&limiter.id, main.pid)));
+            let applied = limiter.apply(saved.limits, outside.as_ref());
             let problem = applied.err().filter(|e| e.code != ErrorCode::NoCgroups).map(|e| e.message);
             if written.is_err() {
                 saved.kills.pop();
@@ -124,11 +126,9 @@ impl Limiter {
         cgroup::memory_events(&self.id).is_some_and(|events| saved.count(events, procs::now()))
     }
 
-    /// Children are born in the group of their parent, so they are only searched for if the main process is outside.
     fn apply(&self, limits: Limits, record: Option<&Record>) -> Result<()> {
         let running = record.filter(|record| record.phase == Phase::Running);
-        let outside = running.filter(|record| record.main.as_ref().is_some_and(|main| !cgroup::contains(&self.id, main.pid)));
-        cgroup::limit(&self.id, limits, || outside.iter().flat_map(|record| record.family().members()).map(|member| member.pid).collect())
+        cgroup::limit(&self.id, limits, || running.iter().flat_map(|record| record.family().members()).map(|member| member.pid).collect())
     }
 
     fn read(&self) -> Result<Option<Saved>> {
