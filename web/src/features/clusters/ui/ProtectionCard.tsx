@@ -45,7 +45,7 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
       <div className={classes.line}>
         <HostFailoverLine cluster={c} />
       </div>
-      {/* The warnings name each setting that waits for a restart. */}
+      {/* The notes name each setting that waits for a restart. */}
       {(c.pending_updates ?? [])
         .filter((update) => update.kind !== 'restart')
         .map((update) => (
@@ -53,16 +53,9 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
             <Sentence tone="warn"><Message text={update.sentence} /></Sentence>
           </div>
         ))}
-      {(c.warnings ?? [])
-        .filter((w) => !w.includes('any IP address can connect'))
-        .map((w) => (
-          <div key={w} className={classes.line}>
-            <Sentence tone="warn"><Message text={w} /></Sentence>
-          </div>
-        ))}
       {(c.notes ?? []).map((note) => (
         <div key={note} className={classes.line}>
-          <Sentence tone="idle"><Message text={note} /></Sentence>
+          <Sentence tone="warn"><Message text={note} /></Sentence>
         </div>
       ))}
       <ActError error={patch.error} />
