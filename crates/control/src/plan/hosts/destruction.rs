@@ -10,6 +10,8 @@ pub struct Duties {
     pub other_nodes: usize,
     /// The name of a backup storage at its address.
     pub storage: Option<String>,
+    /// The name of a backup storage whose address could not be looked up, so that it may be here.
+    pub unresolved_storage: Option<String>,
     /// Whether it is a member of an etcd that other clusters fail over with.
     pub has_needed_vote: bool,
 }
@@ -22,7 +24,10 @@ pub fn obstacle(duties: &Duties) -> Option<String> {
         _ if duties.is_standby => Some("it is a standby of the control plane".into()),
         Some(storage) => Some(format!("the backup storage {storage} is on it")),
         None if duties.has_needed_vote => Some("other clusters need its member of etcd to fail over".into()),
-        None => None,
+        None => {
+            let storage = duties.unresolved_storage.as_ref()?;
+            Some(format!("the backup storage {storage} may be on it (its address could not be looked up)"))
+        }
     }
 }
 
@@ -43,6 +48,7 @@ mod tests {
             (Duties { is_standby: true, ..idle() }, "standby"),
             (Duties { other_nodes: 2, ..idle() }, "2 other nodes"),
             (Duties { storage: Some("attic".into()), ..idle() }, "attic"),
+            (Duties { unresolved_storage: Some("cellar".into()), ..idle() }, "cellar may be"),
             (Duties { has_needed_vote: true, ..idle() }, "etcd"),
         ] {
             assert!(obstacle(&duties).is_some_and(|why| why.contains(word)), "{duties:?}");

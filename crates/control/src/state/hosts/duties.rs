@@ -33,19 +33,26 @@ pub(crate) async fn duties(app: &App, host: &Host, leaving: &[NodeId], votes: Vo
     let needs_etcd = |cluster: &Cluster| !cluster.has_own_failover() && spans_hosts(nodes.iter().filter(|node| node.cluster == cluster.id));
     let has_needed_vote = votes == Votes::Kept && is_member && clusters.iter().any(needs_etcd);
     let other_nodes = nodes.iter().filter(|node| node.host == host.key()).count();
-    let storage = storage_on(app, host).await?;
-    Ok(Duties { is_first_host: host.member.is_none(), is_standby: host.standby, other_nodes, storage, has_needed_vote })
+    // A standby may have been the first host, and have storages in its directories.
+    let is_standby = host.standby;
+    let mut found = Duties { is_first_host: host.member.is_none(), is_standby, other_nodes, has_needed_vote, ..Duties::default() };
+    add_storages(app, host, &mut found).await?;
+    Ok(found)
 }
 
-/// A storage of any project that is reached at the host's address. Storages in directories are on the first host.
-async fn storage_on(app: &App, host: &Host) -> Result<Option<String>> {
+/// Looks for a storage of any project that is reached at the host's address. Storages in directories are on the first host.
+async fn add_storages(app: &App, host: &Host, duties: &mut Duties) -> Result<()> {
     let storages = store::storages::all(&mut *app.store.read().await?).await?;
     for storage in storages {
         let Some(server) = address(&place_of(&storage)?) else { continue };
-        let Ok(Ok(mut found)) = tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(server)).await else { continue };
+        let Ok(Ok(mut found)) = tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(server)).await else {
+            duties.unresolved_storage = Some(storage.name.as_str().to_string());
+            continue;
+        };
         if found.any(|at| [host.address, host.listen_address].contains(&Some(at.ip()))) {
-            return Ok(Some(storage.name.as_str().to_string()));
+            duties.storage = Some(storage.name.as_str().to_string());
+            break;
         }
     }
-    Ok(None)
+    Ok(())
 }
