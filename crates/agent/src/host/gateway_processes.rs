@@ -165,6 +165,8 @@ impl GatewayProcesses {
             return Ok(());
         }
         let id = free_id(&self.running().await?);
+        // If the caller goes away meanwhile, the former gateway must not count as the serving one.
+        *newest = None;
         let replaced = self.start_successor(&id).await;
         *self.failure.lock() = replaced.as_ref().err().map(|e| e.message.clone());
         *newest = replaced.is_ok().then_some(id);
