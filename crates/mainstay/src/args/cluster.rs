@@ -16,7 +16,7 @@ pub struct Cluster {
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    Create(Create),
+    Create(Box<Create>),
     Attach(super::attach::Attach),
     /// List clusters, or deleted clusters
     #[command(after_help = "Examples:\n  mainstay cluster list\n  mainstay cluster list --deleted --output json")]

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::Create(a) => create(s, a).await,
+        Verb::Create(a) => create(s, *a).await,
         Verb::Attach(a) => super::attached::attach(s, a).await,
         Verb::List { deleted } => list(s, deleted).await,
         Verb::Show { named, explain_failover: false } => show(s, &named.name).await,
