@@ -3,7 +3,7 @@ CARGO ?= cargo
 ENGINE_DIRS := $(CURDIR)/.deps/valkey
 export MAINSTAY_ENGINE_DIRS ?= $(ENGINE_DIRS)
 
-.PHONY: build package demo test test-full soak test-package check rules check-web bench clean web
+.PHONY: build package demo test test-full soak test-package test-machine check rules check-web bench clean web
 
 build:
 	@scripts/setup.sh build
@@ -34,6 +34,10 @@ soak:
 # What `make soak PART=package` runs.
 test-package: $(if $(MAINSTAY_BINARY),,build)
 	tests/package/run.sh
+
+# What `make soak PART=machine` runs. CASES chooses some of its cases.
+test-machine: $(if $(MAINSTAY_BINARY),,build)
+	tests/machine/run.py $(CASES)
 
 # The dashboard's files, made anew where something it is made of changed.
 web: web/dist/index.html

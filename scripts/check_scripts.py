@@ -27,7 +27,7 @@ def main() -> int:
     python = [path for path in sorted(files - exempt) if is_script(path, ".py", rb"python3?")]
     shell = [path for path in sorted(files - exempt) if is_script(path, ".sh", rb"(ba|da)?sh")]
     typed = [path for path in python if "tests" not in path.parts and not path.name.startswith("test_")]
-    typed += [path for path in python if path.is_relative_to("tests/cloud")]
+    typed += [path for path in python if path.is_relative_to("tests/cloud") or path.is_relative_to("tests/machine")]
     mypy = ["--strict", "--scripts-are-modules", "--follow-imports=silent", "--no-error-summary", "--cache-dir=target/mypy"]
     # The benchmarks' common module is exempt, and has no annotations.
     mypy += [f"--untyped-calls-exclude={module}" for module in ("common", "backup", "peers")]

@@ -54,6 +54,18 @@ class Outputs(unittest.TestCase):
     def test_a_failure_has_its_assertion(self):
         self.assertEqual(outputs.libtest(101, PANIC)[0].detail, "a.rs:3:5:\nassertion failed\n  left: 1")
 
+    def test_each_named_case_counts_and_one_without_an_end_fails(self):
+        for code, output, wanted in [
+            (0, "CASES a ab\nPASSED a\nPASSED ab\n", "passed passed"),
+            (1, "CASES a ab\nFAILED a: wrong\nPASSED ab\n", "failed passed"),
+            (0, "CASES a ab\nPASSED ab\n", "failed passed"),
+            (1, "CASES a\nPASSED a\n", "passed failed"),
+            (0, "SKIPPED no root\n", "skipped"),
+            (0, "", "failed"),
+        ]:
+            with self.subTest(output):
+                self.assertEqual(statuses(outputs.cases(code, output)), wanted)
+
     def test_python_tests_that_skip_or_do_not_run_do_not_pass(self):
         for body, wanted, detail in [
             ("def test(self): pass", "passed", ""),

@@ -23,6 +23,22 @@ def script(code: int, output: str) -> list[Check]:
     return [crashed(code, output)] if code else skips(output) or [Check(Status.PASSED)]
 
 
+def cases(code: int, output: str) -> list[Check]:
+    """A script that names its cases in a line CASES, and ends each with a line PASSED or FAILED."""
+    named = re.search(r"^CASES (.+)", output, re.MULTILINE)
+    if not named:
+        return (not code and skips(output)) or [crashed(code, output)]
+    checks = []
+    for case in named[1].split():
+        if failure := re.search(rf"^FAILED {case}: (.*)", output, re.MULTILINE):
+            checks.append(Check(Status.FAILED, failure[1], case))
+        elif f"PASSED {case}" in output.splitlines():
+            checks.append(Check(Status.PASSED, title=case))
+        else:
+            checks.append(Check(Status.FAILED, f"it did not end; {crashed(code, output).detail}", case))
+    return checks + ([crashed(code, output)] if code and all(check.status is Status.PASSED for check in checks) else [])
+
+
 def unittest(code: int, output: str) -> list[Check]:
     if code or not re.search(r"^Ran [1-9]\d* tests? ", output, re.MULTILINE):
         failures = re.findall(r"^(?:FAIL|ERROR): (\S+).*?^Traceback.*?^(\S[^\n]*)", output, re.MULTILINE | re.DOTALL)

@@ -83,5 +83,11 @@ def manual() -> Iterator[Test]:
             yield Test(f"manual::{page.name}", [*command, page.name], outputs.script, ROOT / "scripts")
 
 
+def machine(compiled: list[Test]) -> Test:
+    limits = next(test.command[0] for test in compiled if test.suite == "runtimes/limits")
+    return Test("machine::all", ["make", "test-machine"], outputs.cases, env={"MAINSTAY_LIMITS_TEST": limits})
+
+
 def discover(engines: list[str]) -> list[Test]:
-    return [*web(), *scripts(), *manual(), *rust(engines)]
+    compiled = list(rust(engines))
+    return [*web(), *scripts(), *manual(), machine(compiled), *compiled]
