@@ -1,6 +1,7 @@
 """A Debian server in QEMU, under software emulation. It reaches nothing; only its SSH port is open, on 127.0.0.1."""
 
 import json
+import os
 import re
 import socket
 import subprocess
@@ -11,7 +12,9 @@ from pathlib import Path
 from typing import Any
 
 # Seconds for one command or one wait. Emulation on busy cores is dozens of times slower than a server.
-PATIENCE = 600
+PATIENCE = 1200
+# Seconds for what Mainstay checks every few seconds.
+SOON = 120
 STARTED = time.monotonic()
 
 
@@ -68,8 +71,8 @@ class Guest:
     def boot(self) -> None:
         with socket.create_server(("127.0.0.1", 0)) as free:
             self.port = free.getsockname()[1]
-        # One processor: on busy cores, two spend their time waiting for each other.
         command = ["qemu-system-x86_64", "-accel", "tcg", "-cpu", "Westmere", "-m", "3072", "-nodefaults", "-no-reboot"]
+        command += ["-smp", os.environ.get("GUEST_CPUS", "1")]
         command += ["-display", "none", "-chardev", "file,id=console,path=console.log,append=on", "-serial", "chardev:console"]
         command += ["-kernel", str(self.image / "kernel"), "-device", "virtio-rng-pci"]
         command += ["-append", kernel_options()]

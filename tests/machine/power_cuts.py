@@ -67,16 +67,18 @@ def in_a_backup(server: Server) -> None:
     server.sql("DELETE FROM things")
     guest.mainstay(f"restore run {backup} --to shop --yes")
     expect(dump(server, server.shop) == before, f"{backup} is shown as good, but restores other data")
+    server.backup = backup, before
 
 
 def in_a_restore(server: Server) -> None:
     """The cut comes when the restored data has just replaced the old. All of it must be on the disk by then."""
     guest = server.guest
     server.await_shop()
-    server.sql(FILL)
-    backed_up = dump(server, server.shop)
-    say("making a backup")
-    backup = guest.mainstay("backup create shop")["id"]
+    if not server.backup:
+        say("making a backup")
+        server.sql(FILL)
+        server.backup = guest.mainstay("backup create shop")["id"], dump(server, server.shop)
+    backup, backed_up = server.backup
     server.sql("DELETE FROM things WHERE id < '80000000-0000-0000-0000-000000000000'")
     replaced = dump(server, server.shop)
     expect(replaced != backed_up, "the dump does not show a change of the data")

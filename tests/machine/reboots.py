@@ -2,7 +2,7 @@
 
 import time
 
-from guest import expect, until
+from guest import SOON, expect, until
 from server import DATA, Server
 
 # Its time begins when Mainstay could start.
@@ -32,7 +32,7 @@ def waited_for_the_disk(server: Server) -> None:
     expect(guest.succeeds("systemctl -q is-active slow-disk"), "the disk was not late")
     below = guest.run(f"mkdir -p /run/below; unshare -m sh -c 'mount --bind / /run/below && ls -A /run/below{DATA}'").split()
     expect("key" not in below, f"Mainstay made a new installation below the mount point: {below}")
-    until("the cluster answers", lambda: server.valkey("GET kept") == "yes", 180)
+    until("the cluster answers", lambda: server.valkey("GET kept") == "yes")
 
 
 def released_the_disk(server: Server) -> None:
@@ -70,7 +70,7 @@ def is_guarded(server: Server) -> bool:
 
 def guard_a_node(server: Server) -> None:
     expect(server.guarded, "the node has no address")
-    until("the node's port is closed to other users", lambda: is_guarded(server), 60)
+    until("the node's port is closed to other users", lambda: is_guarded(server), SOON)
 
 
 def guarded_from_the_start(server: Server) -> None:
@@ -81,7 +81,8 @@ def guarded_from_the_start(server: Server) -> None:
 def guarded_after_a_flush(server: Server) -> None:
     """Debian's configuration of nftables flushes all rules."""
     expect(server.guarded, "the node has no address")
+    server.await_ready()
     server.guest.mainstay("cluster allow guarded --add 198.51.100.0/24 --yes")
     guard_a_node(server)
     server.guest.run("grep -q '^flush ruleset' /etc/nftables.conf; systemctl restart nftables")
-    until("the node's port is closed again after `systemctl restart nftables`", lambda: is_guarded(server), 60)
+    until("the node's port is closed again after `systemctl restart nftables`", lambda: is_guarded(server), SOON)

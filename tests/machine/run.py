@@ -3,6 +3,7 @@
 
   MAINSTAY_BINARY        the program to pack [default: target/release/mainstay]
   MAINSTAY_LIMITS_TEST   the test program runtimes/limits; scripts/test.sh sets it
+  GUEST_CPUS             the guest's processors; more only help if as many cores are idle [default: 1]
 
 It needs root, and what the part `machine` of tests/tiers.toml lists.
 """
@@ -15,6 +16,8 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -41,12 +44,14 @@ class Case:
     check: Callable[[Server], None]
     # With this, the guest reboots before the check. Neighbours share the reboot.
     before_reboot: Callable[[Server], None] | None = None
+    # What is installed first, if anything.
+    package: str = "new"
 
 
 # The upgrade needs a guest without Mainstay, and the purge leaves one.
 CASES = [
-    Case("limits", limits.of_the_runtime),
-    Case("upgrade", upgrade.under_writers),
+    Case("limits", limits.of_the_runtime, package=""),
+    Case("upgrade", upgrade.under_writers, package="old"),
     Case("memory_kill", limits.memory_kill),
     Case("power_cut_backup", power_cuts.in_a_backup),
     Case("power_cut_restore", power_cuts.in_a_restore),
@@ -86,6 +91,7 @@ def gather(srv: Path, names: list[str]) -> None:
 def attempt(case: Case, part: Callable[[Server], None], server: Server) -> bool:
     say(f"== {case.name}")
     try:
+        server.install(case.package)
         part(server)
     except Failure as failure:
         print(f"FAILED {case.name}: {' '.join(str(failure).split())}", flush=True)
@@ -110,6 +116,13 @@ def run_cases(cases: list[Case], server: Server) -> int:
     return passed
 
 
+def show_life() -> None:
+    """scripts/test.sh kills a test that is silent for long. Each command and wait here has a limit of its own."""
+    while True:
+        time.sleep(300)
+        say("still running")
+
+
 def main() -> int:
     known = [case.name for case in CASES]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -126,6 +139,7 @@ def main() -> int:
     image = Path(subprocess.check_output([HERE / "image.sh"], text=True).strip())
     work = Path(tempfile.mkdtemp(prefix="machine"))
     say(f"the guest's disks and console are in {work}; they stay if a case fails, with the guest's journal as CASE.log")
+    threading.Thread(target=show_life, daemon=True).start()
     gather(work / "srv", names)
     guest = Guest(image, work)
     try:

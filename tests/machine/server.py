@@ -14,15 +14,16 @@ class Server:
         self.guest = guest
         self.package = ""
         self.crashes: dict[str, str] = {}
+        # A good backup of shop, and the checksum of its dump.
+        self.backup: tuple[str, str] | None = None
         guest.run(f"""mkdir -m 711 {DATA}
             echo '/dev/vda {DATA} ext4 defaults 0 0' >>/etc/fstab
-            systemctl daemon-reload
             mount {DATA}
             rmdir {DATA}/lost+found
             chmod 711 {DATA}""")
 
-    def install(self, package: str = "new") -> None:
-        if self.package != package:
+    def install(self, package: str) -> None:
+        if package and self.package != package:
             say(f"installing the {package} package")
             print(self.guest.run(f"DEBIAN_FRONTEND=noninteractive dpkg -i /srv/{package}.deb"))
             self.package = package
@@ -33,7 +34,6 @@ class Server:
 
     def create(self, name: str, options: str) -> str:
         """Returns the cluster's URL."""
-        self.install(self.package or "new")
         say(f"creating the cluster {name}")
         self.guest.run(f"""printf '[tiny]\\ncpus = 1\\nmemory = "512MB"\\ndisk = "2GB"\\n' >{DATA}/plans.toml""")
         self.guest.mainstay(f"cluster create {name} {options} --yes")
@@ -61,7 +61,6 @@ class Server:
         return self.guest.run(f"timeout 60 valkey-cli -e --no-auth-warning -u {shlex.quote(self.cache)} {command}")
 
     def await_shop(self) -> None:
-        self.install(self.package or "new")
         url = self.shop
         until("shop answers", lambda: self.guest.run(f"psql -XAt {shlex.quote(url)} -c 'SELECT 1'"))
 

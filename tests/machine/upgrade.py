@@ -25,7 +25,6 @@ def await_writes(server: Server) -> None:
 
 def under_writers(server: Server) -> None:
     guest = server.guest
-    server.install("old")
     server.sql("CREATE TABLE written (writer text, n int)")
     guest.run(f"""mkdir /run/writers; cd /run/writers; touch failures {" ".join(WRITERS)}
         setsid -f /srv/writers.sh {shlex.quote(server.shop)} {shlex.quote(server.cache)} >/dev/null 2>&1""")
