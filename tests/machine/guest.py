@@ -1,8 +1,6 @@
 """A Debian server in QEMU, under software emulation. It reaches nothing; only its SSH port is open, on 127.0.0.1."""
 
 import json
-import os
-import re
 import socket
 import subprocess
 import time
@@ -13,8 +11,9 @@ from typing import Any
 
 # Seconds for one command or one wait. Emulation on busy cores is dozens of times slower than a server.
 PATIENCE = 1200
-# Seconds for what Mainstay checks every few seconds.
-SOON = 120
+# With random addresses, the emulator would translate each program anew whenever it starts.
+KERNEL_OPTIONS = "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet net.ifnames=0 panic=-1 no_timer_check tsc=reliable"
+KERNEL_OPTIONS += " norandmaps mitigations=off init_on_alloc=0 audit=0 cryptomgr.notests"
 STARTED = time.monotonic()
 
 
@@ -33,7 +32,7 @@ def expect(holds: object, otherwise: str) -> None:
 
 def until(what: str, look: Callable[[], object], seconds: float = PATIENCE) -> None:
     say(f"waiting until {what}")
-    end = time.monotonic() + seconds
+    end, pause = time.monotonic() + seconds, 2
     while True:
         is_late, last = time.monotonic() > end, ""
         try:
@@ -42,17 +41,8 @@ def until(what: str, look: Callable[[], object], seconds: float = PATIENCE) -> N
         except Failure as failure:
             last = f": {failure}"
         expect(not is_late, f"waited {seconds:.0f} s in vain until {what}{last}")
-        time.sleep(3)
-
-
-def kernel_options() -> str:
-    options = "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet net.ifnames=0 panic=-1 no_timer_check"
-    # With random addresses, the emulator translates each program anew whenever it starts.
-    options += " norandmaps mitigations=off init_on_alloc=0 audit=0 cryptomgr.notests"
-    # The guest has this machine's time stamp counter, but cannot measure its rate on busy cores. Its other clocks are slow to read.
-    if twice_the_mhz := re.search(r"^bogomips\s*: ([\d.]+)", Path("/proc/cpuinfo").read_text(), re.MULTILINE):
-        options += f" tsc=reliable tsc_early_khz={float(twice_the_mhz[1]) * 500:.0f}"
-    return options
+        # Each look takes the guest's only processor from what is awaited.
+        time.sleep(pause := min(pause + 1, 15))
 
 
 class Guest:
@@ -72,10 +62,11 @@ class Guest:
         with socket.create_server(("127.0.0.1", 0)) as free:
             self.port = free.getsockname()[1]
         command = ["qemu-system-x86_64", "-accel", "tcg", "-cpu", "Westmere", "-m", "3072", "-nodefaults", "-no-reboot"]
-        command += ["-smp", os.environ.get("GUEST_CPUS", "1")]
+        # While the guest works, its clock counts a nanosecond for each instruction. So busy cores here trip no timeout there.
+        command += ["-icount", "shift=0"]
         command += ["-display", "none", "-chardev", "file,id=console,path=console.log,append=on", "-serial", "chardev:console"]
         command += ["-kernel", str(self.image / "kernel"), "-device", "virtio-rng-pci"]
-        command += ["-append", kernel_options()]
+        command += ["-append", KERNEL_OPTIONS]
         command += ["-nic", f"user,model=virtio-net-pci,restrict=on,ipv6=off,hostfwd=tcp:127.0.0.1:{self.port}-:22"]
         # What the guest has written to a disk outlives the emulator without a sync of this machine.
         command += ["-drive", "file=system.qcow2,format=qcow2,if=none,id=system,cache=unsafe", "-device", "nvme,drive=system,serial=1"]
@@ -110,6 +101,13 @@ class Guest:
             raise Failure(f"`{script}` did not end within {seconds:.0f} s") from None
         expect(ran.returncode == 0, f"`{script}` exited with {ran.returncode}: {(ran.stdout + ran.stderr).strip()[-1000:]}")
         return ran.stdout.strip()
+
+    def within_a_minute(self, what: str, look: Callable[[], object]) -> None:
+        """By the guest's clock."""
+        say(f"waiting until {what}")
+        end = int(self.run("echo $EPOCHSECONDS")) + 60
+        while not look():
+            expect(int(self.run("sleep 3; echo $EPOCHSECONDS")) < end, f"waited a minute in vain until {what}")
 
     def succeeds(self, script: str) -> bool:
         return self.run(f"if {script}; then echo yes; fi").endswith("yes")

@@ -3,7 +3,7 @@
 import re
 from contextlib import suppress
 
-from guest import SOON, Failure, expect, say, until
+from guest import Failure, expect, say, until
 from server import Server
 
 
@@ -32,7 +32,7 @@ def memory_kill(server: Server) -> None:
     with suppress(Failure):
         server.sql("SELECT length(repeat(repeat('x', 1000000), 900))")
     expect(guest.run("grep '^oom_kill ' /proc/vmstat") != kills, "the kernel killed nothing")
-    until("`cluster show` tells of the kill for memory", about_memory, SOON)
+    guest.within_a_minute("`cluster show` tells of the kill for memory", about_memory)
     say(f"it says: {about_memory()}")
     expect(guest.mainstay("audit list --action engineOutOfMemory"), "the audit log lacks the kill")
     server.await_shop()

@@ -1,8 +1,6 @@
 """What must hold after a clean reboot, and after a restart of the system's firewall."""
 
-import time
-
-from guest import SOON, expect, until
+from guest import expect, until
 from server import DATA, Server
 
 # Its time begins when Mainstay could start.
@@ -54,7 +52,7 @@ def recorded_no_crash(server: Server) -> None:
     until("the cluster answers", lambda: server.valkey("GET kept") == "yes")
     until("all clusters run", lambda: all(each["status"] in ("running", "degraded") for each in server.guest.mainstay("cluster list")))
     # A crash is recorded once its node runs again.
-    time.sleep(20)
+    server.guest.run("sleep 20")
     new = [detail for entry, detail in crashes(server).items() if entry not in server.crashes]
     expect(not new, f"the reboot is recorded as a crash: {new}")
 
@@ -70,7 +68,7 @@ def is_guarded(server: Server) -> bool:
 
 def guard_a_node(server: Server) -> None:
     expect(server.guarded, "the node has no address")
-    until("the node's port is closed to other users", lambda: is_guarded(server), SOON)
+    server.guest.within_a_minute("the node's port is closed to other users", lambda: is_guarded(server))
 
 
 def guarded_from_the_start(server: Server) -> None:
@@ -85,4 +83,4 @@ def guarded_after_a_flush(server: Server) -> None:
     server.guest.mainstay("cluster allow guarded --add 198.51.100.0/24 --yes")
     guard_a_node(server)
     server.guest.run("grep -q '^flush ruleset' /etc/nftables.conf; systemctl restart nftables")
-    until("the node's port is closed again after `systemctl restart nftables`", lambda: is_guarded(server), SOON)
+    server.guest.within_a_minute("the node's port is closed again after `systemctl restart nftables`", lambda: is_guarded(server))

@@ -3,7 +3,6 @@
 
   MAINSTAY_BINARY        the program to pack [default: target/release/mainstay]
   MAINSTAY_LIMITS_TEST   the test program runtimes/limits; scripts/test.sh sets it
-  GUEST_CPUS             the guest's processors; more only help if as many cores are idle [default: 1]
 
 It needs root, and what the part `machine` of tests/tiers.toml lists.
 """

@@ -1,7 +1,6 @@
 """An upgrade from the package of the last release, under writers."""
 
 import shlex
-import time
 
 from guest import expect, say, until
 from server import Server
@@ -34,7 +33,7 @@ def under_writers(server: Server) -> None:
         is_new = guest.succeeds("[ /proc/$(systemctl show -P MainPID mainstay)/exe -ef /usr/bin/mainstay ]")
         expect(is_new, "the service still runs the old program")
         # Some seconds after its start, Mainstay replaces a gateway that can hand its connections over.
-        time.sleep(20)
+        guest.run("sleep 20")
         await_writes(server)
     finally:
         guest.run("touch /run/writers/stop")
