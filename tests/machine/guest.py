@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 # Seconds for one command or one wait. Emulation on busy cores is dozens of times slower than a server.
-PATIENCE = 1200
+TIMEOUT = 1200
 # With random addresses, the emulator would translate each program anew whenever it starts.
 KERNEL_OPTIONS = "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet net.ifnames=0 panic=-1 no_timer_check tsc=reliable"
 KERNEL_OPTIONS += " norandmaps mitigations=off init_on_alloc=0 audit=0 cryptomgr.notests"
@@ -30,7 +30,7 @@ def expect(holds: object, otherwise: str) -> None:
         raise Failure(otherwise)
 
 
-def until(what: str, look: Callable[[], object], seconds: float = PATIENCE) -> None:
+def until(what: str, look: Callable[[], object], seconds: float = TIMEOUT) -> None:
     say(f"waiting until {what}")
     end, pause = time.monotonic() + seconds, 2
     while True:
@@ -88,7 +88,7 @@ class Guest:
         until("the guest has shut down", lambda: self.emulator and self.emulator.poll() is not None)
         self.boot()
 
-    def run(self, script: str, seconds: float = PATIENCE) -> str:
+    def run(self, script: str, seconds: float = TIMEOUT) -> str:
         """Runs a script as root, and returns what it prints. It fails with its first command that does."""
         options = ["BatchMode=yes", "IdentitiesOnly=yes", "IdentityAgent=none", "StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null"]
         options += ["LogLevel=ERROR", "ConnectTimeout=30", "ControlMaster=auto", "ControlPersist=600", f"ControlPath={self.work}/%p"]
