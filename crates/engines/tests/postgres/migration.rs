@@ -198,7 +198,7 @@ async fn what_would_be_lost_is_found_before() {
         ALTER TABLE customers ENABLE ROW LEVEL SECURITY";
     owner.batch_execute(rights).await.unwrap();
     let app = Source { user: "app".into(), password: Secret::new("x"), ..source(&old) };
-    assert_eq!(stops(&app, &new).await, ["owner", "privileges", "row-level security"]);
+    assert_eq!(stops(&app, &new).await, ["owner", "privileges", "large objects", "row-level security"]);
     assert_eq!(stops(&Source { password: Secret::new("wrong"), ..app }, &new).await, ["login"]);
     assert_eq!(stops(&Source { tls: SourceTls::Verify, ..source(&old) }, &new).await, ["login"], "this server has no TLS");
     assert_eq!(stops(&source(&new), &old).await, ["target"], "nothing is overwritten");
