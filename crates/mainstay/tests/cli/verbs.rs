@@ -9,6 +9,7 @@ const VERBS: &[&str] = &[
     "engine list --available",
     "engine install x@1 --with y",
     "engine verify",
+    "engine update",
     "engine remove x",
     "plan list",
     "host add db2 --ssh root@db2.invalid",
