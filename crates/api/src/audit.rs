@@ -149,6 +149,9 @@ fn detail(act: &Act<'_>, response: &Response) -> Value {
             detail.insert(name.into(), value);
         }
     };
+    if act.is_dry_run {
+        put("dry_run", Value::Bool(true));
+    }
     if let Some(e) = problem::fault(response) {
         put("code", json!(e.code));
         put("message", json!(e.message));

@@ -60,7 +60,7 @@ impl Visitor {
 
     /// The signed-in user. Fails for an API token.
     pub fn person(&self) -> Answer<&app::Person> {
-        let why = "an API token has no profile, password or sessions; sign in as a user";
+        let why = "an API token has no profile, password or sessions; sign in as a user with `mainstay login`, or in the dashboard";
         Ok(self.known()?.person.as_deref().ok_or_else(|| Error::conflict(ErrorCode::NoProfile, why))?)
     }
 

@@ -181,12 +181,12 @@ async fn admit(shared: &Shared, act: &mut Act<'_>, mut parts: Parts, content: Bo
     };
     act.actor = actor.clone();
     let query = Query::read(&parts.uri)?;
+    act.is_dry_run = query.is_true("dry_run");
     let caller = match actor.clone() {
         Some(actor) if !matches!(endpoint.need, Need::Known) => Some(caller(shared, act, actor, &query).await?),
         _ => None,
     };
     query.check(endpoint)?;
-    act.is_dry_run = query.is_true("dry_run");
     let bytes = if endpoint.method == endpoint::Method::Get { Default::default() } else { body::read(content).await? };
     if endpoint.body.is_none() {
         body::nothing(&parts.headers, &bytes)?;

@@ -60,6 +60,9 @@ pub async fn update(State(s): State<Shared>, Extension(c): Extension<Caller>, q:
     c.on("build", &ids.join(" "), b.engine.as_deref().unwrap_or("all"));
     if q.is_true("dry_run") {
         let mut would = Would::of::<UpdateEngines>("search the channel for newer builds; no cluster is changed");
+        if ids.is_empty() {
+            would = would.also("no build of Mainstay is installed, so there is nothing to update; the distribution updates its packages");
+        }
         for search in build_updates::preview(&s.app, ids).await? {
             would = if search.is_failed() { would.warning(vec![search.sentence()]) } else { would.also(search.sentence()) };
         }

@@ -68,6 +68,7 @@ async fn a_finding_is_accepted_on_purpose_and_reopened() {
     for (body, status) in [
         (json!({ "code": "no_host_failovr", "name": "shop" }), 422),
         (json!({ "code": "no_host_failover" }), 422),
+        (json!({ "code": "tls_not_required", "name": "shop" }), 422),
         (json!({ "code": "no_host_failover", "name": "nobody" }), 404),
         (json!({ "code": "no_host_failover", "name": "shop", "reason": "a\nb" }), 422),
         (json!({ "code": "no_offsite_storage", "name": "shop" }), 422),

@@ -72,6 +72,9 @@ pub async fn save_kit(s: &Session, file: PathBuf, rotates_key: bool) -> Outcome 
         wait_for_rotation(s, kit.project, operation).await?;
     }
     s.show(&KitWritten { file, storages: kit.storages.into_iter().map(|storage| storage.name).collect() })?;
+    if rotates_key {
+        note("the key was replaced; once the storages have the new one, older kits open only copies of the storages made before");
+    }
     note("keep the file on another machine, and give it to administrators only: it opens the secrets of all projects");
     Ok(Exit::Done)
 }

@@ -70,7 +70,8 @@ fn row(finding: &Finding) -> Vec<String> {
         0 => names.join(", "),
         more => format!("{} and {more} more", names.join(", ")),
     };
-    vec![finding.code.clone(), state, about, finding.title.clone()]
+    let doubt = if finding.state == FindingState::Unknown { "Unknown whether this applies: " } else { "" };
+    vec![finding.code.clone(), state, about, format!("{doubt}{}", finding.title)]
 }
 
 fn label(finding: &Finding, object: &FindingObject) -> String {

@@ -3,11 +3,16 @@
 use crate::{
     args::maintenance::Maintenance,
     exit::{Exit, Outcome},
-    output::{Show, card, cell, local, or_dash},
+    output::{Show, card, cell, local, note, or_dash},
     session::Session,
 };
 use mainstay_api_types::{Cluster, LastMaintenance, MaintenanceWindow, routes};
-use mainstay_model::maintenance::{PendingUpdate, PendingUpdateKind};
+use mainstay_model::{
+    Time,
+    amount::write_duration,
+    maintenance::{PendingUpdate, PendingUpdateKind},
+    timing::Window,
+};
 use serde::Serialize;
 
 /// With the names that these fields have in a cluster.
@@ -22,14 +27,21 @@ struct Overview {
 
 pub async fn run(s: &Session, a: Maintenance) -> Outcome {
     let cluster = match a.given() {
-        None => Some(s.get(routes::show_cluster(&a.cluster)).await?),
+        None => s.get(routes::show_cluster(&a.cluster)).await?,
         Some(change) => {
             let ask = routes::set_maintenance_window(&a.cluster, &change);
-            s.at_once(ask, &format!("change the maintenance window of {}", a.cluster)).await?
+            if s.common.dry_run {
+                s.show(&s.plan(&ask).await?)?;
+                return Ok(Exit::Done);
+            }
+            s.send(&ask).await?
         }
     };
-    if let Some(Cluster { name, maintenance_window, last_maintenance, pending_updates, end_of_life, .. }) = cluster {
-        s.show(&Overview { name, maintenance_window, last_maintenance, pending_updates, end_of_life })?;
+    let Cluster { name, maintenance_window, last_maintenance, pending_updates, end_of_life, .. } = cluster;
+    let begins = maintenance_window.as_ref().and_then(|window| window.next_begins_at);
+    s.show(&Overview { name, maintenance_window, last_maintenance, pending_updates, end_of_life })?;
+    if a.given().is_some() && begins.is_some_and(|begins| begins <= Time::from(jiff::Timestamp::now())) {
+        note("warning: the window is open now, so its work starts at once; a cluster with one node is down while it restarts");
     }
     Ok(Exit::Done)
 }
@@ -57,7 +69,9 @@ fn on_off(is_on: bool) -> &'static str {
 }
 
 fn when(window: &MaintenanceWindow) -> String {
-    format!("{} ({})", window.window, window.time_zone)
+    let parsed = Window::parse(&window.window, &window.time_zone);
+    let length = parsed.map(|parsed| format!(", {} long", write_duration(parsed.minutes.unsigned_abs() * 60_000))).unwrap_or_default();
+    format!("{} ({}){length}", window.window, window.time_zone)
 }
 
 /// For `cluster show`, whose notes name each setting that waits for a restart.

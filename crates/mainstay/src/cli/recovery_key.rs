@@ -54,7 +54,7 @@ pub async fn run(s: &Session, a: Wanted) -> Outcome {
 /// The file is refused before the server is asked, so that no look at the key is recorded in vain.
 pub(super) fn refuse_existing(file: &Path) -> Outcome<()> {
     if file.symlink_metadata().is_ok() {
-        return Err(Failure::new(Exit::Conflict, format!("{} already exists and is not overwritten; use another --file", file.display())));
+        return Err(Failure::new(Exit::Conflict, format!("{} already exists and is not overwritten; name another file", file.display())));
     }
     Ok(())
 }

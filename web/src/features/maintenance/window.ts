@@ -17,3 +17,9 @@ export const savedWindow = (saved: MaintenanceWindow): WindowChoice => ({ on: tr
 export function windowBody({ on, window, zone, autoUpgrade, weeklyRestart }: WindowChoice): SetMaintenanceWindow {
   return on ? { window, time_zone: zone.trim(), auto_upgrade: autoUpgrade, weekly_restart: weeklyRestart } : { window: 'off' };
 }
+
+/** 22 h, or 90 min. */
+export function windowLength(begins: string, ends: string): string {
+  const minutes = Math.round((Date.parse(ends) - Date.parse(begins)) / 60_000);
+  return minutes % 60 === 0 ? `${minutes / 60} h` : `${minutes} min`;
+}

@@ -83,6 +83,11 @@ pub fn examine(facts: &Facts, accepted: &HashSet<String>) -> Vec<Finding> {
     findings
 }
 
+/// Whether the object with this ID has the finding, in any state.
+pub fn applies(check: &Check, facts: &Facts, id: &str) -> bool {
+    failing(check, facts).iter().any(|object| object.id == id)
+}
+
 fn failing(check: &Check, facts: &Facts) -> Vec<Object> {
     match check.test {
         Test::Cluster(test) => {

@@ -41,6 +41,10 @@ pub(crate) fn find<'a>(cluster: &Cluster, accounts: &'a Accounts, name: &str) ->
         );
         return Err(Error::invalid("name", sentence));
     }
+    if let Some(owner) = accounts.users.iter().find(|account| account.second_login.as_deref() == Some(name)) {
+        let hint = format!("{name} is the second login of the user {0}; name {0} instead", owner.user.name);
+        return accounts.find(name).ok_or_else(|| Error::not_found("user", name).with_hint(hint));
+    }
     accounts.find(name).ok_or_else(|| missing("user", name, accounts.users.iter().map(|account| &account.user.name)))
 }
 

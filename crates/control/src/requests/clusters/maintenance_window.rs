@@ -2,11 +2,11 @@
 
 use crate::{
     App,
-    plan::backups::schedule,
+    plan::{backups::schedule, clusters::windows},
     requests::backups::schedules,
     state::{clusters, hosts::engines},
 };
-use mainstay_model::{Error, Result, cluster::Cluster, maintenance::MaintenanceWindow, timing::Window};
+use mainstay_model::{Error, Result, amount::write_duration, cluster::Cluster, maintenance::MaintenanceWindow, timing::Window};
 use mainstay_store as store;
 
 const DEFAULT_WINDOW: &str = "sun 03:00-05:00";
@@ -37,6 +37,15 @@ pub async fn set(app: &App, cluster: &Cluster, change: &WindowChange) -> Result<
     store::clusters::update(&mut tx, &row).await?;
     store::commit(tx).await?;
     Ok(row)
+}
+
+/// The window that [`set`] would leave, and whether it is open now.
+pub fn preview(app: &App, cluster: &Cluster, change: &WindowChange) -> Result<(Option<MaintenanceWindow>, bool)> {
+    let wanted = changed(app, cluster.setup.maintenance_window.as_deref(), change)?;
+    let mut after = cluster.clone();
+    after.setup.maintenance_window = wanted.clone().map(Box::new);
+    let now = app.now();
+    Ok((wanted, windows::upcoming(&after, now).is_some_and(|span| span.begins <= now)))
 }
 
 /// The window of a new cluster.
@@ -83,9 +92,10 @@ fn changed(app: &App, before: Option<&MaintenanceWindow>, change: &WindowChange)
     Ok(Some(if before == Some(&wanted) { wanted } else { MaintenanceWindow { done_until: app.now(), ..wanted } }))
 }
 
-/// For the plan of a new cluster.
+/// For plans.
 pub fn in_words(wanted: &MaintenanceWindow) -> String {
     let upgrades = if wanted.auto_upgrade { "patch releases are installed in it" } else { "no updates are installed in it" };
     let restart = if wanted.weekly_restart { ", and the nodes restart every week" } else { "" };
-    format!("the maintenance window is {} ({}); {upgrades}{restart}", wanted.window, wanted.window.begins.time_zone)
+    let length = write_duration(wanted.window.minutes.unsigned_abs() * 60_000);
+    format!("the maintenance window is {} ({}), {length} long; {upgrades}{restart}", wanted.window, wanted.window.begins.time_zone)
 }

@@ -35,6 +35,14 @@ pub struct Target {
 
 /// The findings of `only`, or of all projects that the caller sees. Those of hosts and the installation are for administrators.
 pub async fn examine(app: &App, by: &Actor, only: Option<&ProjectId>) -> Result<Vec<Finding>> {
+    let facts = gather(app, by, only).await?;
+    let accepted = accepted_keys(app).await?;
+    let mut findings = planner::examine(&facts, &accepted);
+    add_acceptances(app, &mut findings).await?;
+    Ok(findings)
+}
+
+async fn gather(app: &App, by: &Actor, only: Option<&ProjectId>) -> Result<Facts> {
     let mut visible = store::projects::list(&mut *app.store.read().await?).await?;
     visible.retain(|project| by.sees(&project.id) && only.is_none_or(|id| *id == project.id));
     let census = census(app).await?;
@@ -49,10 +57,7 @@ pub async fn examine(app: &App, by: &Actor, only: Option<&ProjectId>) -> Result<
         facts.hosts = installation::hosts(app).await?;
         facts.installation = Some(installation::gather(app).await?);
     }
-    let accepted = accepted_keys(app).await?;
-    let mut findings = planner::examine(&facts, &accepted);
-    add_acceptances(app, &mut findings).await?;
-    Ok(findings)
+    Ok(facts)
 }
 
 async fn accepted_keys(app: &App) -> Result<HashSet<String>> {
@@ -120,6 +125,11 @@ pub async fn accept(app: &App, by: &Actor, target: &Target, reason: Option<&str>
     let reason = reason.map(str::trim).filter(|reason| !reason.is_empty());
     if reason.is_some_and(|reason| reason.chars().count() > REASON_MAX || reason.contains(char::is_control)) {
         return Err(Error::invalid("reason", format!("the reason must be one line of at most {REASON_MAX} characters")));
+    }
+    let facts = gather(app, by, None).await?;
+    if !planner::applies(target.check, &facts, &target.id) {
+        let why = format!("{} does not have the finding {}, so there is nothing to accept", target.name, target.check.code);
+        return Err(Error::invalid("code", why).with_hint("`mainstay doctor` shows the findings"));
     }
     let acceptance = Acceptance { by: by.name.clone(), at: app.now(), reason: reason.map(String::from) };
     let text = serde_json::to_string(&acceptance).map_err(Error::internal)?;

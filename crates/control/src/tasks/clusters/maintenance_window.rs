@@ -17,7 +17,6 @@ use crate::{
     state::{
         self,
         clusters::topology::{Topology, census},
-        hosts::gateways,
     },
 };
 use mainstay_model::{
@@ -158,7 +157,7 @@ impl Round<'_> {
             return Ok(());
         }
         let Some(work) = work else {
-            gateways::end_old_connections(app, &cluster.id).await?;
+            stages::end_old_connections(app, cluster).await;
             let outcome = Outcome::idle(cluster, &pending, self.memory.searches.problem(cluster, &cluster.version));
             return self.finish(cluster, outcome, span.ends).await;
         };

@@ -18,7 +18,7 @@ interface Props {
   finding: Finding;
 }
 
-const PREFIXES: Record<Finding['state'], string> = { open: '', unknown: 'Could not check: ', accepted: 'Accepted: ' };
+const PREFIXES: Record<Finding['state'], string> = { open: '', unknown: 'Could not check whether this applies: ', accepted: 'Accepted: ' };
 
 export function FindingItem({ project, finding: f }: Props) {
   const title = `${PREFIXES[f.state]}${f.title}`;

@@ -3,7 +3,7 @@ import { Card, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
-import { savedWindow, suggestedWindow, timeZone, useSetWindow, windowBody, WindowFields, type WindowChoice } from '~/features/maintenance';
+import { savedWindow, suggestedWindow, timeZone, useSetWindow, windowBody, WindowFields, windowLength, type WindowChoice } from '~/features/maintenance';
 import { useMay } from '~/shared/lib/role';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Message } from '~/shared/ui/Message';
@@ -26,6 +26,7 @@ export function MaintenanceCard({ project, cluster: c }: { project: string; clus
   const choice = draft ?? saved;
   const same = JSON.stringify(windowBody(choice)) === JSON.stringify(windowBody(saved));
   const next = c.maintenance_window?.next_begins_at;
+  const ends = c.maintenance_window?.next_ends_at;
   const last = c.last_maintenance;
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Maintenance">
@@ -34,7 +35,7 @@ export function MaintenanceCard({ project, cluster: c }: { project: string; clus
         <WindowFields value={choice} onChange={setDraft} canUpgrade={canUpgrade} isSingle={c.nodes.length === 1} disabled={!admin} />
         {next ? (
           <Sentence tone="idle">
-            Next window: <Time at={next} />
+            Next window: <Time at={next} /> in your time zone ({timeZone()}){ends ? `, ${windowLength(next, ends)} long` : null}
           </Sentence>
         ) : null}
         {last ? (

@@ -49,9 +49,7 @@ pub(super) async fn start_next(app: &App, topology: &Topology, span: Span, work:
     let (next, to) = choose(app, topology, span, work, done).await?;
     if matches!(next, Next::Restart(_)) {
         // The restart would leave the connections that survive a promotion with the old gateway.
-        if let Err(e) = gateways::end_old_connections(app, &cluster.id).await {
-            tracing::warn!("the connections of cluster {} through a replaced gateway stay open: {e}", cluster.name);
-        }
+        end_old_connections(app, cluster).await;
     }
     let mut tx = app.store.begin_write().await?;
     let row = store::clusters::get(&mut tx, &cluster.id).await?;
@@ -75,6 +73,13 @@ pub(super) async fn start_next(app: &App, topology: &Topology, span: Span, work:
     store::commit(tx).await?;
     app.runner.wake();
     Ok(stage)
+}
+
+/// Every host is asked, also one that has nothing of the cluster, so a failure is not one of the window.
+pub(super) async fn end_old_connections(app: &App, cluster: &Cluster) {
+    if let Err(e) = gateways::end_old_connections(app, &cluster.id).await {
+        tracing::warn!("the connections of cluster {} through a replaced gateway may stay open: {e}", cluster.name);
+    }
 }
 
 /// Also a stuck operation counts: it waits for a person, whose choice this must not take away.
