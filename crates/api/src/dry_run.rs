@@ -12,14 +12,11 @@ use mainstay_api_types::Plan;
 use mainstay_model::{Error, ErrorCode, Kind, Result};
 use mainstay_store::dry_run::until_effect;
 
-/// Endpoints without an operation whose handlers still put their plan into words.
-const DESCRIBED: [&str; 1] = ["setMaintenanceWindow"];
-
 pub(crate) async fn answer<F>(endpoint: &Endpoint, mut parts: Parts, body: Bytes, handler: impl Fn(Request) -> F) -> Result<Response>
 where
     F: Future<Output = Response>,
 {
-    let plan = match endpoint.has_plan || DESCRIBED.contains(&endpoint.id.as_str()) {
+    let plan = match endpoint.has_plan {
         true => handler(Request::from_parts(parts.clone(), Body::from(body.clone()))).await,
         false => immediate(endpoint),
     };

@@ -184,7 +184,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
     }
     "maintenance" in maintenance_window {
         set_maintenance_window(id) with SetMaintenanceWindow -> reply<Cluster>: Patch "/clusters/{id}/maintenance-window",
-            "Set the maintenance window of a cluster", ADMIN checked guarded => set;
+            "Set the maintenance window of a cluster", ADMIN dry guarded => set;
     }
     "shards" in shards {
         set_shards(id) with SetShards -> operation(Resharded): Put "/clusters/{id}/shards",
