@@ -35,14 +35,13 @@ pub struct Target {
 
 /// The findings of `only`, or of all projects that the caller sees. Those of hosts and the installation are for administrators.
 pub async fn examine(app: &App, by: &Actor, only: Option<&ProjectId>) -> Result<Vec<Finding>> {
-    let facts = gather(app, by, only).await?;
     let accepted = accepted_keys(app).await?;
-    let mut findings = planner::examine(&facts, &accepted);
+    let mut findings = with_facts(app, by, only, |facts| planner::examine(facts, &accepted)).await?;
     add_acceptances(app, &mut findings).await?;
     Ok(findings)
 }
 
-async fn gather(app: &App, by: &Actor, only: Option<&ProjectId>) -> Result<Facts> {
+async fn with_facts<T>(app: &App, by: &Actor, only: Option<&ProjectId>, judge: impl FnOnce(&Facts) -> T) -> Result<T> {
     let mut visible = store::projects::list(&mut *app.store.read().await?).await?;
     visible.retain(|project| by.sees(&project.id) && only.is_none_or(|id| *id == project.id));
     let census = census(app).await?;
@@ -57,7 +56,7 @@ async fn gather(app: &App, by: &Actor, only: Option<&ProjectId>) -> Result<Facts
         facts.hosts = installation::hosts(app).await?;
         facts.installation = Some(installation::gather(app).await?);
     }
-    Ok(facts)
+    Ok(judge(&facts))
 }
 
 async fn accepted_keys(app: &App) -> Result<HashSet<String>> {
@@ -126,8 +125,7 @@ pub async fn accept(app: &App, by: &Actor, target: &Target, reason: Option<&str>
     if reason.is_some_and(|reason| reason.chars().count() > REASON_MAX || reason.contains(char::is_control)) {
         return Err(Error::invalid("reason", format!("the reason must be one line of at most {REASON_MAX} characters")));
     }
-    let facts = gather(app, by, None).await?;
-    if !planner::applies(target.check, &facts, &target.id) {
+    if !with_facts(app, by, None, |facts| planner::applies(target.check, facts, &target.id)).await? {
         let why = format!("{} does not have the finding {}, so there is nothing to accept", target.name, target.check.code);
         return Err(Error::invalid("code", why).with_hint("`mainstay doctor` shows the findings"));
     }
