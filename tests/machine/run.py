@@ -148,7 +148,8 @@ def main() -> int:
         guest.cut_power()
     say(f"{passed} of {len(cases)} cases passed")
     if passed == len(cases):
-        shutil.rmtree(work)
+        # ssh removes its own socket from there meanwhile.
+        shutil.rmtree(work, ignore_errors=True)
     return int(passed < len(cases))
 
 
