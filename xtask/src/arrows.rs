@@ -26,7 +26,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("rpc", &["drivers", "model"]),
         ("gateway", &["drivers", "model"]),
         ("coordination", &["model"]),
-        ("agent", &["builds", "coordination", "drivers", "rpc", "gateway", "model"]),
+        ("agent", &["builds", "checksums", "coordination", "drivers", "rpc", "gateway", "model"]),
         ("control", &["identity", "store", "operations", "rpc", "drivers", "model"]),
         ("api-types", &["model"]),
         ("client", &["api-types", "model"]),

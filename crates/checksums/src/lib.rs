@@ -1,6 +1,7 @@
 //! Checksums of engines that no library has. Every byte of a backup runs through them, also in tests, which are built
 //! without optimisation: a crate of its own can have it all the same. Functions that are inlined would lose it.
 
+pub mod chunker;
 pub mod rabin;
 
 const LANES: usize = 32;

@@ -3,6 +3,7 @@
 
 use crate::record;
 use mainstay_drivers::{
+    chunks::ChunkHead,
     progress::Progress,
     storage::{Entry, EntryKind, Keep, SnapshotLabel},
 };
@@ -190,33 +191,53 @@ pub struct Counted {
     ticket: Ticket,
 }
 
-impl Read for Counted {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+impl Counted {
+    /// Reads the next head of a file that comes as chunks. Content that is left out counts as read, since its source has read it.
+    pub fn next_chunk(&mut self) -> io::Result<Option<ChunkHead>> {
+        let head = self.checked(ChunkHead::read)?;
+        match head {
+            None => self.count_end(),
+            Some(ChunkHead { size, has_content: false, .. }) => self.count_bytes(size.into()),
+            Some(_) => {}
+        }
+        Ok(head)
+    }
+
+    fn checked<T>(&mut self, read: impl FnOnce(&mut Box<dyn Read + Send>) -> io::Result<T>) -> io::Result<T> {
         if self.ticket.0.is_over() {
             return Err(io::Error::other("the backup has ended"));
         }
-        let (read, tally) = (self.inner.read(buf), &self.ticket.0);
-        match read {
-            Ok(0) if !buf.is_empty() => {
-                if !std::mem::replace(&mut self.ended, true) {
-                    tally.bytes.fetch_add(self.seen + self.kept, Ordering::AcqRel);
-                    tally.kept.fetch_add(self.kept, Ordering::AcqRel);
-                    tally.progress.add(self.kept);
-                    tally.files.fetch_add(1, Ordering::AcqRel);
-                }
-                Ok(0)
+        read(&mut self.inner).inspect_err(|e| {
+            if e.kind() != io::ErrorKind::Interrupted {
+                self.ticket.0.fail(unreadable("reading", &self.path, e));
             }
-            Ok(n) => {
-                self.seen += n as u64;
-                tally.progress.add(n as u64);
-                Ok(n)
-            }
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => Err(e),
-            Err(e) => {
-                tally.fail(unreadable("reading", &self.path, &e));
-                Err(e)
-            }
+        })
+    }
+
+    fn count_bytes(&mut self, bytes: u64) {
+        self.seen += bytes;
+        self.ticket.0.progress.add(bytes);
+    }
+
+    fn count_end(&mut self) {
+        let tally = &self.ticket.0;
+        if !std::mem::replace(&mut self.ended, true) {
+            tally.bytes.fetch_add(self.seen + self.kept, Ordering::AcqRel);
+            tally.kept.fetch_add(self.kept, Ordering::AcqRel);
+            tally.progress.add(self.kept);
+            tally.files.fetch_add(1, Ordering::AcqRel);
         }
+    }
+}
+
+impl Read for Counted {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        let read = self.checked(|inner| inner.read(buf))?;
+        match read {
+            0 if !buf.is_empty() => self.count_end(),
+            _ => self.count_bytes(read as u64),
+        }
+        Ok(read)
     }
 }
 

@@ -5,10 +5,14 @@ use crate::{
     backup::pipe::TICK,
     host::files::blocking,
     node::locks::cancelled,
-    peers::relay::{self, Frame, Sender},
+    peers::{
+        dedup::{send::send_new_chunks, wire::WANTED},
+        relay::{self, Frame, Sender},
+    },
 };
 use async_trait::async_trait;
 use futures::StreamExt;
+use mainstay_checksums::chunker::Chunker;
 use mainstay_drivers::{
     progress::Progress,
     storage::{
@@ -47,7 +51,7 @@ impl Storages for BorrowedStorages {
 
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
         let (first, ticket) = (self.0.clone(), repository.keys.own.clone());
-        let borrowed = Borrowed { first, ticket, opened: Opened::Plain(false), moved: AtomicU64::new(0) };
+        let borrowed = Borrowed { first, ticket, opened: Opened::Plain(false), moved: AtomicU64::new(0), sent: Arc::default() };
         Ok(Arc::new(Borrowed { opened: borrowed.ask(RepositoryWork::Open { create, can_compress: true }).await?, ..borrowed }))
     }
 
@@ -61,23 +65,41 @@ struct Borrowed {
     ticket: Secret,
     opened: Opened,
     moved: AtomicU64,
+    /// The bytes that the link has taken. On a slow link they are the only sign of life while a batch of chunks is sent.
+    sent: Arc<AtomicU64>,
 }
 
 impl Borrowed {
     async fn begin(&self, work: RepositoryWork, input: Option<mpsc::Receiver<Vec<u8>>>, progress: &Progress) -> Result<Chunks> {
-        self.first.exchange(&UseRepository { ticket: self.ticket.clone(), work }, input, progress).await
+        self.first.exchange(&UseRepository { ticket: self.ticket.clone(), work, compress_reply: true }, input, progress).await
     }
 
     async fn ask<T: DeserializeOwned>(&self, work: RepositoryWork) -> Result<T> {
         let progress = Progress::default();
-        self.reply(self.begin(work, None, &progress).await?, &progress).await
+        self.reply(self.begin(work, None, &progress).await?, drop, &progress).await
     }
 
-    async fn reply<T: DeserializeOwned>(&self, mut chunks: Chunks, progress: &Progress) -> Result<T> {
+    fn chunker(&self) -> Option<Chunker> {
+        let Opened::Compressed { chunk_rule: Some(rule), .. } = self.opened else { return None };
+        Chunker::new(rule.min, rule.average, rule.max, rule.polynomial)
+    }
+
+    fn sender(&self, frames: mpsc::Sender<Vec<u8>>) -> Sender {
+        let sent = self.sent.clone();
+        let send: Sender = Arc::new(move |message| {
+            sent.fetch_add(message.len() as u64, Ordering::Relaxed);
+            frames.blocking_send(message).map_err(std::io::Error::other)
+        });
+        relay::compressing(send, matches!(self.opened, Opened::Compressed { .. }))
+    }
+
+    /// `on_wanted` gets the answers to offers of chunks.
+    async fn reply<T: DeserializeOwned>(&self, mut chunks: Chunks, on_wanted: impl Fn(Vec<u8>), progress: &Progress) -> Result<T> {
         let mut json = vec![];
         while let Some(message) = next(&mut chunks, progress).await? {
             match Frame::read(&message)? {
                 Frame::Moved(bytes) => self.moved.store(bytes, Ordering::Relaxed),
+                Frame::Bytes(WANTED, wanted) => on_wanted(wanted),
                 Frame::Bytes(_, bytes) => json.extend(bytes),
                 other => return Err(Error::internal(format!("the first host answered {other:?}"))),
             }
@@ -98,15 +120,23 @@ pub(crate) async fn next(chunks: &mut Chunks, progress: &Progress) -> Result<Opt
 #[async_trait]
 impl Storage for Borrowed {
     async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
-        let work =
-            RepositoryWork::Put { label: label.clone(), base: source.base().map(Into::into), expected_bytes: source.expected_bytes() };
+        let chunker = self.chunker();
+        let work = RepositoryWork::Put {
+            label: label.clone(),
+            base: source.base().map(Into::into),
+            expected_bytes: source.expected_bytes(),
+            deduplicate: chunker.is_some(),
+        };
         let (frames, input) = mpsc::channel(4);
         let chunks = self.begin(work, Some(input), progress).await?;
-        let send: Sender = Arc::new(move |message| frames.blocking_send(message).map_err(std::io::Error::other));
-        let send = relay::compressing(send, matches!(self.opened, Opened::Compressed { .. }));
+        let send = self.sender(frames);
+        let (answered, answers) = std::sync::mpsc::channel();
         // It ends at its next message once the call is over; what went wrong is in the reply.
-        std::thread::spawn(move || relay::send_source(source, &send));
-        self.reply(chunks, progress).await
+        std::thread::spawn(move || match chunker {
+            Some(chunker) => send_new_chunks(source, chunker, &send, &answers),
+            None => relay::send_source(source, &send),
+        });
+        self.reply(chunks, move |wanted| drop(answered.send(wanted)), progress).await
     }
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
@@ -148,7 +178,7 @@ impl Storage for Borrowed {
     }
 
     fn moved(&self) -> u64 {
-        self.moved.load(Ordering::Relaxed)
+        self.moved.load(Ordering::Relaxed) + self.sent.load(Ordering::Relaxed)
     }
 
     fn manual_commands(&self, _: &str, _: &str, _: &str) -> Vec<String> {
@@ -156,7 +186,7 @@ impl Storage for Borrowed {
     }
 
     fn bases(&self) -> Option<&dyn Bases> {
-        let (Opened::Plain(has_bases) | Opened::Compressed { has_bases }) = self.opened;
+        let (Opened::Plain(has_bases) | Opened::Compressed { has_bases, .. }) = self.opened;
         has_bases.then_some(self)
     }
 }

@@ -6,9 +6,12 @@ use crate::{
         copies::{PATIENCE, within},
         pipe::CHUNK,
     },
-    peers::relay::{Frame, Received, Sender, Sending, bytes_frame, compressing},
+    peers::{
+        dedup::receive::ReceivedChunks,
+        relay::{self, Frame, Received, Sender, Sending, bytes_frame, compressing},
+    },
 };
-use mainstay_drivers::storage::{SnapshotLabel, Storage, Stored};
+use mainstay_drivers::storage::{SnapshotLabel, Source, Storage, Stored};
 use mainstay_model::{Error, ErrorCode, HostId, Result, Secret};
 use mainstay_rpc::{
     Out,
@@ -28,34 +31,36 @@ impl Agent {
         let is_first = matches!(verb.work, RepositoryWork::Open { .. });
         let storage =
             within(PATIENCE, if is_first { storages.open(&repository, create) } else { storages.reopen(&repository, create) }).await?;
+        let replies = Replies { out: &act.out, compress: verb.compress_reply };
         let work = async {
             match verb.work {
                 RepositoryWork::Open { can_compress, .. } => {
                     let has_bases = storage.bases().is_some();
-                    reply(&act.out, &if can_compress { Opened::Compressed { has_bases } } else { Opened::Plain(has_bases) }).await
+                    let chunk_rule = storage.chunk_rule();
+                    replies.send(&if can_compress { Opened::Compressed { has_bases, chunk_rule } } else { Opened::Plain(has_bases) }).await
                 }
-                RepositoryWork::List => reply(&act.out, &storage.list().await?).await,
-                RepositoryWork::Free => reply(&act.out, &storage.free().await?).await,
-                RepositoryWork::Facts { snapshot } => reply(&act.out, &storage.facts(&snapshot).await?).await,
-                RepositoryWork::Entries { snapshot } => reply(&act.out, &storage.entries(&snapshot).await?).await,
+                RepositoryWork::List => replies.send(&storage.list().await?).await,
+                RepositoryWork::Free => replies.send(&storage.free().await?).await,
+                RepositoryWork::Facts { snapshot } => replies.send(&storage.facts(&snapshot).await?).await,
+                RepositoryWork::Entries { snapshot } => replies.send(&storage.entries(&snapshot).await?).await,
                 RepositoryWork::Base { snapshot, lists } => {
                     let lists: Vec<&str> = lists.iter().map(String::as_str).collect();
-                    reply(&act.out, &storage.bases().ok_or_else(refused)?.base(&snapshot, &lists).await?).await
+                    replies.send(&storage.bases().ok_or_else(refused)?.base(&snapshot, &lists).await?).await
                 }
                 RepositoryWork::Get { snapshot, compress } => {
                     storage.get(&snapshot, Arc::new(Sending::new(compressing(sender(&act.out), compress))), &act.progress).await?;
                     act.out.chunk(Frame::Whole.write()?).await
                 }
-                RepositoryWork::Put { label, base, expected_bytes } => {
+                RepositoryWork::Put { label, base, expected_bytes, deduplicate } => {
                     if rights.store.as_ref() != Some(&label.backup) || label.cluster != repository.cluster {
                         return Err(refused());
                     }
                     // An earlier call, whose connection was lost, may not have ended yet.
                     let _held = self.locks.hold(format!("lent/{}/{}", label.backup, repository.storage.id), &act.progress).await?;
-                    let source = Received::new(input(&act.out), base, expected_bytes, &act.progress);
-                    reply(&act.out, &put(&*storage, &label, source, act).await?).await
+                    let source = receive(base, expected_bytes, deduplicate, act);
+                    replies.send(&put(&*storage, &label, source, act).await?).await
                 }
-                RepositoryWork::Delete { snapshots } => reply(&act.out, &delete(&*storage, &snapshots, &rights).await?).await,
+                RepositoryWork::Delete { snapshots } => replies.send(&delete(&*storage, &snapshots, &rights).await?).await,
             }
         };
         let abandoned = async {
@@ -92,16 +97,32 @@ pub(crate) fn input(out: &Out) -> impl FnMut() -> Option<Vec<u8>> + Send + use<>
     move || runtime.block_on(out.input())
 }
 
-/// As chunks, since the list of a snapshot's files may be longer than one message.
-async fn reply(out: &Out, value: &(impl Serialize + Sync)) -> Result<()> {
-    for chunk in serde_json::to_vec(value).map_err(Error::internal)?.chunks(CHUNK) {
-        out.chunk(bytes_frame(0, chunk)).await?;
-    }
-    Ok(())
+struct Replies<'a> {
+    out: &'a Out,
+    compress: bool,
 }
 
-async fn put(storage: &dyn Storage, label: &SnapshotLabel, source: Received, act: &Act) -> Result<Stored> {
-    let put = storage.put(label, Box::new(source), &act.progress);
+impl Replies<'_> {
+    /// Sends it in parts, since the list of a snapshot's files may be longer than one message.
+    async fn send(&self, value: &(impl Serialize + Sync)) -> Result<()> {
+        for part in serde_json::to_vec(value).map_err(Error::internal)?.chunks(CHUNK) {
+            let frame = bytes_frame(0, part);
+            self.out.chunk(if self.compress { relay::compress(frame)? } else { frame }).await?;
+        }
+        Ok(())
+    }
+}
+
+fn receive(base: Option<String>, expected_bytes: Option<u64>, deduplicate: bool, act: &Act) -> Box<dyn Source> {
+    let next = input(&act.out);
+    match deduplicate {
+        true => Box::new(ReceivedChunks::new(next, compressing(sender(&act.out), true), base, expected_bytes, &act.progress)),
+        false => Box::new(Received::new(next, base, expected_bytes, &act.progress)),
+    }
+}
+
+async fn put(storage: &dyn Storage, label: &SnapshotLabel, source: Box<dyn Source>, act: &Act) -> Result<Stored> {
+    let put = storage.put(label, source, &act.progress);
     tokio::pin!(put);
     loop {
         tokio::select! {

@@ -2,6 +2,7 @@
 
 pub mod barrier;
 pub mod borrowed;
+pub mod dedup;
 pub mod lent;
 pub mod relay;
 pub mod seed;

@@ -97,13 +97,15 @@ pub(crate) fn compressing(send: Sender, is_agreed: bool) -> Sender {
     if !is_agreed {
         return send;
     }
-    Arc::new(move |message| {
-        if message.first() != Some(&BYTES) {
-            return send(message);
-        }
-        let packed = [&[COMPRESSED][..], &zstd::bulk::compress(&message, ZSTD_LEVEL)?].concat();
-        send(if packed.len() < message.len() { packed } else { message })
-    })
+    Arc::new(move |message| send(compress(message)?))
+}
+
+pub(crate) fn compress(message: Vec<u8>) -> io::Result<Vec<u8>> {
+    if message.first() != Some(&BYTES) {
+        return Ok(message);
+    }
+    let packed = [&[COMPRESSED][..], &zstd::bulk::compress(&message, ZSTD_LEVEL)?].concat();
+    Ok(if packed.len() < message.len() { packed } else { message })
 }
 
 fn broken_off() -> io::Error {

@@ -1,7 +1,10 @@
 //! What other machines ask of the first host. All but [`Join`] only for hosts of the installation.
 
 use super::{Done, GroupBarrier, Verb};
-use mainstay_drivers::storage::{RepositoryRef, SnapshotLabel};
+use mainstay_drivers::{
+    chunks::ChunkRule,
+    storage::{RepositoryRef, SnapshotLabel},
+};
 use mainstay_model::{BackupId, HostId, Secret, Time, build::Build};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -12,7 +15,7 @@ verbs! {
     /// The caller is about to shut down: replicas on other hosts take over from its primaries. The reply says what happened.
     HandOver {} -> Vec<String>;
     /// Work in the repository that the ticket stands for. Input and chunks are the frames of the agent's `relay`.
-    UseRepository { ticket: Secret, work: RepositoryWork } -> Done;
+    UseRepository { ticket: Secret, work: RepositoryWork, #[serde(default)] compress_reply: bool } -> Done;
     /// A capture on another host takes part in a group's barrier, for as long as its input is open.
     Meet { barrier: GroupBarrier, waits_for_transactions: bool } -> Done;
     /// The entry of a build. With `install`, the first host installs it first, and then has its packages.
@@ -64,6 +67,9 @@ pub enum RepositoryWork {
         label: SnapshotLabel,
         base: Option<String>,
         expected_bytes: Option<u64>,
+        /// The input offers its chunks first. This needs a rule in [`Opened`].
+        #[serde(default)]
+        deduplicate: bool,
     },
     Delete {
         snapshots: Vec<String>,
@@ -76,7 +82,12 @@ pub enum Opened {
     /// Whether the storage has bases. The reply if either host is too old to compress.
     Plain(bool),
     /// The first host takes compressed frames.
-    Compressed { has_bases: bool },
+    Compressed {
+        has_bases: bool,
+        /// It is missing if the storage needs all bytes, or the first host is too old to deduplicate.
+        #[serde(default)]
+        chunk_rule: Option<ChunkRule>,
+    },
 }
 
 /// What a ticket allows. Only the first host can read it, so no other host ever has a storage's login or a repository's
@@ -113,5 +124,13 @@ mod tests {
         assert!(matches!(work(r#"{"Get":{"snapshot":"a"}}"#), RepositoryWork::Get { compress: false, .. }));
         assert_eq!(serde_json::from_str::<Opened>("true").unwrap(), Opened::Plain(true));
         assert_eq!(serde_json::to_string(&Opened::Plain(false)).unwrap(), "false");
+    }
+
+    #[test]
+    fn hosts_that_do_not_deduplicate_are_understood() {
+        let opened: Opened = serde_json::from_str(r#"{"has_bases":true}"#).unwrap();
+        assert!(matches!(opened, Opened::Compressed { has_bases: true, chunk_rule: None, .. }));
+        let verb: UseRepository = serde_json::from_str(r#"{"ticket":"a","work":"List"}"#).unwrap();
+        assert!(!verb.compress_reply);
     }
 }

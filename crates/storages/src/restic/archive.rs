@@ -3,14 +3,19 @@
 
 use super::{
     blobs::Blobs,
-    chunker::Chunker,
+    chunker,
     packer::Packer,
     repo::Repo,
     seal::{BlobId, hash},
     spool::Spool,
 };
-use crate::workers::{Workers, processors};
-use mainstay_model::Result;
+use crate::{
+    source::Counted,
+    workers::{Workers, processors},
+};
+use mainstay_checksums::chunker::Chunker;
+use mainstay_drivers::chunks::{ChunkHead, ChunkId, ChunkIndex};
+use mainstay_model::{Error, ErrorCode, Result};
 use rustic_core::repofile::BlobType;
 use std::{
     io::{self, Read},
@@ -18,17 +23,41 @@ use std::{
     sync::Arc,
 };
 
+/// Chunks without content would never fill a batch.
+const MOST_IN_BATCH: usize = 1024;
+
 /// Chunks of one or several files.
 struct Batch {
     bytes: Vec<u8>,
-    chunks: Vec<Range<usize>>,
+    chunks: Vec<Cut>,
+}
+
+struct Cut {
+    /// Where the content is in the batch.
+    range: Range<usize>,
+    /// What the source says, if it has cut the chunk itself.
+    claim: Option<ChunkHead>,
 }
 
 struct Chunk {
     id: BlobId,
     size: u32,
-    /// `None` if the repository has it.
-    sealed: Option<Vec<u8>>,
+    content: Content,
+}
+
+enum Content {
+    Sealed(Vec<u8>),
+    /// The repository has it, or it repeats the chunk before it.
+    Stored,
+    /// The source left it out and the index lacks it, so it must have come earlier in this backup.
+    Earlier,
+}
+
+impl ChunkIndex for Blobs {
+    /// After an error the content is sent, and storing it reports that error.
+    fn has(&self, id: &ChunkId) -> bool {
+        matches!(self.index.find(BlobType::Data, id), Ok(Some(_)))
+    }
 }
 
 pub struct Archiver<'a> {
@@ -47,7 +76,7 @@ pub struct Archiver<'a> {
 
 impl<'a> Archiver<'a> {
     pub fn new(repo: &Repo, blobs: &Arc<Blobs>, packer: &'a mut Packer) -> Result<Archiver<'a>> {
-        let (chunker, blobs, threads) = (Chunker::of(&repo.config)?, blobs.clone(), processors());
+        let (chunker, blobs, threads) = (chunker::from_config(&repo.config)?, blobs.clone(), processors());
         let workers = Workers::new(threads, 2 * threads + 4, move |batch| seal(&blobs, batch))?.with_spare_processor()?;
         let batch = Batch { bytes: vec![0; chunker.buffer_size()], chunks: vec![] };
         Ok(Archiver { chunker, packer, workers, batch, unused: vec![], uncut: 0..0, count: 0, ids: Spool::new(repo.scratch.as_deref()) })
@@ -68,13 +97,38 @@ impl<'a> Archiver<'a> {
                 Err(e) => return Err(e.into()),
             }
             while let Some(length) = self.chunker.cut(&self.batch.bytes[self.uncut.clone()], std::mem::take(&mut searched)) {
-                self.cut(length);
+                self.cut(length, None);
             }
         }
         if !self.uncut.is_empty() {
-            self.cut(self.uncut.len());
+            self.cut(self.uncut.len(), None);
         }
-        Ok((size, first * size_of::<BlobId>() as u64..self.count * size_of::<BlobId>() as u64))
+        Ok((size, self.ids_since(first)))
+    }
+
+    /// Does the same for a file that its source has cut.
+    pub fn chunked_file(&mut self, reader: &mut Counted) -> Result<(u64, Range<u64>)> {
+        let first = self.count;
+        let mut size = 0;
+        while let Some(head) = reader.next_chunk()? {
+            if !(1..=self.chunker.max_size()).contains(&(head.size as usize)) {
+                return Err(invalid_chunk("has an invalid size"));
+            }
+            let length = if head.has_content { head.size as usize } else { 0 };
+            if self.uncut.end + length > self.batch.bytes.len() || self.batch.chunks.len() >= MOST_IN_BATCH {
+                self.submit()?;
+                self.batch.bytes.resize(length.max(self.batch.bytes.len()), 0);
+            }
+            self.uncut.end += length;
+            reader.read_exact(&mut self.batch.bytes[self.uncut.clone()])?;
+            self.cut(length, Some(head));
+            size += u64::from(head.size);
+        }
+        Ok((size, self.ids_since(first)))
+    }
+
+    fn ids_since(&self, first: u64) -> Range<u64> {
+        first * size_of::<BlobId>() as u64..self.count * size_of::<BlobId>() as u64
     }
 
     /// The IDs of all chunks.
@@ -87,8 +141,8 @@ impl<'a> Archiver<'a> {
         Ok(self.ids)
     }
 
-    fn cut(&mut self, length: usize) {
-        self.batch.chunks.push(self.uncut.start..self.uncut.start + length);
+    fn cut(&mut self, length: usize, claim: Option<ChunkHead>) {
+        self.batch.chunks.push(Cut { range: self.uncut.start..self.uncut.start + length, claim });
         self.uncut.start += length;
         self.count += 1;
     }
@@ -108,27 +162,54 @@ impl<'a> Archiver<'a> {
     }
 
     fn pack(&mut self, chunks: Vec<Chunk>) -> Result<()> {
-        for Chunk { id, size, sealed } in chunks {
+        for Chunk { id, size, content } in chunks {
             self.ids.push(&id);
-            sealed.map_or(Ok(()), |sealed| self.packer.add(BlobType::Data, id, sealed, size))?;
+            match content {
+                Content::Sealed(sealed) => self.packer.add(BlobType::Data, id, sealed, size)?,
+                Content::Earlier if self.packer.size_of(BlobType::Data, &id)? != Some(u64::from(size)) => {
+                    return Err(invalid_chunk("was left out, but the repository does not have it"));
+                }
+                Content::Earlier | Content::Stored => {}
+            }
         }
         Ok(())
     }
 }
 
 fn seal(blobs: &Blobs, batch: &Batch) -> Result<Vec<Chunk>> {
-    let (mut chunks, mut previous) = (Vec::<Chunk>::new(), &[][..]);
-    for plain in batch.chunks.iter().map(|range| &batch.bytes[range.clone()]) {
-        let size = plain.len() as u32;
-        // Files of databases have long runs of zeros.
-        if let Some(last) = chunks.last().filter(|_| plain == previous) {
-            chunks.push(Chunk { id: last.id, size, sealed: None });
-            continue;
+    let mut chunks = Vec::<Chunk>::new();
+    let mut previous = &[][..];
+    for Cut { range, claim } in &batch.chunks {
+        let plain = &batch.bytes[range.clone()];
+        let chunk = match (claim, chunks.last()) {
+            (Some(head), _) if !head.has_content => find_left_out(blobs, head)?,
+            // Files of databases have long runs of zeros.
+            (_, Some(last)) if plain == previous => Chunk { id: last.id, size: last.size, content: Content::Stored },
+            _ => seal_if_new(blobs, plain)?,
+        };
+        if claim.is_some_and(|head| head.id != chunk.id) {
+            return Err(invalid_chunk("does not match its hash"));
         }
-        let id = hash(plain);
-        let is_new = blobs.index.find(BlobType::Data, &id)?.is_none();
-        chunks.push(Chunk { id, size, sealed: is_new.then(|| blobs.repo.seal.close_blob(plain)).transpose()? });
+        chunks.push(chunk);
         previous = plain;
     }
     Ok(chunks)
+}
+
+/// Content is stored only under the hash that is computed here, whatever its source says.
+fn seal_if_new(blobs: &Blobs, plain: &[u8]) -> Result<Chunk> {
+    let id = hash(plain);
+    let is_new = blobs.index.find(BlobType::Data, &id)?.is_none();
+    let content = if is_new { Content::Sealed(blobs.repo.seal.close_blob(plain)?) } else { Content::Stored };
+    Ok(Chunk { id, size: plain.len() as u32, content })
+}
+
+fn find_left_out(blobs: &Blobs, head: &ChunkHead) -> Result<Chunk> {
+    let is_stored = blobs.index.find(BlobType::Data, &head.id)?.is_some_and(|(_, blob)| blob.size() == u64::from(head.size));
+    Ok(Chunk { id: head.id, size: head.size, content: if is_stored { Content::Stored } else { Content::Earlier } })
+}
+
+fn invalid_chunk(why: &str) -> Error {
+    let advice = "the backup was discarded, so make a new one, and check that host if it happens again";
+    Error::failed(ErrorCode::SourceInvalid, format!("a chunk from the node's host {why}; {advice}"))
 }

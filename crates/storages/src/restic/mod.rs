@@ -59,6 +59,7 @@ use async_trait::async_trait;
 use blobs::Blobs;
 use jiff::SignedDuration;
 use mainstay_drivers::{
+    chunks::ChunkRule,
     progress::Progress,
     storage::{
         Base, Bases, Depth, Described, Keys, LOG, Listing, Locks, RepositoryKeys, Scrubbed, Sink, Snapshot, SnapshotEntry, SnapshotLabel,
@@ -294,6 +295,10 @@ impl Storage for Restic {
 
     fn moved(&self) -> u64 {
         self.repo.objects.moved()
+    }
+
+    fn chunk_rule(&self) -> Option<ChunkRule> {
+        chunker::rule(&self.repo.config)
     }
 
     fn manual_commands(&self, snapshot: &str, key_file: &str, target: &str) -> Vec<String> {

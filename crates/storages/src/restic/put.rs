@@ -23,7 +23,7 @@ use super::{
     verify::{self, Reading},
 };
 use crate::{
-    record::Record,
+    record::{self, Record},
     source::{Pending, Tally, admit_label},
 };
 use mainstay_drivers::{
@@ -127,7 +127,7 @@ pub fn store(
     blobs: Arc<Blobs>,
     mut packer: Packer,
     label: &SnapshotLabel,
-    source: Box<dyn Source>,
+    mut source: Box<dyn Source>,
     progress: &Progress,
     tally: &Arc<Tally>,
 ) -> Result<Contents> {
@@ -138,8 +138,9 @@ pub fn store(
         let lost = |e: Error| Error::failed(LOST, format!("the previous backup is missing: {}", e.message));
         let base = source.base().map(|id| snapshots::get(&blobs.repo, id).map(|found| found.file.tree)).transpose().map_err(lost)?;
         let archiver = Archiver::new(&blobs.repo, &blobs, &mut packer)?;
+        let is_chunked = source.deduplicate(blobs.clone());
         let feed = Feed::start(source, label.clone(), tally)?;
-        let read = read_files(&feed, archiver, tally).inspect_err(|e| tally.fail(e.clone()));
+        let read = read_files(&feed, archiver, is_chunked, tally).inspect_err(|e| tally.fail(e.clone()));
         let record = feed.finish()?;
         let (listed, chunks) = read?;
         progress.say("writing the list of files");
@@ -153,7 +154,7 @@ pub fn store(
 }
 
 /// Returns the entries, and the IDs of their chunks.
-fn read_files(feed: &Feed, mut archiver: Archiver, tally: &Tally) -> Result<(Vec<Listed>, Spool)> {
+fn read_files(feed: &Feed, mut archiver: Archiver, is_chunked: bool, tally: &Tally) -> Result<(Vec<Listed>, Spool)> {
     let mut listed = vec![];
     while let Some((entry, ticket)) = feed.next() {
         let (mut node, path) = (nodes::node(&entry), entry.path);
@@ -168,8 +169,11 @@ fn read_files(feed: &Feed, mut archiver: Archiver, tally: &Tally) -> Result<(Vec
         let kept_size = (keep != Keep::Nothing).then(|| size.ok_or_else(no_size)).transpose()?;
         let kept = keep.bytes(kept_size.unwrap_or(0));
         if let Some(mut reader) = (Pending { path: path.clone(), may_vanish, open, kept, ticket }).open()? {
+            // Our own record does not come from the source.
+            let has_heads = is_chunked && path != Path::new(record::NAME);
+            let archived = if has_heads { archiver.chunked_file(&mut reader) } else { archiver.file(&mut reader) };
             // Before the reader is dropped, which would else be the first error.
-            let (read, fresh) = archiver.file(&mut reader).inspect_err(|e| tally.fail(e.clone()))?;
+            let (read, fresh) = archived.inspect_err(|e| tally.fail(e.clone()))?;
             node.meta.size = kept_size.unwrap_or(read);
             listed.push(Listed { path, node, fresh, keep });
         }

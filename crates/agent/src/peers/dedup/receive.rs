@@ -1,0 +1,124 @@
+//! The side of the first host. It answers offers from the index of the running backup, and passes the chunks on to the storage.
+
+use super::wire::{NEXT_CHUNK, OFFER, RECORDS, WANTED, read_record};
+use crate::peers::relay::{Frame, Received, Sender, bytes_frame};
+use mainstay_drivers::{
+    chunks::{ChunkHead, ChunkId, ChunkIndex},
+    progress::Progress,
+    storage::{Entry, Source},
+};
+use mainstay_model::{Result, backup::Facts};
+use std::{
+    collections::{HashSet, VecDeque},
+    io::{self, Read},
+    sync::{Arc, mpsc},
+};
+
+/// A sender is never so many chunks ahead with its offers.
+const MOST_OFFERED: usize = 1 << 16;
+/// The IDs of so many new chunks take 9 MB. A chunk that repeats an earlier one is sent twice, and still stored once.
+const MOST_REMEMBERED: usize = 200_000;
+
+/// The source that `send_new_chunks` reads on another host.
+pub(crate) struct ReceivedChunks {
+    received: Received,
+    index: Option<mpsc::Sender<Arc<dyn ChunkIndex>>>,
+}
+
+impl ReceivedChunks {
+    pub fn new(
+        next: impl FnMut() -> Option<Vec<u8>> + Send + 'static,
+        answer: Sender,
+        base: Option<String>,
+        expected_bytes: Option<u64>,
+        progress: &Progress,
+    ) -> ReceivedChunks {
+        let (index, given) = mpsc::channel();
+        let mut records = Records { next, answer, index: None, offered: VecDeque::new(), wanted: HashSet::new(), unread: VecDeque::new() };
+        let frames = move || {
+            if records.index.is_none() {
+                records.index = Some(given.recv().ok()?);
+            }
+            records.next_frame().inspect_err(|e| tracing::info!("a backup from another host ended early: {e}")).ok()
+        };
+        ReceivedChunks { received: Received::new(frames, base, expected_bytes, progress), index: Some(index) }
+    }
+}
+
+impl Source for ReceivedChunks {
+    fn next(&mut self) -> Option<Result<Entry>> {
+        // A storage that has given no index would store the heads as content, so it gets an error.
+        self.index = None;
+        self.received.next()
+    }
+
+    fn finish(&mut self) -> Result<Facts> {
+        self.received.finish()
+    }
+
+    fn expected_bytes(&self) -> Option<u64> {
+        self.received.expected_bytes()
+    }
+
+    fn base(&self) -> Option<&str> {
+        self.received.base()
+    }
+
+    fn deduplicate(&mut self, index: Arc<dyn ChunkIndex>) -> bool {
+        self.index.take().is_some_and(|waiting| waiting.send(index).is_ok())
+    }
+}
+
+/// The stream of records. Reading it answers the offers between its parts.
+struct Records<F> {
+    next: F,
+    answer: Sender,
+    index: Option<Arc<dyn ChunkIndex>>,
+    /// The chunks whose records have not arrived yet.
+    offered: VecDeque<ChunkHead>,
+    /// The storage gets the content of these before any later mention of them.
+    wanted: HashSet<ChunkId>,
+    unread: VecDeque<u8>,
+}
+
+impl<F: FnMut() -> Option<Vec<u8>>> Records<F> {
+    fn next_frame(&mut self) -> io::Result<Vec<u8>> {
+        let record = read_record(self)?;
+        if record != NEXT_CHUNK {
+            return Ok(record);
+        }
+        let head = self.offered.pop_front().ok_or_else(|| io::Error::other("a chunk was not offered"))?;
+        Ok(bytes_frame(0, &head.to_bytes()))
+    }
+
+    fn answer_offer(&mut self, mut offer: &[u8]) -> io::Result<()> {
+        let mut answer = vec![];
+        while let Some(head) = ChunkHead::read(&mut offer)? {
+            if self.wanted.len() == MOST_REMEMBERED {
+                self.wanted.clear();
+            }
+            let is_stored = self.index.as_ref().is_some_and(|index| index.has(&head.id));
+            let has_content = !is_stored && self.wanted.insert(head.id);
+            self.offered.push_back(ChunkHead { has_content, ..head });
+            answer.push(u8::from(has_content));
+        }
+        if self.offered.len() > MOST_OFFERED {
+            return Err(io::Error::other("too many chunks were offered"));
+        }
+        (self.answer)(bytes_frame(WANTED, &answer))
+    }
+}
+
+impl<F: FnMut() -> Option<Vec<u8>>> Read for Records<F> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.unread.is_empty() {
+            let message = (self.next)().ok_or_else(|| io::Error::other("the connection was lost"))?;
+            match Frame::read(&message)? {
+                Frame::Bytes(OFFER, offer) => self.answer_offer(&offer)?,
+                Frame::Bytes(RECORDS, part) => self.unread = part.into(),
+                _ => return Err(io::Error::other("a message is neither an offer nor records")),
+            }
+        }
+        self.unread.read(buffer)
+    }
+}

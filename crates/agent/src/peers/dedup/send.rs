@@ -1,0 +1,142 @@
+//! The side of the node's host. One thread reads the source, one cuts and offers its chunks, and one sends what is wanted.
+
+use super::wire::{NEXT_CHUNK, OFFER, RECORDS, write_record};
+use crate::{
+    backup::pipe::CHUNK,
+    peers::relay::{Frame, Sender, bytes_frame, send_source},
+};
+use aws_lc_rs::digest::{SHA256, digest};
+use mainstay_checksums::chunker::Chunker;
+use mainstay_drivers::{background::leave_a_processor, chunks::ChunkHead, storage::Source};
+use std::{
+    io,
+    sync::{
+        Arc,
+        mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel},
+    },
+    thread,
+    time::{Duration, Instant},
+};
+
+const FRAMES_AHEAD: usize = 8;
+/// So many batches wait for their answers, which hides the time of a round trip.
+const BATCHES_AHEAD: usize = 3;
+const BATCH_BYTES: usize = 4 << 20;
+const BATCH_ITEMS: usize = 4096;
+/// A slow source still shows progress on the first host.
+const BATCH_TIME: Duration = Duration::from_secs(1);
+
+enum Item {
+    Frame(Vec<u8>),
+    Chunk(Vec<u8>),
+}
+
+#[derive(Default)]
+struct Batch {
+    items: Vec<Item>,
+    offer: Vec<u8>,
+    bytes: usize,
+}
+
+/// Reads all of the source, errors included, and sends it. All threads end early when `send` fails or `answers` is closed.
+pub(crate) fn send_new_chunks(source: Box<dyn Source>, chunker: Chunker, send: &Sender, answers: &Receiver<Vec<u8>>) -> io::Result<()> {
+    leave_a_processor();
+    let (read, frames) = sync_channel(FRAMES_AHEAD);
+    let read: Sender = Arc::new(move |frame| read.send(frame).map_err(|_| ended()));
+    thread::Builder::new().name("backup source".into()).spawn(move || send_source(source, &read))?;
+    let (offered, batches) = sync_channel(BATCHES_AHEAD);
+    let cutter = Cutter { chunker, uncut: vec![], batch: Batch::default(), begun: Instant::now(), send: send.clone(), offered };
+    thread::Builder::new().name("backup chunks".into()).spawn(move || cutter.run(&frames))?;
+    for batch in batches {
+        let wanted = if batch.offer.is_empty() { vec![] } else { answers.recv().map_err(|_| ended())? };
+        records(batch, wanted)?.chunks(CHUNK).try_for_each(|part| send(bytes_frame(RECORDS, part)))?;
+    }
+    Ok(())
+}
+
+fn ended() -> io::Error {
+    io::Error::other("the backup has ended")
+}
+
+fn records(batch: Batch, wanted: Vec<u8>) -> io::Result<Vec<u8>> {
+    let mut wanted = wanted.into_iter();
+    let mut records = vec![];
+    for item in batch.items {
+        match item {
+            Item::Frame(frame) => write_record(&mut records, &frame),
+            Item::Chunk(content) => {
+                write_record(&mut records, NEXT_CHUNK);
+                if wanted.next().ok_or_else(|| io::Error::other("the answer to an offer is too short"))? != 0 {
+                    content.chunks(CHUNK).for_each(|part| write_record(&mut records, &bytes_frame(0, part)));
+                }
+            }
+        }
+    }
+    Ok(records)
+}
+
+struct Cutter {
+    chunker: Chunker,
+    /// The bytes of the current file that are in no chunk yet.
+    uncut: Vec<u8>,
+    batch: Batch,
+    begun: Instant,
+    send: Sender,
+    offered: SyncSender<Batch>,
+}
+
+impl Cutter {
+    fn run(mut self, frames: &Receiver<Vec<u8>>) -> io::Result<()> {
+        loop {
+            match frames.recv_timeout(BATCH_TIME.saturating_sub(self.begun.elapsed())) {
+                Ok(frame) => self.add_frame(frame)?,
+                Err(RecvTimeoutError::Timeout) => self.offer()?,
+                Err(RecvTimeoutError::Disconnected) => return self.offer(),
+            }
+        }
+    }
+
+    fn add_frame(&mut self, frame: Vec<u8>) -> io::Result<()> {
+        if let Frame::Bytes(_, bytes) = Frame::read(&frame)? {
+            return self.cut(&bytes);
+        }
+        // Any other frame after bytes ends their file.
+        let last = std::mem::take(&mut self.uncut);
+        if !last.is_empty() {
+            self.add(Item::Chunk(last))?;
+        }
+        self.add(Item::Frame(frame))
+    }
+
+    fn cut(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let mut searched = self.uncut.len();
+        self.uncut.extend_from_slice(bytes);
+        let mut start = 0;
+        while let Some(length) = self.chunker.cut(&self.uncut[start..], std::mem::take(&mut searched)) {
+            self.add(Item::Chunk(self.uncut[start..start + length].to_vec()))?;
+            start += length;
+        }
+        self.uncut.drain(..start);
+        Ok(())
+    }
+
+    fn add(&mut self, item: Item) -> io::Result<()> {
+        if let Item::Chunk(content) = &item {
+            let id = digest(&SHA256, content).as_ref().try_into().map_err(io::Error::other)?;
+            self.batch.offer.extend(ChunkHead { id, size: content.len() as u32, has_content: false }.to_bytes());
+            self.batch.bytes += content.len();
+        }
+        self.batch.items.push(item);
+        if self.batch.bytes >= BATCH_BYTES || self.batch.items.len() >= BATCH_ITEMS { self.offer() } else { Ok(()) }
+    }
+
+    fn offer(&mut self) -> io::Result<()> {
+        let batch = std::mem::take(&mut self.batch);
+        if !batch.offer.is_empty() {
+            (self.send)(bytes_frame(OFFER, &batch.offer))?;
+        }
+        self.offered.send(batch).map_err(|_| ended())?;
+        self.begun = Instant::now();
+        Ok(())
+    }
+}

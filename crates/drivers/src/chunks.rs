@@ -1,0 +1,51 @@
+//! A source on another host cuts its files itself, and leaves out the chunks that the repository has.
+//!
+//! The reader of such a file yields a [`ChunkHead`] for each chunk, followed by the content unless that is left out.
+
+use serde::{Deserialize, Serialize};
+use std::io::{self, Read};
+
+/// How a repository cuts files. Chunks that are cut otherwise would not be found in it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChunkRule {
+    pub min: usize,
+    pub average: usize,
+    pub max: usize,
+    /// The Rabin polynomial, unless all chunks have the same size.
+    pub polynomial: Option<u64>,
+}
+
+/// The SHA-256 of a chunk's content.
+pub type ChunkId = [u8; 32];
+
+/// The chunks that one new snapshot may use without their content.
+pub trait ChunkIndex: Send + Sync {
+    fn has(&self, id: &ChunkId) -> bool;
+}
+
+/// What a source claims about a chunk. The storage checks all of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ChunkHead {
+    pub id: ChunkId,
+    pub size: u32,
+    pub has_content: bool,
+}
+
+impl ChunkHead {
+    pub fn to_bytes(self) -> Vec<u8> {
+        [&[u8::from(self.has_content)][..], &self.size.to_be_bytes(), &self.id].concat()
+    }
+
+    /// Returns `None` at the end of the reader. An end within a head is an error.
+    pub fn read(reader: &mut impl Read) -> io::Result<Option<ChunkHead>> {
+        let mut flag = vec![];
+        if reader.by_ref().take(1).read_to_end(&mut flag)? == 0 {
+            return Ok(None);
+        }
+        let mut size = [0; 4];
+        reader.read_exact(&mut size)?;
+        let mut id = ChunkId::default();
+        reader.read_exact(&mut id)?;
+        Ok(Some(ChunkHead { id, size: u32::from_be_bytes(size), has_content: flag != [0] }))
+    }
+}
