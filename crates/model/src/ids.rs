@@ -5,14 +5,17 @@ use crate::Time;
 use serde::{Deserialize, Serialize};
 
 const ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
+/// The length of an ID. Its bytes lie in place, because tasks copy, hash and compare the IDs of all nodes every second.
+const LENGTH: usize = 29;
 
-fn encode(mut n: u128) -> String {
-    let mut out = [0u8; 26];
-    for slot in out.iter_mut().rev() {
+fn encode(prefix: &str, mut n: u128) -> [u8; LENGTH] {
+    let mut out = [b'_'; LENGTH];
+    out[..2].copy_from_slice(prefix.as_bytes());
+    for slot in out[3..].iter_mut().rev() {
         *slot = ALPHABET[(n & 31) as usize];
         n >>= 5;
     }
-    out.iter().map(|b| *b as char).collect()
+    out
 }
 
 /// When an id of this body was made, to the millisecond: it begins with that.
@@ -28,24 +31,24 @@ fn is_body(s: &str) -> bool {
 
 macro_rules! id {
     ($name:ident, $prefix:literal) => {
-        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[serde(try_from = "String", into = "String")]
-        pub struct $name(String);
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+        #[serde(try_from = "String")]
+        pub struct $name([u8; LENGTH]);
         impl $name {
             pub const PREFIX: &'static str = $prefix;
             pub fn new() -> Self {
-                Self(format!("{}_{}", $prefix, encode(uuid::Uuid::now_v7().as_u128())))
+                Self(encode($prefix, uuid::Uuid::now_v7().as_u128()))
             }
             pub fn parse(s: &str) -> Option<Self> {
                 s.strip_prefix($prefix)?.strip_prefix('_').filter(|b| is_body(b))?;
-                Some(Self(s.into()))
+                s.as_bytes().try_into().ok().map(Self)
             }
             pub fn as_str(&self) -> &str {
-                &self.0
+                std::str::from_utf8(&self.0).expect("an ID is ASCII")
             }
             /// When the ID was generated, in milliseconds, by the clock of that machine.
             pub fn made_at(&self) -> Time {
-                made_at(&self.0[Self::PREFIX.len() + 1..])
+                made_at(&self.as_str()[Self::PREFIX.len() + 1..])
             }
         }
         impl Default for $name {
@@ -55,7 +58,17 @@ macro_rules! id {
         }
         impl std::fmt::Display for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str(&self.0)
+                f.write_str(self.as_str())
+            }
+        }
+        impl std::fmt::Debug for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.debug_tuple(stringify!($name)).field(&self.as_str()).finish()
+            }
+        }
+        impl Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_str(self.as_str())
             }
         }
         impl TryFrom<String> for $name {
@@ -66,7 +79,7 @@ macro_rules! id {
         }
         impl From<$name> for String {
             fn from(v: $name) -> String {
-                v.0
+                v.as_str().into()
             }
         }
     };

@@ -133,7 +133,7 @@ async fn send_past(app: &App, topology: &Topology, failed: &NodeId) -> Result<()
     match app.runner.submit_in(&mut tx, submit).await {
         // Tried again when the other operation has ended. Until then the endpoint passes over the node that failed.
         Err(Error { kind: Kind::Conflict, .. }) => return Ok(()),
-        submitted => drop(submitted?),
+        submitted => _ = submitted?,
     }
     clusters::unchanged(&mut tx, cluster).await?;
     multi_primary::send_to(&mut tx, &cluster.id, &next.id).await?;

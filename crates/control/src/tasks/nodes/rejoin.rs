@@ -54,7 +54,7 @@ async fn attempt(app: &App, node: &Node) -> Result<()> {
         let state = resync_node::State { cluster: cluster.id.clone(), node: node.id.clone(), was_fenced: false, keeps_old: true };
         match submit_with::<ResyncNode>(app, &Actor::mainstay(), cluster, &state, Lock::Exclusive).await {
             Err(e) if e.kind == Kind::Conflict => return Ok(()),
-            submitted => drop(submitted?),
+            submitted => _ = submitted?,
         }
     }
     leaders::change(app, |stored| _ = stored.to_bring_back.insert(node.id.clone(), app.now().plus_seconds(AGAIN_SECONDS))).await
