@@ -13,6 +13,8 @@ use mainstay_model::{
 use sqlx::AnyConnection;
 
 const LIST: &str = "alerts";
+/// With `ORDER BY id`, SQLite would scan the cleared alerts too.
+pub(crate) const OPEN: &str = "SELECT doc FROM alerts WHERE cleared_at IS NULL";
 
 /// What is `None` is not asked for.
 #[derive(Debug, Clone, Default)]
@@ -55,8 +57,9 @@ pub async fn open(conn: &mut AnyConnection, kind: AlertKind, object: &str) -> Re
 
 /// Every condition that holds, of every project, oldest first.
 pub async fn all_open(conn: &mut AnyConnection) -> Result<Vec<Alert>> {
-    let sql = "SELECT doc FROM alerts WHERE cleared_at IS NULL ORDER BY id";
-    doc::read_all(&sqlx::query(sql).fetch_all(conn).await.map_err(error)?)
+    let mut open: Vec<Alert> = doc::read_all(&sqlx::query(OPEN).fetch_all(conn).await.map_err(error)?)?;
+    open.sort_by(|a, b| a.id.cmp(&b.id));
+    Ok(open)
 }
 
 /// Writes what may change: what it is about stays.

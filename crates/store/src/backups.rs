@@ -11,9 +11,14 @@ use mainstay_model::{
     backup::{Backup, BackupKind, BackupStatus},
 };
 use sqlx::{AnyConnection, Row, any::AnyRow};
+use std::collections::BTreeSet;
 
 const LIST: &str = "backups";
 const NEWEST_FIRST: &str = " ORDER BY created_at DESC, id DESC";
+/// With `DISTINCT` or `ORDER BY cluster`, SQLite would scan all backups in the order of their clusters.
+pub(crate) const LAPSED: &str = "SELECT cluster FROM backups WHERE lapses_at <= $1";
+/// This is true of every backup. It lets a search use the indexes that begin with the project.
+pub(crate) const IN_ANY_PROJECT: &str = "project IN (SELECT id FROM projects)";
 
 /// What is `None` is not asked for.
 #[derive(Debug, Clone, Default)]
@@ -115,6 +120,8 @@ pub async fn list(conn: &mut AnyConnection, filter: &BackupFilter, paging: &Pagi
         .and_if("kind = ?", filter.kind.map(|k| doc::word(&k)).transpose()?)?
         .and_if(in_storage, filter.storage.as_ref().map(ToString::to_string))?
         .after("(created_at, id) < (?, ?)", paging.after(LIST)?)?;
+    let is_by_status = filter.status.is_some() && filter.project.is_none() && filter.cluster.is_none();
+    let select = if is_by_status { select.and(IN_ANY_PROJECT) } else { select };
     let items = select.docs(conn, NEWEST_FIRST, paging.rows()?).await?;
     Ok(Page::of(items, paging, LIST, |b: &Backup| (b.created_at.micros(), b.id.to_string())))
 }
@@ -212,9 +219,8 @@ pub async fn with_doubtful(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
 }
 
 /// Clusters with a backup that time alone may let go by now ([`Backup::lapses_at`]).
-pub async fn lapsed(conn: &mut AnyConnection, now: Time) -> Result<Vec<ClusterId>> {
-    let sql = "SELECT DISTINCT cluster FROM backups WHERE lapses_at <= $1 ORDER BY cluster";
-    let rows: Vec<String> = sqlx::query_scalar(sql).bind(now.micros()).fetch_all(conn).await.map_err(error)?;
+pub async fn lapsed(conn: &mut AnyConnection, now: Time) -> Result<BTreeSet<ClusterId>> {
+    let rows: Vec<String> = sqlx::query_scalar(LAPSED).bind(now.micros()).fetch_all(conn).await.map_err(error)?;
     rows.into_iter().map(ClusterId::try_from).collect()
 }
 

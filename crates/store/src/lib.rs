@@ -40,6 +40,8 @@ pub mod outbox;
 mod page;
 pub mod projects;
 pub mod providers;
+#[cfg(test)]
+mod query_plans;
 pub mod readings;
 pub mod restores;
 pub mod retention;

@@ -293,8 +293,8 @@ async fn backup_queries(p: Place) {
         |found: Vec<(ClusterId, mainstay_model::Result<Backup>)>| found.into_iter().map(|(c, b)| (c, b.unwrap())).collect::<Vec<_>>();
     assert_eq!(of_all(backups::last_good_of_all(&mut conn).await.unwrap()), [(cluster.id.clone(), good.clone())]);
     assert_eq!(of_all(backups::newest_bad_of_all(&mut conn).await.unwrap()), []);
-    assert_eq!(backups::lapsed(&mut conn, at(0)).await.unwrap(), []);
-    assert_eq!(backups::lapsed(&mut conn, at(1 << 30)).await.unwrap(), std::slice::from_ref(&cluster.id));
+    assert_eq!(backups::lapsed(&mut conn, at(0)).await.unwrap(), BTreeSet::new());
+    assert_eq!(backups::lapsed(&mut conn, at(1 << 30)).await.unwrap(), BTreeSet::from([cluster.id.clone()]));
     filtered_backups(&mut conn, &cluster, &far, &all).await;
     drop(conn);
 
@@ -328,7 +328,7 @@ async fn a_copy_that_may_go_before_its_backup(tx: &mut sqlx::AnyConnection, good
     short.copies[0].expires_at = Some(at(0));
     backups::update(tx, &short).await.unwrap();
     assert_eq!(backups::get(tx, &good.id).await.unwrap(), short);
-    assert_eq!(backups::lapsed(tx, at(0)).await.unwrap(), std::slice::from_ref(&good.cluster));
+    assert_eq!(backups::lapsed(tx, at(0)).await.unwrap(), BTreeSet::from([good.cluster.clone()]));
     backups::update(tx, good).await.unwrap();
 }
 

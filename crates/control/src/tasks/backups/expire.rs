@@ -49,7 +49,7 @@ pub async fn all(app: &App) -> Result<()> {
 async fn worth_a_look(app: &App) -> Result<BTreeSet<ClusterId>> {
     let now = app.now();
     let mut conn = app.store.read().await?;
-    let mut clusters: BTreeSet<ClusterId> = store::backups::lapsed(&mut conn, now).await?.into_iter().collect();
+    let mut clusters = store::backups::lapsed(&mut conn, now).await?;
     let notes: HashMap<ClusterId, Notes> = store::retention::all_notes(&mut conn).await?.into_iter().collect();
     let rests = |id: &ClusterId| notes.get(id).is_some_and(|n| n.warnings.is_empty() && !sweep::is_due(n, now));
     clusters.extend(store::retention::clusters(&mut conn).await?.into_iter().filter(|id| !rests(id)));
