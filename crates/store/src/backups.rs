@@ -203,14 +203,6 @@ pub async fn last_good_in(conn: &mut AnyConnection, cluster: &ClusterId, storage
     row.as_ref().map(doc::read).transpose()
 }
 
-/// Storages with a good copy of a good backup that was made since then.
-pub async fn storages_since(conn: &mut AnyConnection, cluster: &ClusterId, since: Time) -> Result<Vec<StorageId>> {
-    let sql = "SELECT DISTINCT c.storage FROM backups b JOIN backup_copies c ON c.backup = b.id AND c.status = 'completed' \
-        WHERE b.cluster = $1 AND b.good = 1 AND b.created_at >= $2 ORDER BY c.storage";
-    let rows: Vec<String> = sqlx::query_scalar(sql).bind(cluster.as_str()).bind(since.micros()).fetch_all(conn).await.map_err(error)?;
-    rows.into_iter().map(StorageId::try_from).collect()
-}
-
 /// Clusters with a backup that could be restored and does not count: suspicious, or not looked at yet.
 pub async fn with_doubtful(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
     let sql = "SELECT DISTINCT cluster FROM backups WHERE good = 0 AND status IN ('completed', 'partial') ORDER BY cluster";

@@ -37,6 +37,7 @@ pub mod nodes;
 pub mod notifiers;
 mod open;
 pub mod outbox;
+pub mod overviews;
 mod page;
 pub mod projects;
 pub mod providers;

@@ -1,6 +1,6 @@
 //! The bundled SQLite answers frequent queries without reading whole tables.
 
-use crate::{Sealer, Store, alerts, backups, sqlite_url};
+use crate::{Sealer, Store, alerts, backups, overviews, sqlite_url};
 use sqlx::{AssertSqlSafe, Row};
 
 /// The steps of a query's plan. The query may have one parameter.
@@ -26,4 +26,11 @@ async fn backups_of_all_projects_are_found_by_status() {
 async fn open_alerts_come_from_a_partial_index() {
     let steps = plan(alerts::OPEN).await;
     assert!(["alerts_open", "alerts_cluster"].iter().any(|index| steps[0].ends_with(index)), "{steps:?}");
+}
+
+#[tokio::test]
+async fn overviews_scan_only_their_page() {
+    let steps = plan(&overviews::sql(1..2)).await;
+    let mut scans = steps.iter().filter_map(|step| step.strip_prefix("SCAN "));
+    assert!(scans.all(|table| ["p", "g", "CONSTANT ROW"].contains(&table)), "{steps:#?}");
 }

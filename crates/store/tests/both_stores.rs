@@ -286,8 +286,6 @@ async fn backup_queries(p: Place) {
     assert_eq!(backups::storages_with_good(&mut conn, &cluster.id).await.unwrap().into_iter().collect::<BTreeSet<_>>(), both);
     assert_eq!(backups::last_good_in(&mut conn, &cluster.id, &far.id).await.unwrap(), Some(good.clone()));
     assert_eq!(backups::last_good_in(&mut conn, &cluster.id, &StorageId::new()).await.unwrap(), None);
-    assert_eq!(backups::storages_since(&mut conn, &cluster.id, at(1)).await.unwrap().into_iter().collect::<BTreeSet<_>>(), both);
-    assert_eq!(backups::storages_since(&mut conn, &cluster.id, at(2)).await.unwrap(), [], "later ones are not good");
     assert_eq!(in_storage(&mut conn, &near.id).await, [newer.clone(), good.clone()]);
     let of_all =
         |found: Vec<(ClusterId, mainstay_model::Result<Backup>)>| found.into_iter().map(|(c, b)| (c, b.unwrap())).collect::<Vec<_>>();

@@ -4,19 +4,21 @@
 mod support;
 
 use mainstay_model::{
-    BackupId, ClusterId, DrillId, Kind as ErrorKind, Name, ProjectId, ScheduleId, StorageId, Time,
+    AlertId, BackupId, ClusterId, DrillId, Kind as ErrorKind, Name, ProjectId, ScheduleId, StorageId, Time,
+    alert::{Alert, AlertKind, Condition},
+    backup::{Backup, BackupKind, BackupStatus},
     cluster::Cluster,
     drill::{DrillRecord, DrillResult},
     retention::Retention,
     schedule::{RunStatus, Schedule, ScheduleRun, Timing},
 };
-use mainstay_store::{Paging, Sealer, Store, backups, commit, drills, schedules, sqlite_url};
+use mainstay_store::{Paging, Sealer, Store, alerts, backups, commit, drills, nodes, overviews, schedules, sqlite_url, storages};
 use support::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_sqlite() {
     let dir = tempfile::tempdir().unwrap();
-    for name in ["queries", "claims", "claims_of_two", "drills_of_a_cluster"] {
+    for name in ["queries", "claims", "claims_of_two", "drills_of_a_cluster", "overview_queries"] {
         run(name, &sqlite_url(&dir.path().join(name)).unwrap()).await;
     }
 }
@@ -24,7 +26,7 @@ async fn on_sqlite() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_postgres() {
     let server = tokio::task::spawn_blocking(Server::start).await.unwrap();
-    for name in ["queries", "claims", "claims_of_two", "drills_of_a_cluster"] {
+    for name in ["queries", "claims", "claims_of_two", "drills_of_a_cluster", "overview_queries"] {
         run(name, &server.url(name).await).await;
     }
 }
@@ -37,6 +39,7 @@ async fn run(name: &str, url: &str) {
     let store = open(url).await;
     match name {
         "queries" => queries(&store).await,
+        "overview_queries" => overview_queries(&store).await,
         "claims" => claims(&store).await,
         "drills_of_a_cluster" => drills_of_a_cluster(&store).await,
         _ => claims_of_two(&store, &open(url).await).await,
@@ -228,6 +231,10 @@ async fn drills_of_a_cluster(store: &Store) {
     for one in [&passed, &failed, &later] {
         drills::insert(&mut tx, one).await.unwrap();
     }
+    let shown = overviews::read(&mut tx, &[&other.id, &shop.id], 7).await.unwrap();
+    assert_eq!(shown[0].passed_drill, None);
+    assert_eq!(shown[1].passed_drill.as_ref(), Some(&passed));
+    assert_eq!(shown[1].newest_drill, Some(later));
     assert_eq!(drills::last_passed(&mut tx, &shop.id).await.unwrap(), Some(passed));
     assert_eq!(drills::failed_since(&mut tx, &shop.id).await.unwrap(), Some(failed));
     assert_eq!(drills::failed_since(&mut tx, &other.id).await.unwrap(), None);
@@ -235,4 +242,48 @@ async fn drills_of_a_cluster(store: &Store) {
     drills::insert(&mut tx, &ended(303, DrillResult::Passed)).await.unwrap();
     assert_eq!(drills::failed_since(&mut tx, &shop.id).await.unwrap(), None, "it passed since");
     commit(tx).await.unwrap();
+}
+
+async fn overview_queries(store: &Store) {
+    let shop = stored_cluster(store, "shown").await;
+    let restored = stored_cluster(store, "restored").await;
+    let empty = stored_cluster(store, "empty").await;
+    let mut tx = store.begin_write().await.unwrap();
+    let [near, far, old] = ["shown-near", "shown-far", "shown-old"].map(|name| storage(&shop.project, name));
+    for row in [&near, &far, &old] {
+        storages::insert(&mut tx, row).await.unwrap();
+    }
+    let good = backup(&shop, NOW, &[&near]);
+    let [safety, only] = [&shop, &restored].map(|of| Backup { kind: BackupKind::PreRestore, ..backup(of, at(1), &[&near]) });
+    let failed = Backup { status: BackupStatus::Failed, ..backup(&shop, at(2), &[&old]) };
+    for one in [&good, &safety, &only, &failed, &backup(&shop, NOW.plus_days(-7), &[&far]), &backup(&shop, NOW.plus_days(-8), &[&old])] {
+        backups::insert(&mut tx, one).await.unwrap();
+    }
+    let members = vec![node(&shop, 1), node(&shop, 2)];
+    for member in members.iter().rev() {
+        nodes::insert(&mut tx, member).await.unwrap();
+    }
+    let alert = |condition, raised_at| Alert {
+        id: AlertId::new(),
+        condition,
+        raised_at,
+        acknowledged_at: None,
+        acknowledged_by: None,
+        cleared_at: None,
+    };
+    let own = alert(Condition::of_cluster(&shop, AlertKind::NodeDown, "down".into()), NOW);
+    let cleared = Alert { cleared_at: Some(NOW), ..alert(own.condition.clone(), NOW) };
+    let of_host = Condition::of_object(&shop.project, AlertKind::HostUnreachable, ("host", "h", "h"), "silent".into());
+    let shared = alert(Condition { clusters: vec![shop.id.clone()], ..of_host }, at(1));
+    for one in [&own, &cleared, &shared] {
+        alerts::insert(&mut tx, one).await.unwrap();
+    }
+    let shown = overviews::read(&mut tx, &[&empty.id, &shop.id, &restored.id], 7).await.unwrap();
+    assert_eq!(shown[0], overviews::Overview::default());
+    assert_eq!(shown[1].nodes, members);
+    assert_eq!(shown[1].last_good, Some(good));
+    assert_eq!(shown[1].recent_storages, [near.id, far.id]);
+    assert_eq!(shown[1].alerts, [shared, own]);
+    assert_eq!(shown[2].last_good, Some(only), "a safety backup counts where there is no other");
+    assert_eq!(overviews::read(&mut tx, &[], 7).await.unwrap(), []);
 }

@@ -21,6 +21,7 @@ const PERIOD_SECONDS: f64 = 7200.0;
 pub struct Disks(Mutex<Vec<Known>>);
 
 pub(crate) struct Known {
+    /// Its nodes are sorted.
     pub(crate) disk: Disk,
     pub(crate) at: Time,
     /// Pairs of seconds and percent.
@@ -46,7 +47,8 @@ impl Disks {
         self.0.lock()
     }
 
-    pub(crate) fn note(&self, found: Vec<Disk>, now: Time) {
+    pub(crate) fn note(&self, mut found: Vec<Disk>, now: Time) {
+        found.iter_mut().for_each(|disk| disk.nodes.sort());
         let mut all = self.lock();
         let seconds = now.micros() as f64 / 1e6;
         for disk in found {
@@ -66,7 +68,7 @@ impl Disks {
     /// The disk of a node at the latest measurement.
     pub(crate) fn limit_of(&self, node: &NodeId) -> Option<NodeLimit> {
         let all = self.lock();
-        let known = all.iter().find(|known| known.disk.nodes.contains(node) && known.disk.total_bytes > 0)?;
+        let known = all.iter().find(|known| known.disk.nodes.binary_search(node).is_ok() && known.disk.total_bytes > 0)?;
         let max = known.disk.total_bytes;
         let used = if disk_alerts::is_full(&known.disk) { max } else { max.saturating_sub(known.disk.free_bytes) };
         let advice = "see what uses the space with `mainstay disk list`; free some of it, or enlarge the disk";
@@ -77,8 +79,9 @@ impl Disks {
     /// Why these nodes cannot write, if their disk was full at the latest measurement.
     pub(crate) fn trouble_of<'a>(&self, mut nodes: impl Iterator<Item = &'a NodeId>) -> Option<String> {
         let all = self.lock();
-        nodes
-            .find_map(|node| all.iter().map(|k| &k.disk).find(|d| disk_alerts::is_full(d) && d.nodes.contains(node)).map(disk_alerts::full))
+        nodes.find_map(|node| {
+            all.iter().map(|k| &k.disk).find(|d| disk_alerts::is_full(d) && d.nodes.binary_search(node).is_ok()).map(disk_alerts::full)
+        })
     }
 }
 

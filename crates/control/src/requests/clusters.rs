@@ -59,7 +59,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Status;
 use mainstay_rpc::verbs::Description;
-use mainstay_store::{self as store, Page, Paging, storages::StorageRow};
+use mainstay_store::{self as store, Page, Paging, overviews::Overview, storages::StorageRow};
 use settings::Change;
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -150,11 +150,13 @@ pub async fn show(app: &App, cluster: &Cluster) -> Result<ClusterView> {
 pub async fn list(app: &App, project: &ProjectId, deleted: bool, paging: &Paging) -> Result<Page<ClusterView>> {
     let page = store::clusters::list(&mut *app.store.read().await?, project, deleted, paging).await?;
     let shared = Shared::of(app, project).await?;
+    let ids: Vec<&ClusterId> = page.items.iter().map(|cluster| &cluster.id).collect();
+    let overviews = store::overviews::read(&mut *app.store.read().await?, &ids, RECENT_DAYS).await?;
     let mut views = vec![];
-    for cluster in page.items {
-        views.push(Box::pin(view_with(app, cluster, &shared)));
+    for (cluster, overview) in page.items.into_iter().zip(overviews) {
+        views.push(Box::pin(view_with(app, cluster, overview, &shared)));
     }
-    // Each is several short queries, which wait for their threads longer than they take.
+    // A WAL archive takes several short queries, which wait for their threads longer than they take.
     let items = futures::stream::iter(views).buffered(4).try_collect().await?;
     Ok(Page { items, next: page.next })
 }
@@ -197,37 +199,22 @@ pub async fn as_last_seen(app: &App, cluster: Cluster) -> Result<ClusterView> {
 /// From the latest looks.
 async fn view(app: &App, cluster: Cluster) -> Result<ClusterView> {
     let shared = Shared::of(app, &cluster.project).await?;
-    view_with(app, cluster, &shared).await
+    let mut overviews = store::overviews::read(&mut *app.store.read().await?, &[&cluster.id], RECENT_DAYS).await?;
+    view_with(app, cluster, overviews.pop().unwrap_or_default(), &shared).await
 }
 
 /// From the latest looks.
-async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<ClusterView> {
-    let open = store::alerts::AlertFilter { cluster: Some(cluster.id.clone()), open: Some(true), ..Default::default() };
-    let (nodes, good, recent, drills, retention, alerts, schedules) = {
-        let mut conn = app.store.read().await?;
-        let good = store::backups::last_good(&mut conn, &cluster.id).await?;
-        let since = good.as_ref().map_or(app.now(), |b| b.created_at.plus_days(-RECENT_DAYS));
-        (
-            store::nodes::of_cluster(&mut conn, &cluster.id).await?,
-            good,
-            store::backups::storages_since(&mut conn, &cluster.id, since).await?,
-            Drills {
-                newest: store::drills::list(&mut conn, &cluster.id, &Paging { limit: 1, cursor: None }).await?.items.pop(),
-                passed: store::drills::last_passed(&mut conn, &cluster.id).await?,
-            },
-            store::retention::notes(&mut conn, &cluster.id).await?.warnings,
-            store::alerts::list(&mut conn, &open, &Paging::default()).await?.items,
-            store::schedules::of_cluster(&mut conn, &cluster.id).await?,
-        )
-    };
+async fn view_with(app: &App, cluster: Cluster, overview: Overview, shared: &Shared) -> Result<ClusterView> {
+    let drills = Drills { newest: overview.newest_drill, passed: overview.passed_drill };
     let cluster = shards::as_seen(app, cluster);
-    let nodes: Vec<NodeView> = nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();
+    let nodes: Vec<NodeView> = overview.nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();
     let (status, status_reason) = status_of(app, &cluster, &nodes).await?;
     let facts = shared.description.as_ref().and_then(|description| description.facts.get(&cluster.engine));
-    let log = pitr::view(app, &cluster).await?;
+    let log = if overview.has_archive || cluster.log.is_some() { pitr::view(app, &cluster).await? } else { pitr::View::default() };
     let moment = log.window().map(|w| w.to);
-    let recoverability = recoverability::recoverability(good.as_ref(), &recent, &drills, &shared.kept, moment);
-    let notes = notes(app, &cluster, &nodes, shared, schedules.iter().any(|schedule| schedule.enabled));
+    let recoverability =
+        recoverability::recoverability(overview.last_good.as_ref(), &overview.recent_storages, &drills, &shared.kept, moment);
+    let notes = notes(app, &cluster, &nodes, shared, overview.has_enabled_schedule);
     let pending = |description| clusters::updates::pending(app, description, &cluster, nodes.iter().map(|n| &n.node));
     let pending = shared.description.as_ref().map(pending).unwrap_or_default();
     Ok(ClusterView {
@@ -247,8 +234,8 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
         votes: facts.is_some_and(|facts| facts.votes),
         recoverability,
         log,
-        retention_warnings: retention,
-        alerts,
+        retention_warnings: overview.retention.warnings,
+        alerts: overview.alerts,
         notes,
     })
 }

@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 pub const DEFAULT_KEEP_DAYS: i64 = 7;
 
 /// The state of point-in-time recovery of a cluster.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct View {
     pub keeping: Option<Keeping>,
     pub spans: Vec<Span>,

@@ -1,0 +1,114 @@
+//! What is shown with clusters, read with one query for a whole page of them. A round trip takes longer than a search in an index.
+
+use crate::{doc, error::error, retention::Notes};
+use mainstay_model::{
+    ClusterId, Error, Result, StorageId, alert::Alert, backup::Backup, drill::DrillRecord, node::Node, schedule::Schedule,
+};
+use sqlx::{AnyConnection, AssertSqlSafe, Row, any::AnyRow};
+use std::collections::HashMap;
+
+const DAY_MICROS: i64 = 86_400_000_000;
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Overview {
+    /// The nodes are ordered by number.
+    pub nodes: Vec<Node>,
+    /// The backup that [`crate::backups::last_good`] finds.
+    pub last_good: Option<Backup>,
+    /// The storages with a good copy of that backup, or of a good one that is at most `recent_days` older.
+    pub recent_storages: Vec<StorageId>,
+    pub newest_drill: Option<DrillRecord>,
+    pub passed_drill: Option<DrillRecord>,
+    pub retention: Notes,
+    /// The open alerts that are about the cluster or name it, newest first.
+    pub alerts: Vec<Alert>,
+    pub has_enabled_schedule: bool,
+    /// Whether the cluster has a WAL archive, or parts of one.
+    pub has_archive: bool,
+}
+
+/// Each row has a value, the part of the overview that it is, and its cluster. `CROSS JOIN` fixes the order of the tables in SQLite.
+const PARTS: &str = "
+    good (cluster, backup) AS (SELECT p.id, COALESCE(
+        (SELECT b.id FROM backups b WHERE b.cluster = p.id AND b.good = 1 AND b.kind <> 'pre_restore'
+            ORDER BY b.created_at DESC, b.id DESC LIMIT 1),
+        (SELECT b.id FROM backups b WHERE b.cluster = p.id AND b.good = 1 ORDER BY b.created_at DESC, b.id DESC LIMIT 1)) FROM page p)
+    SELECT n.doc, 'node', p.id FROM page p CROSS JOIN nodes n WHERE n.cluster = p.id
+    UNION ALL SELECT b.doc, 'last_good', g.cluster FROM good g CROSS JOIN backups b WHERE b.id = g.backup
+    UNION ALL SELECT DISTINCT c.storage, 'storage', g.cluster FROM good g CROSS JOIN backups l CROSS JOIN backups b CROSS JOIN backup_copies c
+        WHERE l.id = g.backup AND b.cluster = g.cluster AND b.good = 1 AND b.created_at >= l.created_at - $1
+        AND c.backup = b.id AND c.status = 'completed'
+    UNION ALL SELECT d.doc, 'newest_drill', p.id FROM page p CROSS JOIN drills d
+        WHERE d.id = (SELECT n.id FROM drills n WHERE n.cluster = p.id ORDER BY n.at DESC, n.id DESC LIMIT 1)
+    UNION ALL SELECT d.doc, 'passed_drill', p.id FROM page p CROSS JOIN drills d
+        WHERE d.id = (SELECT n.id FROM drills n WHERE n.result = 'passed' AND n.cluster = p.id ORDER BY n.at DESC, n.id DESC LIMIT 1)
+    UNION ALL SELECT r.doc, 'retention', p.id FROM page p CROSS JOIN retention_notes r WHERE r.cluster = p.id
+    UNION ALL SELECT s.doc, 'schedule', p.id FROM page p CROSS JOIN schedules s WHERE s.cluster = p.id
+    UNION ALL SELECT '', 'archive', p.id FROM page p
+        WHERE EXISTS (SELECT 1 FROM log_archives a WHERE a.cluster = p.id) OR EXISTS (SELECT 1 FROM log_parts l WHERE l.cluster = p.id)
+    UNION ALL SELECT a.doc, 'alert', p.id FROM page p CROSS JOIN alerts a WHERE a.cluster = p.id AND a.cleared_at IS NULL
+    UNION ALL SELECT a.doc, 'shared_alert', '' FROM alerts a WHERE a.cluster IS NULL AND a.cleared_at IS NULL";
+
+/// The query for clusters that are given by these parameters.
+pub(crate) fn sql(parameters: std::ops::Range<usize>) -> String {
+    let values: Vec<String> = parameters.map(|n| format!("(${n})")).collect();
+    format!("WITH page (id) AS (VALUES {}), {PARTS}", values.join(", "))
+}
+
+/// The overviews have the order of the clusters, which must differ from each other.
+pub async fn read(conn: &mut AnyConnection, clusters: &[&ClusterId], recent_days: i64) -> Result<Vec<Overview>> {
+    let mut all = vec![Overview::default(); clusters.len()];
+    if clusters.is_empty() {
+        return Ok(all);
+    }
+    let mut query = sqlx::query(AssertSqlSafe(sql(2..clusters.len() + 2))).bind(recent_days * DAY_MICROS);
+    for cluster in clusters {
+        query = query.bind(cluster.as_str());
+    }
+    let rows = query.fetch_all(conn).await.map_err(error)?;
+    let places: HashMap<&str, usize> = clusters.iter().map(|cluster| cluster.as_str()).zip(0..).collect();
+    for row in &rows {
+        match places.get(text(row, 2)?) {
+            Some(place) => all[*place].add(row)?,
+            None => add_shared_alert(&mut all, clusters, row)?,
+        }
+    }
+    for overview in &mut all {
+        overview.nodes.sort_by_key(|node| node.number);
+        overview.recent_storages.sort();
+        overview.alerts.sort_by(|a, b| (b.raised_at, &b.id).cmp(&(a.raised_at, &a.id)));
+    }
+    Ok(all)
+}
+
+fn add_shared_alert(all: &mut [Overview], clusters: &[&ClusterId], row: &AnyRow) -> Result<()> {
+    let alert: Alert = doc::read(row)?;
+    for (overview, cluster) in all.iter_mut().zip(clusters) {
+        if alert.condition.clusters.contains(cluster) || alert.condition.object == cluster.as_str() {
+            overview.alerts.push(alert.clone());
+        }
+    }
+    Ok(())
+}
+
+fn text(row: &AnyRow, column: usize) -> Result<&str> {
+    row.try_get(column).map_err(error)
+}
+
+impl Overview {
+    fn add(&mut self, row: &AnyRow) -> Result<()> {
+        match text(row, 1)? {
+            "node" => self.nodes.push(doc::read(row)?),
+            "last_good" => self.last_good = Some(doc::read(row)?),
+            "storage" => self.recent_storages.push(StorageId::try_from(text(row, 0)?.to_string())?),
+            "newest_drill" => self.newest_drill = Some(doc::read(row)?),
+            "passed_drill" => self.passed_drill = Some(doc::read(row)?),
+            "retention" => self.retention = doc::read(row)?,
+            "schedule" => self.has_enabled_schedule |= doc::read::<Schedule>(row)?.enabled,
+            "archive" => self.has_archive = true,
+            "alert" => self.alerts.push(doc::read(row)?),
+            other => return Err(Error::internal(format!("an overview has no part {other}"))),
+        }
+        Ok(())
+    }
+}
