@@ -89,6 +89,7 @@ pub struct Agent {
     pub(crate) findings: crate::node::upkeep::Findings,
     pub(crate) health: crate::node::health::HealthResults,
     pub(crate) answers: crate::node::slow::Answers,
+    pub(crate) plans: crate::node::plan_cache::PlanCache,
     pub(crate) samplers: Samplers,
     /// Nodes on other hosts whose addresses the gateway listens on.
     pub(crate) far_nodes: Mutex<Vec<FarNode>>,
@@ -138,6 +139,7 @@ impl Agent {
             findings: Default::default(),
             health: Default::default(),
             answers: Default::default(),
+            plans: Default::default(),
             samplers: Samplers::new(own.join("queries")),
             far_nodes: Mutex::new(guards::saved_far_nodes(&parts.data_dir)),
             guarded: tokio::sync::Mutex::new(guards::saved_guards(&parts.data_dir)),

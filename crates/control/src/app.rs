@@ -39,7 +39,10 @@ use mainstay_model::{
     user::{Session, User},
 };
 use mainstay_operations::{Clock, Cx, Runner, RunnerOptions};
-use mainstay_rpc::{Agent, Verb, verbs::Description};
+use mainstay_rpc::{
+    Agent, Verb,
+    verbs::{Description, Polled, RouteState},
+};
 use mainstay_store::Store;
 use parking_lot::Mutex;
 use std::{
@@ -195,6 +198,8 @@ pub struct App {
     pub(crate) shutdowns: shutdowns::Shutdowns,
     /// With the number of the last change that it has.
     pub(crate) census: tokio::sync::Mutex<Option<(i64, Arc<census::Census>)>>,
+    /// What each host last said of its routes. It is used only after the host has confirmed its digest.
+    pub(crate) routes: Latest<Option<HostId>, Arc<Polled<RouteState>>>,
     /// What was wrong with the poolers of a cluster at the last check, if anything.
     pub(crate) pooler_problems: Latest<ClusterId, Option<String>>,
     /// Why a node of a cluster is not held to its plan.
@@ -302,6 +307,7 @@ impl App {
             leaders: Default::default(),
             shutdowns: Default::default(),
             census: Default::default(),
+            routes: Latest::new(),
             pooler_problems: Latest::new(),
             limit_problems: Latest::new(),
             node_certificates: Latest::new(),
@@ -351,7 +357,12 @@ impl App {
 
     /// The result of the latest probe of a node.
     pub fn observed(&self, node: &NodeId) -> Observed {
-        self.probes.latest(node).unwrap_or_else(|| Observed::unknown(self.now(), "not checked yet"))
+        self.with_observed(node, Observed::clone)
+    }
+
+    /// Reads that result without a copy. All results are locked meanwhile.
+    pub(crate) fn with_observed<T>(&self, node: &NodeId, read: impl Fn(&Observed) -> T) -> T {
+        self.probes.with_latest(node, &read).unwrap_or_else(|| read(&Observed::unknown(self.now(), "not checked yet")))
     }
 }
 

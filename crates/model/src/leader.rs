@@ -20,7 +20,7 @@ pub fn etcd_flaw(version: &str) -> Option<String> {
 
 /// When a write is acknowledged: `async` (when the primary has it); `sync` (when a replica on another host has it too; without
 /// such a replica the primary continues alone after 3 seconds); `strict` (the same, but writes wait for a replica).
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Replication {
     #[default]
@@ -29,7 +29,7 @@ pub enum Replication {
     Strict,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
     /// `node` has the role, and may be promoted.
@@ -70,7 +70,7 @@ pub struct Key {
 }
 
 /// How long the parts of a takeover took, as far as they have ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Timeline {
     /// From the old primary's last sign of life.
     pub noticed_ms: u64,
@@ -88,7 +88,7 @@ impl Timeline {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Replaced {
     pub node: NodeId,
     /// How much more it had at its last renewal than its successor. `None` where no acknowledged write can be missing.

@@ -53,6 +53,7 @@ mod inspect;
 mod migration;
 mod node;
 pub mod peers;
+mod polling;
 mod recovery;
 mod restore;
 mod shards;
@@ -61,8 +62,8 @@ mod users;
 mod wal;
 
 pub use {
-    backup::*, builds::*, console::*, disk::*, endpoint::*, failover::*, host::*, inspect::*, migration::*, node::*, recovery::*,
-    restore::*, shards::*, upgrade::*, users::*, wal::*,
+    backup::*, builds::*, console::*, disk::*, endpoint::*, failover::*, host::*, inspect::*, migration::*, node::*, polling::*,
+    recovery::*, restore::*, shards::*, upgrade::*, users::*, wal::*,
 };
 
 /// The verbs that a dry run may ask: they change nothing.
@@ -104,6 +105,7 @@ pub const READ_ONLY: &[&str] = &[
     NameSecondLogin::NAME,
     NodeUsage::NAME,
     PlanUpgrade::NAME,
+    PollRoutes::NAME,
     Probe::NAME,
     RecommendSettings::NAME,
     ResolveBuild::NAME,
@@ -128,6 +130,7 @@ pub fn since(verb: &str) -> u32 {
         ListExtensionsIn::NAME | SetExtensionIn::NAME => 4,
         verb if [builds::NAMES, inspect::NAMES, shards::NAMES, users::NAMES].iter().any(|names| names.contains(&verb)) => 2,
         verb if disk::NAMES.contains(&verb) => 3,
+        verb if polling::NAMES.contains(&verb) => 4,
         _ => 1,
     }
 }
@@ -139,6 +142,7 @@ pub fn all() -> Vec<&'static str> {
         disk::NAMES,
         builds::NAMES,
         node::NAMES,
+        polling::NAMES,
         failover::NAMES,
         console::NAMES,
         endpoint::NAMES,

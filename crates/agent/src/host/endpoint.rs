@@ -15,8 +15,8 @@ use mainstay_model::{
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
 use mainstay_rpc::verbs::{
-    CountSessions, DescribeGateway, Done, EndOldConnections, ListConnections, PauseSessions, RemoveRoute, ReplaceGateway, RouteStatuses,
-    SessionVerifiers, SetRoute,
+    CountSessions, DescribeGateway, Done, EndOldConnections, ListConnections, PauseSessions, PollRoutes, Polled, RemoveRoute,
+    ReplaceGateway, RouteState, RouteStatuses, SessionVerifiers, SetRoute,
 };
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
@@ -142,6 +142,10 @@ impl Agent {
         self.remove_pooler(&verb.cluster).await?;
         self.free_ports(&verb.cluster).await;
         Ok(Done {})
+    }
+
+    pub(crate) async fn poll_routes(&self, verb: PollRoutes, _: &Act) -> Result<Option<Polled<RouteState>>> {
+        Ok(Polled::routes(self.parts.endpoint.statuses().await?).unless_known(verb.digest))
     }
 
     pub(crate) async fn route_statuses(&self, _: RouteStatuses, _: &Act) -> Result<BTreeMap<String, RouteStatus>> {

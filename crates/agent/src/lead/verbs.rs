@@ -11,7 +11,7 @@ use mainstay_model::{
     leader::{Key, Members, Phase, Replication, Sealed, Versioned},
 };
 use mainstay_rpc::verbs::{
-    BeginLead, CheckEtcd, Done, EtcdHealth, Leaders, NoteKey, PauseLead, Promise, Seal, SetCoordination, SetMembers,
+    BeginLead, CheckEtcd, Done, EtcdHealth, Leaders, NoteKey, PauseLead, PollKeys, Polled, Promise, Seal, SetCoordination, SetMembers,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -120,6 +120,10 @@ impl Agent {
 
     pub(crate) async fn leaders(&self, _: Leaders, _: &Act) -> Result<BTreeMap<ClusterId, Versioned>> {
         Ok(self.leads.clusters.lock().iter().filter_map(|(id, shared)| Some((id.clone(), shared.seen.clone()?))).collect())
+    }
+
+    pub(crate) async fn poll_keys(&self, verb: PollKeys, act: &Act) -> Result<Option<Polled<Versioned>>> {
+        Ok(Polled::keys(self.leaders(Leaders {}, act).await?).unless_known(verb.digest))
     }
 
     pub(crate) async fn take_key(&self, verb: NoteKey, _: &Act) -> Result<Done> {

@@ -14,6 +14,7 @@ pub mod members;
 pub mod membership;
 pub mod migration;
 mod paced;
+pub mod plan_cache;
 pub mod probe;
 pub mod ready;
 pub mod registry;

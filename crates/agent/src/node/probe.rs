@@ -16,7 +16,7 @@ use mainstay_model::{
     backup::UnloggedTable,
     node::{EngineState, Observed},
 };
-use mainstay_rpc::verbs::{Measure, Measured, NodeLogs, NodeMeasured, NodeUsage, NodeUsageReply, Probe, UnloggedTables};
+use mainstay_rpc::verbs::{Measure, Measured, NodeLogs, NodeMeasured, NodeUsage, NodeUsageReply, PollNodes, Probe, UnloggedTables};
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 /// The time limit of a probe, even if the runtime hangs.
@@ -28,6 +28,11 @@ impl Agent {
     pub(crate) async fn probe(&self, verb: Probe, _: &Act) -> Result<BTreeMap<String, Observed>> {
         let looks = verb.plans.iter().map(|plan| async { (plan.id.to_string(), self.probe_one(plan).await) });
         Ok(futures::future::join_all(looks).await.into_iter().collect())
+    }
+
+    pub(crate) async fn poll_nodes(&self, verb: PollNodes, _: &Act) -> Result<Option<Vec<Observed>>> {
+        let Some(plans) = self.plans.resolve(verb) else { return Ok(None) };
+        Ok(Some(futures::future::join_all(plans.iter().map(|plan| self.probe_one(plan))).await))
     }
 
     pub(crate) async fn probe_one(&self, plan: &NodePlan) -> Observed {

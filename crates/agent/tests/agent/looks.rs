@@ -31,6 +31,22 @@ async fn every_probe_is_answered_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_poll_needs_each_version_of_a_plan_once() {
+    let host = Host::new().await;
+    let (one, two) = pair(&host, "memo").await;
+    let poll = async |version, plans| {
+        let versions = vec![(one.id.clone(), 1), (two.id.clone(), version)];
+        let seen = host.client().look(&PollNodes { versions, plans }).await.unwrap()?;
+        Some([seen[0].state, seen[1].state])
+    };
+    assert_eq!(poll(1, vec![]).await, None);
+    assert_eq!(poll(1, vec![one.clone(), two.clone()]).await, Some([EngineState::Ready; 2]));
+    host.does(StopNode { node: two.id.clone() }).await.unwrap();
+    assert_eq!(poll(1, vec![]).await, Some([EngineState::Ready, EngineState::Stopped]));
+    assert_eq!(poll(2, vec![]).await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn logs_are_clean_and_usage_is_counted() {
     let host = Host::new().await;
     let (one, _) = pair(&host, "memo").await;
@@ -87,6 +103,10 @@ async fn routes_are_passed_on() {
     };
     assert_eq!(host.does(SetRoute { route: route.clone(), engine: String::new() }).await.unwrap().generation, 3);
     assert_eq!(host.client().look(&RouteStatuses {}).await.unwrap().len(), 1);
+    let digest = host.client().look(&PollRoutes { digest: None }).await.unwrap().map(|polled| polled.digest);
+    assert_eq!(host.client().look(&PollRoutes { digest }).await.unwrap(), None);
+    host.does(SetRoute { route: ClusterRoute { generation: 4, ..route.clone() }, engine: String::new() }).await.unwrap();
+    assert_eq!(host.client().look(&PollRoutes { digest }).await.unwrap().unwrap().clusters[&host.cluster].generation, 4);
     let e = host.fails(SetRoute { route: ClusterRoute { generation: 2, ..route }, engine: String::new() }).await;
     assert_eq!(e.code, "stale_generation");
     for _ in 0..2 {

@@ -1,4 +1,4 @@
-//! Agents whose nodes are all well, and whose keys are renewed all the time.
+//! Agents whose nodes are all well, and whose keys change only by renewals.
 
 use mainstay_drivers::{
     progress::Progress,
@@ -13,12 +13,15 @@ use mainstay_model::{
 use mainstay_operations::{Clock, SystemClock};
 use mainstay_rpc::{
     Call, Out, Performer,
-    verbs::{Disk, EtcdHealth, Measure, Measured, NodeMeasured, Probe, SetCoordination},
+    verbs::{
+        ActedLast, Disk, DiskUseLimited, EtcdHealth, Measure, Measured, NodeMeasured, PollKeys, PollNodes, PollRoutes, Polled, Probe,
+        RouteState, SetCoordination,
+    },
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{json, to_string};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, HashMap},
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex,
@@ -37,10 +40,10 @@ pub struct Placed {
     pub nodes: [(NodeId, usize); 3],
 }
 
-/// Replies that are the same on all hosts are written once: real agents have processors of their own.
+/// Replies that are the same on all hosts are computed once: real agents have processors of their own.
 struct Shared {
-    keys: String,
-    routes: String,
+    keys: Polled<Versioned>,
+    routes: Polled<RouteState>,
     routes_to_come: AtomicUsize,
     told: PathBuf,
 }
@@ -49,6 +52,8 @@ struct Simulated {
     shared: Arc<Shared>,
     nodes: Vec<NodeId>,
     members_of_etcd: Mutex<Vec<String>>,
+    /// The name in each version of a plan that was sent.
+    names: Mutex<HashMap<(NodeId, u64), String>>,
 }
 
 fn position(bytes: u64) -> Option<Position> {
@@ -83,16 +88,28 @@ fn observed(name: &str) -> Observed {
     }
 }
 
+impl Simulated {
+    fn poll_nodes(&self, verb: PollNodes) -> Result<Option<Vec<Observed>>> {
+        let mut names = self.names.lock().map_err(Error::internal)?;
+        names.extend(verb.versions.iter().cloned().zip(verb.plans.into_iter().map(|plan| plan.name)));
+        Ok(verb.versions.iter().map(|version| Some(observed(names.get(version)?))).collect())
+    }
+}
+
 #[async_trait::async_trait]
 impl Performer for Simulated {
     async fn perform(&self, call: Call, _: Progress, _: Out) -> Result<String> {
         let mut members = self.members_of_etcd.lock().map_err(Error::internal)?;
+        let Shared { keys, routes, .. } = &*self.shared;
         let reply = match &*call.verb {
-            "Leaders" => {
-                let revision = format!("\"revision\":{}", SystemClock.now().micros());
-                Ok(self.shared.keys.replace("\"revision\":0", &revision))
+            "PollKeys" => to_string(&(call.read::<PollKeys>()?.digest != Some(keys.digest)).then_some(keys)),
+            "PollRoutes" => to_string(&(call.read::<PollRoutes>()?.digest != Some(routes.digest)).then_some(routes)),
+            "PollNodes" => to_string(&self.poll_nodes(call.read()?)?),
+            "LastActs" => {
+                to_string(&ActedLast { generation: 1, nodes: self.nodes.iter().map(|id| (id.to_string(), "n".into())).collect() })
             }
-            "RouteStatuses" => Ok(self.shared.routes.clone()),
+            "LimitDiskUse" => to_string(&DiskUseLimited::default()),
+            "NewDamage" => Ok("[]".into()),
             "Probe" => to_string(&BTreeMap::from_iter(call.read::<Probe>()?.plans.iter().map(|plan| (&plan.id, observed(&plan.name))))),
             "Measure" => {
                 let nodes = call.read::<Measure>()?.nodes.iter().map(|node| (node.to_string(), measured())).collect();
@@ -142,17 +159,17 @@ pub async fn serve(dir: &Path) -> Result<()> {
         let key = Key { heirs, confirmed: true, position: position(1), ..Key::led_by(&placed.nodes[0].0, 1, Replication::Sync) };
         (placed.cluster.clone(), Versioned { revision: 0, key })
     };
-    let route = |placed: &Placed| (placed.cluster.clone(), RouteStatus { generation: 1, ..RouteStatus::default() });
+    let route = |placed: &Placed| (placed.cluster.to_string(), RouteStatus { generation: 1, ..RouteStatus::default() });
     let hosts = all.iter().flat_map(|placed| &placed.nodes).map(|(_, host)| host + 1).max().unwrap_or_default();
     let shared = Arc::new(Shared {
-        keys: to_string(&BTreeMap::from_iter(all.iter().map(key))).map_err(Error::internal)?,
-        routes: to_string(&BTreeMap::from_iter(all.iter().map(route))).map_err(Error::internal)?,
+        keys: Polled::keys(all.iter().map(key).collect()),
+        routes: Polled::routes(all.iter().map(route).collect()),
         routes_to_come: (hosts * all.len()).into(),
         told: dir.join(TOLD),
     });
     for host in 0..hosts {
         let nodes = all.iter().flat_map(|placed| &placed.nodes).filter(|(_, on)| *on == host).map(|(node, _)| node.clone()).collect();
-        let agent = Arc::new(Simulated { shared: shared.clone(), nodes, members_of_etcd: Mutex::default() });
+        let agent = Arc::new(Simulated { shared: shared.clone(), nodes, members_of_etcd: Mutex::default(), names: Mutex::default() });
         let socket = dir.join(format!("h{host}"));
         tokio::spawn(async move { mainstay_rpc::serve(&socket, agent, std::future::pending()).await });
     }

@@ -17,8 +17,8 @@ use mainstay_rpc::{
     Call, Out, Performer, Verb,
     verbs::{
         AccountNames, AdmitDirectory, CheckSettings, CheckStorage, Describe, Description, Disks, EngineFacts, GiveReserve, Given,
-        ImportUpload, ListBuilds, ListExtensions, NameAccounts, Probe, RecommendSettings, ReplaceGateway, RouteStatuses, ShareBuilds,
-        ShowSettings, StoreUpload,
+        ImportUpload, ListBuilds, ListExtensions, NameAccounts, PollRoutes, Polled, Probe, RecommendSettings, ReplaceGateway,
+        RouteStatuses, ShareBuilds, ShowSettings, StoreUpload,
     },
 };
 use mainstay_store::{Sealer, Store};
@@ -116,6 +116,7 @@ impl Performer for Yes {
             NameAccounts::NAME => serde_json::to_string(&AccountNames { user: "u".into(), database: None }),
             AdmitDirectory::NAME | Probe::NAME | RouteStatuses::NAME | CheckSettings::NAME | ShowSettings::NAME => Ok("{}".into()),
             RecommendSettings::NAME | ListBuilds::NAME | ListExtensions::NAME | Disks::NAME => Ok("[]".into()),
+            PollRoutes::NAME => serde_json::to_string(&Polled::routes(BTreeMap::new())),
             ReplaceGateway::NAME => Ok("{}".into()),
             StoreUpload::NAME => Ok("{}".into()),
             ImportUpload::NAME | ShareBuilds::NAME => Ok("[]".into()),

@@ -147,7 +147,7 @@ impl Agents {
 
     /// Whether the last call of this host got no answer.
     pub fn is_silent(&self, host: Option<&HostId>) -> bool {
-        self.agent(host).is_err()
+        host.is_some_and(|id| self.known.lock().get(id).is_none_or(|known| known.seen.silent.is_some()))
     }
 
     /// The first host, and the others that answer.
@@ -243,6 +243,11 @@ impl On<'_> {
     pub async fn look<V: Verb>(self, verb: &V) -> Result<V::Reply> {
         self.perform("", 0, verb, |_| {}).await
     }
+}
+
+/// Whether a call has failed because the host is too old for its verb. A host whose version is not known yet says so itself.
+pub(crate) fn lacks_verb(e: &Error) -> bool {
+    matches!(e.code, ErrorCode::HostOutdated | ErrorCode::Malformed)
 }
 
 /// What is said of a host whose agent does not answer.

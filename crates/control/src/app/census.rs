@@ -11,19 +11,25 @@ use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Debug, Clone, Default)]
 pub struct Census {
-    clusters: BTreeMap<ClusterId, Arc<Topology>>,
+    /// Each cluster has a version. That is random, so that it also differs from those of an earlier control plane.
+    clusters: BTreeMap<ClusterId, (Arc<Topology>, u64)>,
     /// Grows whenever a node has changed.
     pub nodes_version: u64,
 }
 
 impl Census {
     pub fn get(&self, id: &ClusterId) -> Option<&Topology> {
-        self.clusters.get(id).map(|topology| &**topology)
+        self.clusters.get(id).map(|(topology, _)| &**topology)
     }
 
     /// A cluster that has not changed is the same `Arc` as before.
     pub fn all(&self) -> impl ExactSizeIterator<Item = &Arc<Topology>> {
-        self.clusters.values()
+        self.clusters.values().map(|(topology, _)| topology)
+    }
+
+    /// Each cluster with a number that changes whenever the plan of one of its nodes may have changed.
+    pub(crate) fn with_versions(&self) -> impl Iterator<Item = (&Topology, u64)> {
+        self.clusters.values().map(|(topology, version)| (&**topology, *version))
     }
 
     pub fn clusters(&self) -> impl Iterator<Item = &Cluster> {
@@ -46,7 +52,7 @@ impl Census {
         }
         self.nodes_version += u64::from(nodes(self.get(&id)) != nodes(now.as_ref()));
         match now {
-            Some(topology) => self.clusters.insert(id, Arc::new(topology)),
+            Some(topology) => self.clusters.insert(id, (Arc::new(topology), rand::random())),
             None => self.clusters.remove(&id),
         };
     }

@@ -8,7 +8,7 @@ use mainstay_model::{
     leader::{Coordination, Key, Members, Versioned},
     route::ClusterRoute,
 };
-use mainstay_rpc::verbs::EtcdHealth;
+use mainstay_rpc::verbs::{EtcdHealth, Polled};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -61,13 +61,39 @@ pub struct Leaders {
     /// With the version that it was read at.
     pub(crate) stored: Mutex<Option<(Option<String>, Arc<Stored>)>>,
     pub(crate) settled: Mutex<Settled>,
-    keys: Mutex<HashMap<ClusterId, Versioned>>,
+    keys: Mutex<Keys>,
     /// Held while it is changed who decides a cluster's roles, and while a takeover is recorded.
     pub(crate) locks: ClusterLocks,
     /// Forgotten when a host does not answer.
     pub(crate) told: Mutex<HashMap<HostId, Told>>,
     /// As each host that answers sees it.
     pub(crate) etcd: Mutex<HashMap<HostId, EtcdHealth>>,
+}
+
+#[derive(Default)]
+struct Keys {
+    /// The keys have no position, because renewals are not followed.
+    newest: HashMap<ClusterId, Versioned>,
+    /// The digests of the hosts whose keys all equal the newest ones. Any other host has to send its keys again: a key can return to
+    /// an earlier value, and then only its revision tells that it is new.
+    digests: HashMap<HostId, u64>,
+}
+
+impl Keys {
+    /// Returns whether the value equals the newest one.
+    fn note(&mut self, cluster: ClusterId, mut value: Versioned) -> bool {
+        value.key.position = None;
+        let known = self.newest.get(&cluster);
+        let is_same = known.is_some_and(|known| known.key == value.key);
+        if known.is_some_and(|known| known.revision >= value.revision) {
+            return is_same;
+        }
+        if !is_same {
+            self.digests.clear();
+        }
+        self.newest.insert(cluster, value);
+        true
+    }
 }
 
 /// Clusters for which nothing was left to do, with what that was decided by.
@@ -84,7 +110,6 @@ pub(crate) struct Settled {
 #[derive(Clone)]
 pub(crate) struct Standing {
     pub topology: Arc<Topology>,
-    /// Without its position.
     pub key: Option<Key>,
     /// The generation of the route, and whether it holds clients.
     pub route: Option<(i64, bool)>,
@@ -114,19 +139,32 @@ pub(crate) struct Told {
 
 impl Leaders {
     pub fn key(&self, cluster: &ClusterId) -> Option<Versioned> {
-        self.keys.lock().get(cluster).cloned()
+        self.keys.lock().newest.get(cluster).cloned()
     }
 
     pub(crate) fn note(&self, cluster: &ClusterId, value: Versioned) {
+        self.keys.lock().note(cluster.clone(), value);
+    }
+
+    pub(crate) fn note_all(&self, host: &HostId, polled: Polled<Versioned>) {
         let mut keys = self.keys.lock();
-        if keys.get(cluster).is_none_or(|known| known.revision < value.revision) {
-            keys.insert(cluster.clone(), value);
+        let mut agrees = true;
+        for (cluster, value) in polled.clusters {
+            agrees &= keys.note(cluster, value);
         }
+        if agrees {
+            keys.digests.insert(host.clone(), polled.digest);
+        }
+    }
+
+    /// While the keys of the host have this digest, they tell nothing new.
+    pub(crate) fn digest(&self, host: &HostId) -> Option<u64> {
+        self.keys.lock().digests.get(host).copied()
     }
 
     /// For a new life of etcd.
     pub(crate) fn forget_keys(&self) {
-        self.keys.lock().clear();
+        *self.keys.lock() = Keys::default();
         self.told.lock().clear();
         self.settled.lock().clusters.clear();
     }
@@ -140,5 +178,38 @@ impl Leaders {
     /// Whether any host gets an answer from this member of etcd; `None` before it was checked.
     pub fn answers(&self, member: &str) -> Option<bool> {
         self.etcd.lock().values().filter_map(|health| health.members.get(member).copied()).max()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::{leader::Replication, node::Position};
+
+    #[test]
+    fn polls_skip_renewals_and_miss_no_change() {
+        let leaders = Leaders::default();
+        let cluster = ClusterId::new();
+        let first = Key::led_by(&NodeId::new(), 1, Replication::Sync);
+        let hosts = [HostId::new(), HostId::new()];
+        // Each row has the host, its revision and value, whether it sends them, and the value that counts afterwards.
+        for (host, revision, confirmed, is_sent, counts) in [
+            (0, 1, false, true, false),
+            (0, 2, false, false, false),
+            (1, 3, true, true, true),
+            (0, 2, false, true, true),
+            (0, 4, false, true, false),
+            (0, 5, false, false, false),
+            (1, 6, true, true, true),
+        ] {
+            let key = Key { confirmed, position: Some(Position::in_bytes("h", "", revision as u64)), ..first.clone() };
+            let polled = Polled::keys(BTreeMap::from([(cluster.clone(), Versioned { revision, key })]));
+            let reply = polled.unless_known(leaders.digest(&hosts[host]));
+            assert_eq!(reply.is_some(), is_sent, "revision {revision}");
+            reply.into_iter().for_each(|polled| leaders.note_all(&hosts[host], polled));
+            assert_eq!(leaders.key(&cluster).unwrap().key.confirmed, counts, "revision {revision}");
+        }
+        leaders.forget_keys();
+        assert_eq!(leaders.digest(&hosts[1]), None);
     }
 }

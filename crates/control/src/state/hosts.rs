@@ -10,6 +10,7 @@ pub mod found_builds;
 pub mod gateways;
 pub mod host_tokens;
 pub mod placement;
+pub(crate) mod polling;
 pub mod providers;
 pub(crate) mod shutdowns;
 pub mod ssh;

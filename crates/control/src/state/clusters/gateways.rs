@@ -52,9 +52,11 @@ pub async fn tls_gaps(app: &App, cluster: &Cluster) -> Result<Vec<String>> {
     }
     let name = &cluster.name;
     let mut gaps = vec![];
-    for (host, reply) in ask_all(app, &RouteStatuses {}).await? {
+    let all = hosts::all(app).await?;
+    let replies = join_all(all.iter().map(|host| hosts::polling::routes(app, host.key()))).await;
+    for (host, reply) in all.iter().map(|host| &host.name).zip(replies) {
         match reply {
-            Ok(statuses) if statuses.get(cluster.id.as_str()).is_none_or(|status| status.require_tls) => {}
+            Ok(routes) if routes.clusters.get(&cluster.id).is_none_or(|status| status.require_tls) => {}
             Ok(_) => gaps.push(format!("host {host} still accepts clients without TLS; run `mainstay cluster tls {name} require` again")),
             Err(e) => gaps.push(format!("it is unknown whether host {host} refuses clients without TLS: {}", e.message)),
         }

@@ -1,61 +1,115 @@
 //! Probes nodes and remembers the result.
 
-use crate::{App, plan::nodes::better_copy, state::clusters::topology::Topology};
+use crate::{
+    App,
+    app::agents::{On, lacks_verb},
+    plan::nodes::better_copy,
+    state::clusters::topology::Topology,
+};
+use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     HostId, Result,
-    node::{NodeRole, Observed},
+    node::{Node, NodeRole, Observed},
 };
-use mainstay_rpc::verbs::Probe;
+use mainstay_rpc::verbs::{PollNodes, Probe};
 use std::{collections::BTreeMap, time::Instant};
 
 /// Longer than an agent waits for a node.
 const ANSWERS: std::time::Duration = std::time::Duration::from_secs(8);
 
+/// A cluster to probe. If it has its version from the census, hosts get its plans only once.
+pub(crate) type Subject<'a> = (&'a Topology, Option<u64>);
+
 /// Probes all nodes of a cluster now. The results have the order of the topology's nodes.
 pub async fn look(app: &App, topology: &Topology) -> Result<Vec<Observed>> {
-    Ok(look_together(app, &[topology]).await?.pop().unwrap_or_default())
+    let began = Instant::now();
+    let looks = probe(app, &[(topology, None)]).await.pop().unwrap_or_default();
+    note(app, topology, looks.clone(), began);
+    Ok(looks)
 }
 
-/// The same for several clusters, with one call to each host.
-pub async fn look_together(app: &App, all: &[&Topology]) -> Result<Vec<Vec<Observed>>> {
-    let (began, mut plans) = (Instant::now(), BTreeMap::<_, Vec<_>>::new());
-    for topology in all {
-        for node in topology.nodes.iter().filter(|n| !n.address.host.is_empty()) {
-            plans.entry(node.host.as_ref()).or_default().push(topology.plan(node)?);
+/// Probes several clusters with one call to each host.
+pub(crate) async fn look_together(app: &App, all: &[Subject<'_>]) {
+    let began = Instant::now();
+    let results = probe(app, all).await;
+    for ((topology, _), looks) in all.iter().zip(results) {
+        note(app, topology, looks, began);
+    }
+}
+
+fn has_address(node: &Node) -> bool {
+    !node.address.host.is_empty()
+}
+
+fn unreported(app: &App) -> Observed {
+    Observed::unknown(app.now(), "the agent did not report this node")
+}
+
+async fn probe(app: &App, all: &[Subject<'_>]) -> Vec<Vec<Observed>> {
+    let mut by_host = BTreeMap::<_, Vec<_>>::new();
+    for subject in all {
+        for node in subject.0.nodes.iter().filter(|node| has_address(node)) {
+            by_host.entry(node.host.as_ref()).or_default().push((node, *subject));
         }
     }
     let mut asked = vec![];
-    for (host, plans) in plans {
-        asked.push(look_on(app, host, Probe { plans }));
+    for (host, nodes) in &by_host {
+        asked.push(probe_on(app, *host, nodes));
     }
-    let mut seen = futures::future::join_all(asked).await.into_iter().flatten().collect();
-    Ok(all.iter().map(|topology| note(app, topology, &mut seen, began)).collect())
+    let replies = futures::future::join_all(asked).await;
+    let mut replies: BTreeMap<_, _> = by_host.into_keys().zip(replies.into_iter().map(Vec::into_iter)).collect();
+    let mut results = vec![];
+    for (topology, _) in all {
+        let looks = topology.nodes.iter().map(|node| {
+            let reply = replies.get_mut(&node.host.as_ref()).filter(|_| has_address(node));
+            reply.and_then(Iterator::next).unwrap_or_else(|| unreported(app))
+        });
+        results.push(with_lag(topology, looks.collect()));
+    }
+    results
 }
 
-fn note(app: &App, topology: &Topology, seen: &mut BTreeMap<String, Observed>, began: Instant) -> Vec<Observed> {
-    let unreported = || Observed::unknown(app.now(), "the agent did not report this node");
-    let looks = with_lag(topology, topology.nodes.iter().map(|n| seen.remove(n.id.as_str()).unwrap_or_else(unreported)).collect());
-    let mut is_other = false;
-    for (node, look) in topology.nodes.iter().zip(&looks) {
-        is_other |= app.probes.note(node.id.clone(), look.clone(), began);
+fn note(app: &App, topology: &Topology, looks: Vec<Observed>, began: Instant) {
+    let mut has_changed = false;
+    for (node, look) in topology.nodes.iter().zip(looks) {
+        has_changed |= app.probes.note(node.id.clone(), look, began);
     }
-    if is_other {
+    if has_changed {
         // Fails if nobody is subscribed.
         let _ = app.looks.send((topology.cluster.id.clone(), topology.cluster.project.clone()));
     }
-    looks
 }
 
-async fn look_on(app: &App, host: Option<&HostId>, verb: Probe) -> BTreeMap<String, Observed> {
+/// The results have the order of the nodes.
+async fn probe_on(app: &App, host: Option<&HostId>, nodes: &[(&Node, Subject<'_>)]) -> Vec<Observed> {
     let now = app.now();
-    let unknown = |why: String| verb.plans.iter().map(|plan| (plan.id.to_string(), Observed::unknown(now, why.clone()))).collect();
-    match tokio::time::timeout(ANSWERS, app.agent.on(host).look(&verb)).await {
+    let unknown = |why: String| vec![Observed::unknown(now, why); nodes.len()];
+    match tokio::time::timeout(ANSWERS, ask(app, app.agent.on(host), nodes)).await {
         // Times are compared with the clock here.
-        Ok(Ok(seen)) if host.is_some() => seen.into_iter().map(|(node, seen)| (node, Observed { at: now, ..seen })).collect(),
+        Ok(Ok(seen)) if host.is_some() => seen.into_iter().map(|seen| Observed { at: now, ..seen }).collect(),
         Ok(Ok(seen)) => seen,
         Ok(Err(e)) => unknown(e.message),
         Err(_) => unknown(format!("its host did not answer within {} s", ANSWERS.as_secs())),
     }
+}
+
+async fn ask(app: &App, agent: On<'_>, nodes: &[(&Node, Subject<'_>)]) -> Result<Vec<Observed>> {
+    let versions: Option<Vec<_>> = nodes.iter().map(|(node, (_, version))| Some((node.id.clone(), (*version)?))).collect();
+    if let Some(versions) = versions {
+        let verb = PollNodes { versions, plans: vec![] };
+        match agent.look(&verb).await {
+            Ok(Some(seen)) => return Ok(seen),
+            Ok(None) => return Ok(agent.look(&PollNodes { plans: plans(nodes)?, ..verb }).await?.unwrap_or_default()),
+            Err(e) if lacks_verb(&e) => {}
+            Err(e) => return Err(e),
+        }
+    }
+    let mut seen = agent.look(&Probe { plans: plans(nodes)? }).await?;
+    Ok(nodes.iter().map(|(node, _)| seen.remove(node.id.as_str()).unwrap_or_else(|| unreported(app))).collect())
+}
+
+fn plans(nodes: &[(&Node, Subject<'_>)]) -> Result<Vec<NodePlan>> {
+    nodes.iter().map(|(node, (topology, _))| topology.plan(node)).collect()
 }
 
 /// Compares each replica with its primary. The lag is computed from the positions where the engine did not report it.

@@ -9,6 +9,7 @@ use crate::{
     requests::clusters,
     state::{
         clusters::topology::{Topology, census},
+        hosts::polling,
         monitoring::probe,
         nodes::multi_primary,
     },
@@ -21,10 +22,10 @@ use mainstay_model::{
     route::RouteStatus,
 };
 use mainstay_operations::Status;
-use mainstay_rpc::verbs::{ResumeNode, RouteStatuses};
+use mainstay_rpc::verbs::{ResumeNode, RouteState, RouteStatuses};
 use parking_lot::Mutex;
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -84,9 +85,10 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
 
 /// Starts with every cluster that does not run as it should. A slow one does not delay the others.
 async fn check_clusters(app: &Arc<App>, turns: &Arc<Semaphore>, attempts: &Arc<Attempts>) -> Result<()> {
-    let routes = app.agent.look(&RouteStatuses {}).await?;
+    let routes = polling::routes(app, None).await?;
     for topology in wanted(app).await? {
-        let (id, route) = (&topology.cluster.id, routes.get(topology.cluster.id.as_str()));
+        let id = &topology.cluster.id;
+        let route = routes.clusters.get(id);
         if !attempts.begin(id) {
             continue;
         }
@@ -110,9 +112,9 @@ async fn check_clusters(app: &Arc<App>, turns: &Arc<Semaphore>, attempts: &Arc<A
 
 /// Handles every cluster once, and waits for everything that needs no operation.
 pub async fn once(app: &App) -> Result<()> {
-    let routes: BTreeMap<String, RouteStatus> = app.agent.look(&RouteStatuses {}).await?;
+    let routes = polling::routes(app, None).await?;
     for topology in wanted(app).await? {
-        keep(app, &topology.cluster, routes.get(topology.cluster.id.as_str())).await?;
+        keep(app, &topology.cluster, routes.clusters.get(&topology.cluster.id)).await?;
     }
     Ok(())
 }
@@ -148,7 +150,7 @@ async fn wanted(app: &App) -> Result<Vec<Arc<Topology>>> {
 }
 
 /// Whether [`keep`] would find nothing to do, by the latest probes.
-fn is_well(app: &App, topology: &Topology, route: Option<&RouteStatus>) -> bool {
+fn is_well(app: &App, topology: &Topology, route: Option<&RouteState>) -> bool {
     let is_served = !topology.cluster.is_multi_primary() || topology.nodes.iter().any(|n| multi_primary::serves(app, n));
     is_served && (topology.cluster.setup.attached || route.is_some_and(|route| !route.held)) && all_run(app, topology)
 }
@@ -159,7 +161,7 @@ fn all_run(app: &App, topology: &Topology) -> bool {
 }
 
 /// Returns whether the cluster runs as it should.
-async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteStatus>) -> Result<bool> {
+async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Result<bool> {
     let topology = Topology::load(app, &cluster.id).await?;
     if cluster.is_multi_primary() && !is_served(app, &topology).await? {
         if cluster.phase.is_some() {
@@ -228,13 +230,13 @@ async fn resume(app: &App, node: &Node) -> Result<()> {
 }
 
 /// Whether the endpoint is closed or paused, and no operation will open it.
-async fn leads_nowhere(app: &App, cluster: &Cluster, route: Option<&RouteStatus>) -> Result<bool> {
+async fn leads_nowhere(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Result<bool> {
     let Some(route) = route else { return Ok(true) };
     if !route.held || is_worked_on(app, cluster).await? {
         return Ok(false);
     }
     // The endpoint may have been opened just before the operation ended.
-    Ok(app.agent.look(&RouteStatuses {}).await?.get(cluster.id.as_str()).is_none_or(|r| r.held))
+    Ok(polling::routes(app, None).await?.clusters.get(&cluster.id).is_none_or(|r| r.held))
 }
 
 /// Does nothing if an operation is working on the cluster.

@@ -2,13 +2,14 @@
 
 use crate::{
     App,
+    app::census::Census,
     state::{
-        clusters::topology::{Topology, census},
-        monitoring::probe,
+        clusters::topology::census,
+        monitoring::probe::{self, Subject},
     },
 };
 use futures::{StreamExt, stream};
-use mainstay_model::{HostId, Result};
+use mainstay_model::{HostId, Result, cluster::Wanted};
 use std::collections::{HashMap, HashSet};
 
 /// How many nodes a host is asked about in one call, and how many such calls may be under way: a node that hangs delays only
@@ -18,21 +19,33 @@ const CALLS: usize = 3;
 
 pub async fn all(app: &App) -> Result<()> {
     let census = census(app).await?;
-    let (mut batches, mut on_host) = (vec![Vec::<&Topology>::new()], HashMap::<Option<&HostId>, usize>::new());
-    for topology in census.staying() {
-        if on_host.values().any(|nodes| *nodes >= TOGETHER) {
-            on_host.clear();
-            batches.push(vec![]);
-        }
-        topology.nodes.iter().for_each(|node| *on_host.entry(node.host.as_ref()).or_default() += 1);
-        batches.last_mut().into_iter().for_each(|batch| batch.push(topology));
-    }
+    let batches = batches(&census);
     let mut looks = vec![];
     for batch in &batches {
-        looks.push(async { probe::look_together(app, batch).await.map(drop) });
+        looks.push(probe::look_together(app, batch));
     }
-    let looked: Vec<Result<()>> = stream::iter(looks).buffer_unordered(CALLS).collect().await;
-    let alive: HashSet<_> = census.staying().flat_map(|topology| &topology.nodes).map(|node| &node.id).collect();
-    app.probes.keep_only(|node| alive.contains(node));
-    looked.into_iter().collect()
+    stream::iter(looks).buffer_unordered(CALLS).collect::<()>().await;
+    // Each of these nodes has a result now, so further results are those of other nodes.
+    let nodes = || census.staying().flat_map(|topology| &topology.nodes);
+    if app.probes.count() > nodes().count() {
+        let alive: HashSet<_> = nodes().map(|node| &node.id).collect();
+        app.probes.keep_only(|node| alive.contains(node));
+    }
+    Ok(())
+}
+
+fn batches(census: &Census) -> Vec<Vec<Subject<'_>>> {
+    let mut batches = vec![];
+    let mut batch = vec![];
+    let mut on_host = HashMap::<Option<&HostId>, usize>::new();
+    for (topology, version) in census.with_versions().filter(|(topology, _)| topology.cluster.wanted != Wanted::Deleted) {
+        if on_host.values().any(|nodes| *nodes >= TOGETHER) {
+            on_host.clear();
+            batches.push(std::mem::take(&mut batch));
+        }
+        topology.nodes.iter().for_each(|node| *on_host.entry(node.host.as_ref()).or_default() += 1);
+        batch.push((topology, Some(version)));
+    }
+    batches.push(batch);
+    batches
 }

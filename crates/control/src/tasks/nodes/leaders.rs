@@ -12,7 +12,7 @@ use crate::{
             routes::{self, Lead},
             topology::{Topology, census},
         },
-        hosts::{self, shutdowns},
+        hosts::{self, polling, shutdowns},
         nodes::{
             leaders::{self, Stored},
             replication,
@@ -24,16 +24,15 @@ use mainstay_model::{
     ClusterId, ErrorCode, Kind, NodeId, OptionalExtension, Result,
     cluster::{Cluster, Mode, Wanted},
     fleet::Host,
-    leader::{Key, Members, Phase},
+    leader::{Members, Phase},
     node::{EngineState, Node, NodeRole},
-    route::{ClusterRoute, RouteStatus},
+    route::ClusterRoute,
 };
 use mainstay_operations::Lock;
-use mainstay_rpc::verbs::{BeginLead, Leaders, PauseLead, RemoveRoute, RouteStatuses, SetMembers, SetRoute};
+use mainstay_rpc::verbs::{BeginLead, PauseLead, RemoveRoute, RouteState, SetMembers, SetRoute};
 use mainstay_store as store;
 use rand::seq::SliceRandom;
 use std::{
-    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -61,14 +60,16 @@ pub async fn all(app: &App) -> Result<()> {
             .is_some_and(|told| told.life == stored.coordination.life)
     };
     let told: Vec<&Host> = all.iter().filter(is_told).collect();
-    let (routes, census) = (app.agent.look(&RouteStatuses {}).await?, census(app).await?);
+    let routes = polling::routes(app, None).await?;
+    let census = census(app).await?;
     let told = hear_in_turn(app, told, &census).await;
     note_hosts(app, &all, &told);
     app.leaders.settled.lock().clusters.retain(|id, _| census.get(id).is_some());
     let mut open = vec![];
     for topology in census.all().filter(|topology| !topology.cluster.setup.attached) {
-        let (id, route) = (&topology.cluster.id, routes.get(topology.cluster.id.as_str()));
-        let key = app.leaders.key(id).map(|value| Key { position: None, ..value.key });
+        let id = &topology.cluster.id;
+        let route = routes.clusters.get(id);
+        let key = app.leaders.key(id).map(|value| value.key);
         let standing = Standing {
             topology: topology.clone(),
             key,
@@ -127,23 +128,23 @@ fn note_hosts(app: &App, all: &[Host], told: &[&Host]) {
 
 /// Takes in the keys that a host has seen, and closes its endpoints of clusters that were deleted.
 async fn hear(app: &App, host: &Host, census: &Census) -> Result<()> {
-    let key = host.key();
-    let agent = app.agent.on(key.as_ref());
-    agent.look(&Leaders {}).await?.into_iter().for_each(|(cluster, value)| app.leaders.note(&cluster, value));
+    polling::update_keys(app, host).await?;
+    if host.key().is_none() {
+        return Ok(());
+    }
     let mut problem = None;
-    for (id, status) in if key.is_some() { agent.look(&RouteStatuses {}).await? } else { BTreeMap::new() } {
-        let Some(id) = ClusterId::parse(&id) else { continue };
-        if let Some(Topology { cluster, .. }) = census.get(&id) {
-            problem = problem.or(status.problem.map(|why| format!("clients cannot reach {} on this host: {why}", cluster.name)));
+    for (id, status) in &polling::routes(app, host.key()).await?.clusters {
+        if let Some(Topology { cluster, .. }) = census.get(id) {
+            problem = problem.or(status.problem.as_ref().map(|why| format!("clients cannot reach {} on this host: {why}", cluster.name)));
             let ignores_tls = cluster.setup.require_tls && !status.require_tls;
             problem =
                 problem.or(ignores_tls.then(|| format!("this host accepts clients without TLS, although {} requires it", cluster.name)));
             continue;
         }
         // One that is unknown may be missing because Mainstay's own database is an old copy.
-        let cluster = store::clusters::get(&mut *app.store.read().await?, &id).await.optional()?;
+        let cluster = store::clusters::get(&mut *app.store.read().await?, id).await.optional()?;
         if cluster.is_some_and(|cluster| cluster.deleted_at.is_some()) {
-            agent.look(&RemoveRoute { cluster: id }).await?;
+            app.agent.on(Some(&host.id)).look(&RemoveRoute { cluster: id.clone() }).await?;
         }
     }
     app.agent.note(&host.id, |seen| seen.endpoint_trouble = problem);
@@ -151,7 +152,7 @@ async fn hear(app: &App, host: &Host, census: &Census) -> Result<()> {
 }
 
 /// Returns whether nothing is left to do until the cluster, its key, its route or a host changes.
-async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route: Option<&RouteStatus>) -> Result<bool> {
+async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route: Option<&RouteState>) -> Result<bool> {
     let turn = app.leaders.locks.acquire(id).await;
     let (key, stored) = (app.leaders.key(id).map(|value| value.key).filter(|key| !key.paused), leaders::stored(app).await?);
     if let Some(key) = &key {

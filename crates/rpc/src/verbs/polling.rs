@@ -1,0 +1,71 @@
+//! Verbs that the control plane asks about all clusters every few seconds. Neither side sends what the other one has already.
+
+use super::Verb;
+use mainstay_drivers::engine::NodePlan;
+use mainstay_model::{
+    ClusterId, NodeId,
+    leader::{Key, Versioned},
+    node::Observed,
+    route::RouteStatus,
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::BTreeMap,
+    hash::{DefaultHasher, Hash, Hasher},
+};
+
+verbs! {
+    /// Probes nodes with the plans of these versions; the results have their order. The reply is `None` if the host lacks one of the
+    /// plans. The caller then repeats the call with all `plans`, in the same order.
+    PollNodes { versions: Vec<(NodeId, u64)>, plans: Vec<NodePlan> } -> Option<Vec<Observed>>;
+    /// The keys as last seen, or `None` if they have this digest. The renewal of a lease does not change the digest.
+    PollKeys { digest: Option<u64> } -> Option<Polled<Versioned>>;
+    /// The states of the routes, or `None` if they have this digest.
+    PollRoutes { digest: Option<u64> } -> Option<Polled<RouteState>>;
+}
+
+/// A value for each cluster. The digest depends only on the values, so it stays valid when an agent restarts.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Polled<T> {
+    pub digest: u64,
+    pub clusters: BTreeMap<ClusterId, T>,
+}
+
+/// The fields of a [`RouteStatus`] that clients do not change.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RouteState {
+    pub generation: i64,
+    pub held: bool,
+    pub require_tls: bool,
+    pub problem: Option<String>,
+}
+
+impl<T> Polled<T> {
+    /// The reply to a caller that has the values with this digest.
+    pub fn unless_known(self, digest: Option<u64>) -> Option<Self> {
+        (Some(self.digest) != digest).then_some(self)
+    }
+}
+
+impl Polled<Versioned> {
+    pub fn keys(clusters: BTreeMap<ClusterId, Versioned>) -> Self {
+        let mut hasher = DefaultHasher::new();
+        for (cluster, value) in &clusters {
+            let Key { epoch, phase, node, by, heirs, confirmed, replication, paused, position: _, replaced, timeline } = &value.key;
+            (cluster, epoch, phase, node, by, heirs, confirmed, replication, paused, replaced, timeline).hash(&mut hasher);
+        }
+        Polled { digest: hasher.finish(), clusters }
+    }
+}
+
+impl Polled<RouteState> {
+    pub fn routes(statuses: BTreeMap<String, RouteStatus>) -> Self {
+        let mut clusters = BTreeMap::new();
+        for (cluster, RouteStatus { generation, held, require_tls, problem, .. }) in statuses {
+            clusters.extend(ClusterId::parse(&cluster).map(|id| (id, RouteState { generation, held, require_tls, problem })));
+        }
+        let mut hasher = DefaultHasher::new();
+        clusters.hash(&mut hasher);
+        Polled { digest: hasher.finish(), clusters }
+    }
+}
