@@ -22,7 +22,7 @@ impl Census {
         self.clusters.get(id).map(|(topology, _)| &**topology)
     }
 
-    /// A cluster that has not changed is the same `Arc` as before.
+    /// The clusters are ordered by ID. One that has not changed is the same `Arc` as before.
     pub fn all(&self) -> impl ExactSizeIterator<Item = &Arc<Topology>> {
         self.clusters.values().map(|(topology, _)| topology)
     }

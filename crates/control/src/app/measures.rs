@@ -187,17 +187,19 @@ impl Measures {
     /// Averages and maxima of what is not stored yet, in buckets that begin before `to`. Time without any measurement
     /// has none.
     pub(crate) fn buckets(&self, to: i64) -> Vec<Bucket> {
-        let nodes = self.lock();
         // A clock that was set back begins anew.
         let stored = Some(self.stored_until.load(Ordering::Relaxed)).filter(|until| *until <= to).unwrap_or(0);
         let first = stored.max(to - RECENT_SECONDS).div_euclid(BUCKET_SECONDS);
         let bucket = |at: i64| {
             let lies_in = |(then, _): &&(i64, _)| (at..at + BUCKET_SECONDS).contains(then);
-            let of = |(id, node): (&NodeId, &Node)| {
-                let rows: Vec<Vec<Option<f64>>> = node.kept.iter().filter(lies_in).map(|(_, values)| known(values)).collect();
-                (!rows.is_empty()).then(|| (id.clone(), usage(&rows.iter().map(Vec::as_slice).collect::<Vec<_>>())))
+            // The lock is taken for each node, as requests for charts wait for it.
+            let of = |id: NodeId| {
+                let rows: Vec<Vec<Option<f64>>> =
+                    self.lock().get(&id)?.kept.iter().filter(lies_in).map(|(_, values)| known(values)).collect();
+                (!rows.is_empty()).then(|| (id, usage(&rows.iter().map(Vec::as_slice).collect::<Vec<_>>())))
             };
-            Bucket { at, seconds: BUCKET_SECONDS, nodes: nodes.iter().filter_map(of).collect() }
+            let ids: Vec<NodeId> = self.lock().keys().cloned().collect();
+            Bucket { at, seconds: BUCKET_SECONDS, nodes: ids.into_iter().filter_map(of).collect() }
         };
         let starts = (first..).map(|n| n * BUCKET_SECONDS).take_while(|at| *at < to);
         starts.map(bucket).filter(|b| !b.nodes.is_empty()).collect()

@@ -28,7 +28,7 @@ struct Trouble {
 
 /// By kind of alert and object.
 #[derive(Debug, Default)]
-pub struct Pending(HashMap<(AlertKind, String), Trouble>);
+pub struct Pending(HashMap<AlertKind, HashMap<String, Trouble>>);
 
 impl Pending {
     /// Records the current state. Returns since when the problem lasts if there should be an alert. `bad` is `None` if
@@ -41,28 +41,36 @@ impl Pending {
         open: Option<Time>,
         now: Time,
     ) -> Option<Time> {
-        let key = (kind, object.to_string());
         // After a restart, only the open alert is known.
-        let before = self.0.get(&key).copied().or(open.map(|since| Trouble { since, seen: now }));
+        let before =
+            self.0.get(&kind).and_then(|troubles| troubles.get(object)).copied().or(open.map(|since| Trouble { since, seen: now }));
         let recent = |t: &Trouble, seconds: f64| (0.0..=seconds).contains(&now.seconds_since(t.seen));
         let trouble = match (bad, before) {
             (None, before) => return open.map(|raised| before.map_or(raised, |t| t.since)),
             (Some(true), Some(t)) if open.is_some() || recent(&t, delays.pause.max(LONGEST_GAP)) => Trouble { seen: now, ..t },
             (Some(true), _) => Trouble { since: now, seen: now },
             (Some(false), Some(t)) if recent(&t, if open.is_some() { delays.clear } else { delays.pause }) => t,
-            (Some(false), _) => {
-                self.0.remove(&key);
+            (Some(false), None) => return None,
+            (Some(false), Some(_)) => {
+                self.0.entry(kind).or_default().remove(object);
                 return None;
             }
         };
-        self.0.insert(key, trouble);
+        self.0.entry(kind).or_default().insert(object.to_string(), trouble);
         let is_due = bad == Some(true) && now.seconds_since(trouble.since) >= delays.raise;
         (open.is_some() || is_due).then_some(trouble.since)
     }
 
     /// Removes objects that are no longer checked.
     pub fn forget(&mut self, now: Time) {
-        self.0.retain(|_, t| t.seen >= now.plus_days(-FORGOTTEN_DAYS));
+        for troubles in self.0.values_mut() {
+            troubles.retain(|_, t| t.seen >= now.plus_days(-FORGOTTEN_DAYS));
+        }
+        self.0.retain(|_, troubles| !troubles.is_empty());
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.values().all(HashMap::is_empty)
     }
 }
 

@@ -49,7 +49,7 @@ pub fn conditions(health: &ClusterHealth, open: &[Alert], pending: &mut Pending,
     }
     for node in health.nodes.iter().filter(|node| !node.node.is_fenced()) {
         for (name, percent) in NEAR_PERCENT {
-            let object = format!("{}:{}", node.node.id, name.as_str());
+            let object = [node.node.id.as_str(), name.as_str()].join(":");
             let limit = node.seen.health.all_limits().find(|limit| limit.name == name);
             let is_known = now.seconds_since(node.seen.at) <= STALE_SECONDS && (limit.is_some() || is_measured(&node.seen, name));
             let near = limit.and_then(|limit| near(health, node, limit, percent));

@@ -15,6 +15,14 @@ pub fn reason<'a>(node: &Node, seen: &Observed, mut cluster: impl Iterator<Item 
     seen.apply_error.clone().or_else(|| seen.health.receive_error.clone()).or(lost)
 }
 
+/// Whether this probe may show that a replica is disconnected or has stopped. Without such a probe, all replicas get reads.
+pub fn shows_trouble(seen: &Observed) -> bool {
+    seen.link_up == Some(false)
+        || seen.apply_error.is_some()
+        || seen.health.receive_error.is_some()
+        || !seen.health.lost_replicas.is_empty()
+}
+
 /// `nodes` are all nodes of a cluster with their probes.
 pub fn all(nodes: &[(&Node, Observed)]) -> Vec<NodeId> {
     let stopped = nodes.iter().filter(|(node, seen)| reason(node, seen, nodes.iter().map(|(_, other)| other)).is_some());

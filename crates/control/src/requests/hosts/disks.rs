@@ -17,7 +17,10 @@ use mainstay_drivers::storage::Place;
 use mainstay_model::{ProjectId, Result};
 use mainstay_rpc::verbs::{self, Disk, GiveReserve, KeepReserve};
 use mainstay_store::{self as store, storages::StorageRow};
-use std::{collections::HashSet, path::PathBuf};
+use std::{
+    collections::{BTreeSet, HashMap},
+    path::PathBuf,
+};
 
 const SPACE_FOR_REQUEST: u64 = 1 << 20;
 
@@ -36,10 +39,15 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
         found.extend(there.into_iter().map(|disk| Disk { path: format!("{}:{}", known.host.name, disk.path.display()).into(), ..disk }));
     }
     app.disks.note(found, now);
+    let staying: Vec<_> = census.staying().collect();
+    let mut owners = HashMap::new();
+    for (n, topology) in staying.iter().enumerate() {
+        owners.extend(topology.nodes.iter().map(|node| (&node.id, n)));
+    }
     let tenants = |disk: &Disk| {
         let mut all = vec![];
-        let there: HashSet<_> = disk.nodes.iter().collect();
-        for cluster in census.staying().filter(|t| t.nodes.iter().any(|n| there.contains(&n.id))).map(|topology| &topology.cluster) {
+        let there: BTreeSet<usize> = disk.nodes.iter().filter_map(|node| owners.get(node).copied()).collect();
+        for cluster in there.into_iter().map(|n| &staying[n].cluster) {
             let held = thresholds.holding(&cluster.project, Some(&cluster.id));
             let tenant = Tenant::among(&mut all, &cluster.project, &held);
             tenant.clusters.push((cluster.id.clone(), cluster.name.to_string()));

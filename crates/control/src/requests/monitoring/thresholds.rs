@@ -29,7 +29,10 @@ impl AllThresholds {
     /// The thresholds that apply to the project or the cluster.
     pub fn holding(&self, project: &ProjectId, cluster: Option<&ClusterId>) -> Thresholds {
         let own = cluster.map(|id| self.set_by(id.as_str())).unwrap_or_default();
-        own.over(&self.set_by(project.as_str()))
+        match self.0.get(project.as_str()) {
+            Some(outer) => own.over(outer),
+            None => own,
+        }
     }
 }
 

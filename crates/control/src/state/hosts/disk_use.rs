@@ -31,7 +31,8 @@ async fn of_cluster(app: &App, topology: &Topology, has_operation: bool) -> Resu
         let known = store::log::archive(&mut *app.store.read().await?, &topology.cluster.id).await?;
         archive = Some(known.and_then(|known| known.stored).map_or(0, |position| position.bytes));
     }
-    let reached = |node: &Node| app.observed(&node.id).position.filter(|_| node.phase.is_none()).map_or(0, |position| position.bytes);
+    let position = |node: &Node| app.with_observed(&node.id, |seen| seen.position.as_ref().map(|position| position.bytes));
+    let reached = |node: &Node| position(node).filter(|_| node.phase.is_none()).unwrap_or(0);
     // A former primary gets a new copy of the data in any case.
     let following = topology.nodes.iter().filter(|node| !node.is_fenced());
     let nodes = following.map(|node| (node.id.clone(), node.name.to_string(), reached(node))).collect();

@@ -10,11 +10,11 @@ use crate::{
     state::clusters::topology::Topology,
 };
 use mainstay_model::{
-    AuditId, ClusterId, Error, ErrorCode, NodeId, Result, Time,
+    AuditId, ClusterId, Error, ErrorCode, Result, Time,
     audit::{AuditEntry, AuditResult},
     cluster::{Cluster, Failover},
     leader::{Key, Replication},
-    node::{EngineState, Node, NodeStatus},
+    node::{EngineState, Node, NodeStatus, Observed},
 };
 use mainstay_operations::{Lock, Tx};
 use mainstay_rpc::verbs::{NoteKey, PauseLead};
@@ -70,14 +70,13 @@ pub(crate) async fn outlook(app: &App, stored: &Stored, cluster: &Cluster, nodes
         return Ok(Some(crate::plan::nodes::survival::outlook(cluster, &looks, partitions_data)));
     }
     let key = app.leaders.key(&cluster.id);
-    let (members, runs) =
-        (stored.coordination.members(), cluster.primary.as_ref().is_some_and(|id| app.observed(id).state == EngineState::Ready));
-    let is_off = |id: &NodeId| {
-        let seen = app.observed(id);
-        runs && (seen.link_up == Some(false) || matches!(seen.state, EngineState::Stopped | EngineState::Crashed))
-    };
-    let disconnected: Vec<_> = nodes.iter().map(|node| node.id.clone()).filter(is_off).collect();
-    let broken: Vec<_> = nodes.iter().map(|node| node.id.clone()).filter(|id| app.observed(id).apply_error.is_some()).collect();
+    let members = stored.coordination.members();
+    let runs = cluster.primary.as_ref().is_some_and(|id| app.with_observed(id, |seen| seen.state == EngineState::Ready));
+    let is_off =
+        |seen: &Observed| runs && (seen.link_up == Some(false) || matches!(seen.state, EngineState::Stopped | EngineState::Crashed));
+    let disconnected: Vec<_> = nodes.iter().map(|node| node.id.clone()).filter(|id| app.with_observed(id, is_off)).collect();
+    let broken: Vec<_> =
+        nodes.iter().map(|node| node.id.clone()).filter(|id| app.with_observed(id, |seen| seen.apply_error.is_some())).collect();
     let nodes: Vec<_> = nodes.into_iter().map(|node| (node, !app.agent.is_silent(node.host.as_ref()))).collect();
     Ok(Some(leader::outlook(&Facts {
         cluster,
@@ -86,7 +85,7 @@ pub(crate) async fn outlook(app: &App, stored: &Stored, cluster: &Cluster, nodes
         broken: &broken,
         last: stored.takeovers.get(&cluster.id),
         replication: replication(app, cluster).await?,
-        waits: cluster.primary.as_ref().and_then(|id| app.observed(id).waits_for_replica),
+        waits: cluster.primary.as_ref().and_then(|id| app.with_observed(id, |seen| seen.waits_for_replica)),
         key: key.as_ref().map(|value| &value.key),
         etcd_answers: (!members.is_empty()).then(|| members.iter().any(|member| app.leaders.answers(member) == Some(true))),
     })))

@@ -156,8 +156,8 @@ fn is_well(app: &App, topology: &Topology, route: Option<&RouteState>) -> bool {
 }
 
 fn all_run(app: &App, topology: &Topology) -> bool {
-    let runs = |seen: Observed| seen.trouble.is_none() && (seen.serves() || seen.state == EngineState::Starting);
-    topology.nodes.iter().all(|n| n.is_fenced() || runs(app.observed(&n.id)))
+    let runs = |seen: &Observed| seen.trouble.is_none() && (seen.serves() || seen.state == EngineState::Starting);
+    topology.nodes.iter().all(|n| n.is_fenced() || app.with_observed(&n.id, runs))
 }
 
 /// Returns whether the cluster runs as it should.

@@ -14,7 +14,7 @@ pub async fn all(app: &App) -> Result<()> {
         let sized: Vec<_> =
             nodes.filter_map(|node| Some((node, cluster.setup.size_of(&node.id)?))).filter(|_| !cluster.setup.is_resizing).collect();
         let verbs: Vec<_> = sized.iter().map(|(node, plan)| LimitNode { node: node.id.clone(), limits: limits(Some(plan)) }).collect();
-        let answers = join_all(verbs.iter().map(|verb| app.agent.look(verb))).await;
+        let answers = join_all(sized.iter().zip(&verbs).map(|((node, _), verb)| app.agent.on(node.host.as_ref()).look(verb))).await;
         let refused = sized.iter().zip(answers).find_map(|((node, plan), answer)| Some((&node.name, &plan.name, answer.err()?)));
         unlimited
             .extend(refused.map(|(node, plan, why)| (cluster.id.clone(), format!("node {node} is not limited to the plan {plan}: {why}"))));

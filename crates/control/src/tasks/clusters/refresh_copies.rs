@@ -1,21 +1,20 @@
 //! Refreshes copies of clusters when it is time.
 
-use crate::{Actor, App, requests::clusters::test_copies};
-use mainstay_model::{Result, cluster::Wanted};
-use mainstay_store as store;
+use crate::{Actor, App, requests::clusters::test_copies, state::clusters::topology::census};
+use mainstay_model::Result;
 
 pub async fn all(app: &App) -> Result<()> {
-    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
-    for cluster in clusters.into_iter().filter(|c| c.wanted == Wanted::Running && c.phase.is_none()) {
+    for topology in census(app).await?.serving() {
+        let cluster = &topology.cluster;
         let is_due = cluster.setup.copy.as_ref().and_then(|copy| copy.next_at).is_some_and(|at| at <= app.now());
         // While another operation works on the copy, it waits.
         if !is_due || app.runner.holder(cluster.id.as_str()).await?.is_some() {
             continue;
         }
-        test_copies::pass(app, &cluster).await?;
-        if let Err(e) = test_copies::refresh(app, &Actor::mainstay(), &cluster).await {
+        test_copies::pass(app, cluster).await?;
+        if let Err(e) = test_copies::refresh(app, &Actor::mainstay(), cluster).await {
             tracing::warn!(cluster = %cluster.name, inside = e.inside, "the copy was not refreshed: {e}");
-            test_copies::tell(app, &cluster, Some(e.message)).await?;
+            test_copies::tell(app, cluster, Some(e.message)).await?;
         }
     }
     Ok(())

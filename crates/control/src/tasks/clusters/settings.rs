@@ -15,7 +15,7 @@ use mainstay_operations::Operation;
 /// Uses the latest probes.
 pub async fn all(app: &App) -> Result<()> {
     for topology in census(app).await?.serving() {
-        let refused = topology.nodes.iter().find_map(|n| app.observed(&n.id).refused);
+        let refused = topology.nodes.iter().find_map(|n| app.with_observed(&n.id, |seen| seen.refused.clone()));
         if let Some(refused) = refused {
             return_to_previous(app, &Topology::load(app, &topology.cluster.id).await?, refused).await?;
         }

@@ -1,16 +1,12 @@
 //! Starts rehearsed upgrades in their window.
 
-use crate::{Actor, App, plan::backups::schedule, requests::clusters::upgrades};
-use mainstay_model::{
-    Result,
-    cluster::{Cluster, Wanted},
-};
-use mainstay_store as store;
+use crate::{Actor, App, plan::backups::schedule, requests::clusters::upgrades, state::clusters::topology::census};
+use mainstay_model::{Result, cluster::Cluster};
 
 pub async fn all(app: &App) -> Result<()> {
-    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
-    for cluster in clusters.into_iter().filter(|c| c.wanted == Wanted::Running && c.phase.is_none()) {
-        if let Err(e) = begin(app, &cluster).await {
+    for topology in census(app).await?.serving() {
+        let cluster = &topology.cluster;
+        if let Err(e) = begin(app, cluster).await {
             tracing::warn!(cluster = %cluster.name, inside = e.inside, "the planned upgrade could not start and is tried again: {e}");
         }
     }

@@ -35,30 +35,36 @@ pub(crate) type LastRounds = HashMap<Option<HostId>, Option<LimitRound>>;
 
 pub(crate) async fn all(app: &App, last: &mut LastRounds) -> Result<()> {
     let census = census(app).await?;
+    let clusters: Vec<&Topology> = census.serving().map(|topology| &**topology).collect();
     *last = app.agent.answering().into_iter().map(|host| (host.clone(), last.get(&host).copied().flatten())).collect();
-    let rounds: Vec<_> = last.iter_mut().map(|(host, round)| limit_if_due(app, &census, host.as_ref(), round)).collect();
+    let rounds: Vec<_> = last.iter_mut().map(|(host, round)| limit_if_due(app, &census, &clusters, host.as_ref(), round)).collect();
     join_all(rounds).await.into_iter().filter(|done| !matches!(done, Err(e) if e.code == ErrorCode::HostOutdated)).collect()
 }
 
-async fn limit_if_due(app: &App, census: &Census, host: Option<&HostId>, last: &mut Option<LimitRound>) -> Result<()> {
+async fn limit_if_due(
+    app: &App,
+    census: &Census,
+    clusters: &[&Topology],
+    host: Option<&HostId>,
+    last: &mut Option<LimitRound>,
+) -> Result<()> {
     let measure = Measure { nodes: vec![], with_traffic: false };
     let measured = tokio::time::timeout(MEASURE_TIMEOUT, app.agent.on(host).look(&measure)).await;
     // A host that does not answer has an alert of its own.
     let Some(facts) = measured.ok().and_then(Result::ok).and_then(|measured| measured.host) else { return Ok(()) };
-    let clusters: Vec<&Topology> = census.serving().map(|topology| &**topology).collect();
     let round = LimitRound { at: app.now(), free_bytes: facts.disk_free_bytes, nodes: (census.nodes_version, clusters.len()) };
     if last.is_some_and(|last| !disk_use::is_due(&last, &round)) {
         return Ok(());
     }
     *last = Some(round);
-    let short = limit(app, &clusters, host, LimitGoal::Routine).await?;
+    let short = limit(app, clusters, host, LimitGoal::Routine).await?;
     if short.is_empty() {
         return Ok(());
     }
-    if let Err(e) = delete_replaced_data(app, &clusters, host, short).await {
+    if let Err(e) = delete_replaced_data(app, clusters, host, short).await {
         tracing::warn!(inside = e.inside, "replaced data could not be deleted from a disk that is almost full: {e}");
     }
-    limit(app, &clusters, host, LimitGoal::Emergency).await.map(drop)
+    limit(app, clusters, host, LimitGoal::Emergency).await.map(drop)
 }
 
 /// Returns the nodes whose disk is still almost full.

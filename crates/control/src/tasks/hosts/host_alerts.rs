@@ -7,7 +7,7 @@ use crate::{
     state::{clusters::topology::census, hosts, monitoring::alerts, people::projects},
 };
 use mainstay_model::{
-    NodeId, Result,
+    NodeId, OptionalExtension, Result,
     alert::{AlertKind, Condition},
     fleet::Host,
 };
@@ -22,13 +22,18 @@ pub(crate) async fn unreachable(app: &App, pending: &mut Pending) -> Result<()> 
     pending.forget(app.now());
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let others = app.agent.others();
-    if others.is_empty() && !open.iter().any(|alert| alert.condition.kind == AlertKind::HostUnreachable) {
+    let has_alert = open.iter().any(|alert| alert.condition.kind == AlertKind::HostUnreachable);
+    if others.is_empty() && !has_alert {
         return Ok(());
     }
     let (census, project) = (census(app).await?, projects::resolve(app, projects::DEFAULT).await?.id);
     let mut holding = vec![];
     for known in others {
         let (key, seen) = (known.host.key(), known.seen);
+        // A host that answers can only end an alert, or the wait for one.
+        if seen.silent.is_none() && pending.is_empty() && !has_alert {
+            continue;
+        }
         let there: Vec<_> = census.staying().filter(|of| of.nodes.iter().any(|node| node.host == key)).map(|of| &of.cluster).collect();
         let is_silent = (seen.silent.is_some() || seen.answered_at.is_some()).then_some(seen.silent.is_some());
         let heard = (is_silent, seen.answered_at);
@@ -64,8 +69,16 @@ pub async fn unknown_nodes(app: &App) -> Result<()> {
 async fn strangers(app: &App, host: &Host) -> Result<Option<Vec<String>>> {
     let key = host.key();
     let there = app.agent.on(key.as_ref()).look(&LastActs {}).await?.nodes;
-    let known: HashSet<NodeId> = store::nodes::all(&mut *app.store.read().await?).await?.into_iter().map(|node| node.id).collect();
-    let nodes: Vec<NodeId> = there.keys().filter_map(|id| NodeId::parse(id)).filter(|id| !known.contains(id)).collect();
+    let census = census(app).await?;
+    let expected: HashSet<&str> =
+        census.all().flat_map(|topology| &topology.nodes).filter(|node| node.host == key).map(|node| node.id.as_str()).collect();
+    let unexpected: Vec<NodeId> = there.keys().filter(|id| !expected.contains(id.as_str())).filter_map(|id| NodeId::parse(id)).collect();
+    let mut nodes = vec![];
+    for id in unexpected {
+        if store::nodes::get(&mut *app.store.read().await?, &id).await.optional()?.is_none() {
+            nodes.push(id);
+        }
+    }
     if nodes.is_empty() {
         return Ok(Some(vec![]));
     }

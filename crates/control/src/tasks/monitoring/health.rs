@@ -10,7 +10,7 @@ use crate::{
             alert_delays::Pending,
             certificate, damaged_nodes, disk_alerts, health, kernel, node_limits, transactions, usage_alerts,
         },
-        nodes::single_copy,
+        nodes::{leader::Outlook, single_copy},
     },
     requests::{
         hosts::{coordination, disks},
@@ -27,7 +27,8 @@ use mainstay_model::{
 };
 use mainstay_operations::{Filter, Operation, Status, View};
 use mainstay_store as store;
-use std::collections::HashMap;
+use std::{collections::HashMap, slice};
+use tokio::task::coop::consume_budget;
 
 /// The others get an alert when these are resolved.
 const MOST_STUCK: usize = 100;
@@ -56,11 +57,6 @@ async fn check(app: &App, memory: &mut Memory) -> Result<()> {
     let mut holding = disk_alerts::conditions(&found, |kind, object| open.iter().any(|a| a.condition.is(kind, object)));
     holding.extend(stuck(app).await?);
     holding.extend(lasting(app, &clusters, &open, &mut memory.pending).await?);
-    for health in &clusters {
-        let nodes: Vec<_> = health.nodes.iter().map(|n| (&n.node, &n.seen)).collect();
-        holding.extend(collations::condition(&health.cluster, &nodes, &open));
-        holding.extend(damaged_nodes::conditions(health, &open));
-    }
     let kinds = [
         &health::KINDS[..],
         &disk_alerts::KINDS,
@@ -95,7 +91,7 @@ async fn note_crashes(app: &App, clusters: &[health::ClusterHealth], memory: &mu
     Ok(())
 }
 
-/// Conditions that must last for a while before they are an alert.
+/// The conditions of clusters, machines, etcd and certificates. Most must last for a while before they are an alert.
 async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert], pending: &mut Pending) -> Result<Vec<Condition>> {
     let (thresholds, project) = {
         let mut conn = app.store.read().await?;
@@ -104,36 +100,31 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert], 
     let hosts = hosts::all(app).await?;
     let held: Vec<_> = clusters.iter().map(|c| (c, thresholds.holding(&c.cluster.project, Some(&c.cluster.id)))).collect();
     let etcd = if app.agent.is_alone() { None } else { Some(coordination::show(app).await?) };
-    let (mut blocked, mut without_lease, stored) = (vec![], vec![], leaders::stored(app).await?);
-    for health in clusters {
-        let outlook = leaders::outlook(app, &stored, &health.cluster, health.nodes.iter().map(|n| &n.node).collect()).await?;
-        let refuses_writes = health.nodes.iter().any(|n| n.seen.write_refusal().is_some());
-        match outlook.filter(|outlook| !health.cluster.has_own_failover() && (outlook.is_blocked || !refuses_writes)) {
-            Some(outlook) => blocked.push((&health.cluster, outlook.is_blocked.then_some(outlook.sentence))),
-            None => without_lease.push(health),
-        }
+    let stored = leaders::stored(app).await?;
+    let mut open_by_cluster = HashMap::<_, Vec<Alert>>::new();
+    for alert in open {
+        open_by_cluster.entry(alert.condition.cluster.as_ref()).or_default().push(alert.clone());
     }
     let now = app.now();
-    let mut all = health::nodes_down(clusters, open, pending, now);
-    for (cluster, why) in blocked {
-        // The advice for a primary that is down would mislead.
-        if let Some(primary) = cluster.primary.as_ref().filter(|_| why.is_some()) {
-            all.retain(|down| down.object != primary.as_str());
+    let mut all = vec![];
+    let mut by_host = HashMap::<_, Vec<usage_alerts::Held<'_>>>::new();
+    for one in &held {
+        let health = one.0;
+        let outlook = leaders::outlook(app, &stored, &health.cluster, health.nodes.iter().map(|n| &n.node).collect()).await?;
+        let own = open_by_cluster.get(&Some(&health.cluster.id)).map_or(&[][..], Vec::as_slice);
+        all.extend(cluster_conditions(one, outlook, own, pending, now));
+        for node in &health.nodes {
+            let there = by_host.entry(node.node.host.clone()).or_default();
+            if there.last().is_none_or(|(last, _)| last.cluster.id != health.cluster.id) {
+                there.push(one.clone());
+            }
         }
-        all.extend(health::writes_blocked(cluster, why.as_ref(), (open, &mut *pending, now)));
+        consume_budget().await;
     }
-    all.extend(without_lease.iter().filter_map(|health| health::writes_refused(health, (open, &mut *pending, now))));
-    all.extend(clusters.iter().filter_map(|health| single_copy::condition(health, (open, &mut *pending, now))));
-    all.extend(health::nodes_slow(clusters, open, pending, now));
-    all.extend(clusters.iter().flat_map(|health| node_limits::conditions(health, open, pending, now)));
-    all.extend(clusters.iter().flat_map(|health| kernel::conditions(health, open, pending, now)));
     for host in &hosts {
-        let key = host.key();
-        let there: Vec<_> = held.iter().filter(|(health, _)| health.nodes.iter().any(|n| n.node.host == key)).cloned().collect();
-        all.extend(usage_alerts::machine(&there, &host.name, app.machines.now(&key, now), open, pending, now));
+        let there = by_host.remove(&host.key()).unwrap_or_default();
+        all.extend(usage_alerts::machine(&there, &host.name, app.machines.now(&host.key(), now), open, pending, now));
     }
-    all.extend(usage_alerts::lagging(&held, open, pending, now));
-    all.extend(held.iter().flat_map(|(health, thresholds)| transactions::conditions(health, thresholds, open, pending, now)));
     all.extend(etcd.and_then(|etcd| health::etcd_unwell(etcd.is_unwell, etcd.sentence, &project, (open, &mut *pending, now))));
     pending.forget(now);
     let days = thresholds.holding(&project, None).value(Threshold::CertificateDays);
@@ -142,10 +133,45 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert], 
     Ok(all)
 }
 
+/// `open` has only the alerts of this cluster, because each check of each node searches it.
+fn cluster_conditions(
+    held: &usage_alerts::Held<'_>,
+    outlook: Option<Outlook>,
+    open: &[Alert],
+    pending: &mut Pending,
+    now: Time,
+) -> Vec<Condition> {
+    let &(health, ref thresholds) = held;
+    let cluster = &health.cluster;
+    let mut all = health::nodes_down(slice::from_ref(health), open, pending, now);
+    let refuses_writes = health.nodes.iter().any(|n| n.seen.write_refusal().is_some());
+    match outlook.filter(|outlook| !cluster.has_own_failover() && (outlook.is_blocked || !refuses_writes)) {
+        Some(outlook) => {
+            // The advice for a primary that is down would mislead.
+            if let Some(primary) = cluster.primary.as_ref().filter(|_| outlook.is_blocked) {
+                all.retain(|down| down.object != primary.as_str());
+            }
+            all.extend(health::writes_blocked(cluster, outlook.is_blocked.then_some(&outlook.sentence), (open, &mut *pending, now)));
+        }
+        None => all.extend(health::writes_refused(health, (open, &mut *pending, now))),
+    }
+    all.extend(single_copy::condition(health, (open, &mut *pending, now)));
+    all.extend(health::nodes_slow(slice::from_ref(health), open, pending, now));
+    all.extend(node_limits::conditions(health, open, pending, now));
+    all.extend(kernel::conditions(health, open, pending, now));
+    all.extend(usage_alerts::lagging(slice::from_ref(held), open, pending, now));
+    all.extend(transactions::conditions(health, thresholds, open, pending, now));
+    let nodes: Vec<_> = health.nodes.iter().map(|n| (&n.node, &n.seen)).collect();
+    all.extend(collations::condition(cluster, &nodes, open));
+    all.extend(damaged_nodes::conditions(health, open));
+    all
+}
+
 async fn clusters(app: &App) -> Result<Vec<health::ClusterHealth>> {
     let mut all = vec![];
     for topology in census(app).await?.staying() {
         all.push(cluster_health(app, topology.cluster.clone(), topology.nodes.clone()).await?);
+        consume_budget().await;
     }
     Ok(all)
 }

@@ -20,9 +20,11 @@ pub(crate) type Meters = HashMap<Option<HostId>, (Time, Counted)>;
 pub(crate) async fn all(app: &App, meters: &mut Meters) -> Result<()> {
     let census = census(app).await?;
     let nodes: Vec<&Node> = census.staying().flat_map(|topology| &topology.nodes).collect();
-    app.measures.keep_only(&nodes.iter().map(|n| n.id.clone()).collect::<Vec<_>>());
-    if !nodes.is_empty() && app.measures.is_due(nodes.len(), app.now()) {
-        measure(app, nodes, meters).await?;
+    if app.measures.is_due(nodes.len(), app.now()) {
+        app.measures.keep_only(&nodes.iter().map(|n| n.id.clone()).collect::<Vec<_>>());
+        if !nodes.is_empty() {
+            measure(app, nodes, meters).await?;
+        }
     }
     record(app).await
 }
@@ -34,8 +36,8 @@ async fn measure(app: &App, nodes: Vec<&Node>, meters: &mut Meters) -> Result<()
     let traffic = traffic_rates(meters, now, traffic);
     for Node { id: node, address, .. } in nodes {
         if let Some(found) = measured.get(node.as_str()) {
-            let seen = app.observed(node);
-            app.measures.note(node.clone(), Sample::of(now, found, &seen).with_traffic(traffic.get(&address.to_string())));
+            let sample = app.with_observed(node, |seen| Sample::of(now, found, seen));
+            app.measures.note(node.clone(), sample.with_traffic(traffic.get(&address.to_string())));
         }
     }
     Ok(())

@@ -88,11 +88,9 @@ pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
 /// The primary, if it should serve and is not known to be ready.
 fn in_doubt<'a>(app: &App, outages: &Outages, cluster: &'a Cluster) -> Option<&'a NodeId> {
     let primary = serving(cluster).filter(|_| !cluster.is_sharded())?;
-    let last = app.observed(primary);
-    if last.serves() {
-        outages.note(primary, &last, app.now());
-    }
-    (!last.serves()).then_some(primary)
+    let now = app.now();
+    let noted = app.with_observed(primary, |seen| seen.serves().then(|| outages.note(primary, seen, now)));
+    noted.is_none().then_some(primary)
 }
 
 async fn check_cluster(app: &App, outages: &Outages, cluster: &Cluster, primary: &NodeId) -> Result<Told> {

@@ -64,7 +64,7 @@ pub async fn all(app: &App) -> Result<()> {
     let census = census(app).await?;
     let told = hear_in_turn(app, told, &census).await;
     note_hosts(app, &all, &told);
-    app.leaders.settled.lock().clusters.retain(|id, _| census.get(id).is_some());
+    forget_deleted(app, &census);
     let mut open = vec![];
     for topology in census.all().filter(|topology| !topology.cluster.setup.attached) {
         let id = &topology.cluster.id;
@@ -98,6 +98,14 @@ pub async fn all(app: &App) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// An entry of a deleted cluster only takes memory, so the entries are searched only when there are too many.
+fn forget_deleted(app: &App, census: &Census) {
+    let mut settled = app.leaders.settled.lock();
+    if settled.clusters.len() > census.all().len() {
+        settled.clusters.retain(|id, _| census.get(id).is_some());
+    }
 }
 
 /// Returns the hosts without those that did not answer in time.
@@ -232,6 +240,7 @@ fn outdated(app: &App, topology: &Topology) -> Vec<NodeId> {
     match topology.cluster.mode {
         Mode::MultiPrimary => crate::plan::nodes::multi_primary::absent(&crate::state::nodes::shards::looks(app, &topology.nodes)),
         Mode::Sharded => vec![],
+        _ if !topology.nodes.iter().any(|node| app.with_observed(&node.id, stopped_replicas::shows_trouble)) => vec![],
         _ => {
             let replicas: Vec<_> = topology.replicas().map(|node| (node, app.observed(&node.id))).collect();
             let stopped = stopped_replicas::all(&crate::state::nodes::shards::looks(app, &topology.nodes));
