@@ -198,6 +198,11 @@ pub struct App {
     pub(crate) shutdowns: shutdowns::Shutdowns,
     /// With the number of the last change that it has.
     pub(crate) census: tokio::sync::Mutex<Option<(i64, Arc<census::Census>)>>,
+    /// A number that grows when the census finds a change of a cluster, its backups or its restore tests. What was read after
+    /// getting the number is valid for as long as the number stays.
+    pub(crate) last_changes: Latest<ClusterId, i64>,
+    /// The change of each cluster up to which the storages have the results of its restore tests.
+    pub(crate) test_results_stored: Latest<ClusterId, i64>,
     /// What each host last said of its routes. It is used only after the host has confirmed its digest.
     pub(crate) routes: Latest<Option<HostId>, Arc<Polled<RouteState>>>,
     /// What was wrong with the poolers of a cluster at the last check, if anything.
@@ -307,6 +312,8 @@ impl App {
             leaders: Default::default(),
             shutdowns: Default::default(),
             census: Default::default(),
+            last_changes: Latest::new(),
+            test_results_stored: Latest::new(),
             routes: Latest::new(),
             pooler_problems: Latest::new(),
             limit_problems: Latest::new(),

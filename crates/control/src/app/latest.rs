@@ -18,6 +18,10 @@ impl<K: Eq + Hash, V: Clone> Latest<K, V> {
         self.0.lock().insert(key, value);
     }
 
+    pub(crate) fn remove(&self, key: &K) {
+        self.0.lock().remove(key);
+    }
+
     pub(crate) fn keep_only(&self, keep: impl Fn(&K) -> bool) {
         self.0.lock().retain(|key, _| keep(key));
     }

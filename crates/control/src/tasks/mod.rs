@@ -75,7 +75,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("watchers", Duration::from_secs(2), |app| async move { hosts::first_host::appoint_watchers(&app).await });
     tasks.every("resume_stuck", Duration::from_secs(5), |app| async move { resume_stuck::all(&app).await });
     tasks.every("unknown_nodes", Duration::from_secs(30), |app| async move { hosts::host_alerts::unknown_nodes(&app).await });
-    tasks.every("first_host_backups", Duration::from_secs(30), |app| async move { hosts::first_host::check_backups(&app).await });
+    tasks.with_state("first_host_backups", Duration::from_secs(30), |app, used| Box::pin(hosts::first_host::check_backups(app, used)));
     tasks.every("traffic", Duration::from_secs(60), |app| async move { crate::state::storages::traffic::save(&app).await });
     tasks.every("found_builds", Duration::from_secs(60), |app| async move { crate::state::hosts::found_builds::share(&app).await });
     tasks.every("heartbeat", Duration::from_secs(60), |app| async move { monitoring::heartbeat::all(&app).await });

@@ -45,6 +45,10 @@ pub async fn census(app: &App) -> Result<Arc<Census>> {
             }
             Err(e) => return Err(e),
         };
+        match now {
+            Some(_) => app.last_changes.set(id.clone(), head),
+            None => app.last_changes.remove(&id),
+        }
         if census.get(&id) != now.as_ref() {
             Arc::make_mut(&mut census).replace(id, now);
         }

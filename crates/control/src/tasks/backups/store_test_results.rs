@@ -1,7 +1,10 @@
 //! Records the results of restore tests in the storages too. If only the storage is left after a disaster, they help to
 //! choose a backup.
 
-use crate::{App, state::storages::repositories};
+use crate::{
+    App,
+    state::{clusters::topology::census, storages::repositories},
+};
 use mainstay_drivers::{
     storage::SnapshotLabel,
     tested::{TESTS, Tested, Tests},
@@ -20,14 +23,25 @@ pub(crate) const KEY_PREFIX: &str = "restore_tests/";
 
 /// A storage that does not respond does not delay the others and is updated the next time.
 pub async fn all(app: &App) -> Result<()> {
-    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
-    for cluster in &clusters {
+    let census = census(app).await?;
+    app.test_results_stored.keep_only(|id| census.get(id).is_some());
+    for topology in census.all() {
+        let cluster = &topology.cluster;
+        let Some(change) = app.last_changes.get(&cluster.id) else { continue };
+        if app.test_results_stored.get(&cluster.id) == Some(change) {
+            continue;
+        }
+        let mut is_stored = true;
         let backups = store::backups::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
         for (storage, tests) in by_storage(&backups) {
             if let Err(e) = keep(app, cluster, &storage, &tests).await {
+                is_stored = false;
                 let name = &cluster.name;
                 tracing::warn!(inside = e.inside, "the results of restore tests of {name} could not be saved in storage {storage}: {e}");
             }
+        }
+        if is_stored {
+            app.test_results_stored.set(cluster.id.clone(), change);
         }
     }
     Ok(())

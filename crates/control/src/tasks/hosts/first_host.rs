@@ -8,7 +8,7 @@ use crate::{
     state::{clusters::topology::census, hosts, monitoring::alerts},
 };
 use mainstay_model::{
-    ProjectId, Result, StorageId,
+    ClusterId, ProjectId, Result, StorageId,
     alert::{AlertKind, Condition},
     cluster::Cluster,
     notice::NoticeKind,
@@ -18,7 +18,8 @@ use mainstay_rpc::{
     verbs::{SetWatch, Watch, WatchChannel, since},
 };
 use mainstay_store as store;
-use std::collections::{BTreeMap, BTreeSet};
+use sqlx::AnyConnection;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// So many hosts get the logins of the notification channels.
 const WATCHERS: usize = 2;
@@ -53,9 +54,26 @@ async fn tell(app: &App, known: &Known, watch: Option<Watch>) -> Result<()> {
     Ok(())
 }
 
+/// The storages with good backups of each cluster, and the change of the cluster at which they were read.
+#[derive(Default)]
+pub(crate) struct UsedStorages(HashMap<ClusterId, (Option<i64>, Vec<StorageId>)>);
+
+impl UsedStorages {
+    async fn get(&mut self, app: &App, conn: &mut AnyConnection, cluster: &ClusterId) -> Result<&[StorageId]> {
+        let change = app.last_changes.get(cluster);
+        let (read_at, storages) = self.0.entry(cluster.clone()).or_default();
+        if *read_at != change {
+            *storages = store::backups::storages_with_good(conn, cluster).await?;
+            *read_at = change;
+        }
+        Ok(storages)
+    }
+}
+
 /// On one machine everything depends on it, and each cluster's page says so.
-pub async fn check_backups(app: &App) -> Result<()> {
+pub(crate) async fn check_backups(app: &App, used: &mut UsedStorages) -> Result<()> {
     let (census, mut exposed) = (census(app).await?, BTreeMap::<&ProjectId, Vec<&Cluster>>::new());
+    used.0.retain(|id, _| census.get(id).is_some());
     if !app.agent.is_alone() {
         let has_standby = app.options.for_standbys.is_some() && app.agent.others().iter().any(|known| known.host.standby);
         let mut conn = app.store.read().await?;
@@ -63,11 +81,13 @@ pub async fn check_backups(app: &App) -> Result<()> {
             store::storages::all(&mut conn).await?.into_iter().filter(|row| place_of(row).is_ok_and(|p| p.directory().is_some()));
         let directories: BTreeSet<StorageId> = directories.map(|row| row.id).collect();
         let are_here = |storages: &[StorageId]| !storages.is_empty() && storages.iter().all(|storage| directories.contains(storage));
+        let mut schedules = if has_standby { store::schedules::of_all(&mut conn).await? } else { vec![] };
+        schedules.retain(|schedule| schedule.enabled && are_here(&schedule.storages));
+        let scheduled_here: BTreeSet<&ClusterId> = schedules.iter().filter_map(|schedule| schedule.owner.cluster()).collect();
         for cluster in census.staying().map(|topology| &topology.cluster).filter(|cluster| !cluster.setup.attached) {
-            let schedules = if has_standby { store::schedules::of_cluster(&mut conn, &cluster.id).await? } else { vec![] };
-            if are_here(&store::backups::storages_with_good(&mut conn, &cluster.id).await?)
+            if are_here(used.get(app, &mut conn, &cluster.id).await?)
                 || cluster.log.as_ref().is_some_and(|log| are_here(&log.storages))
-                || schedules.iter().any(|schedule| schedule.enabled && are_here(&schedule.storages))
+                || scheduled_here.contains(&cluster.id)
             {
                 exposed.entry(&cluster.project).or_default().push(cluster);
             }
