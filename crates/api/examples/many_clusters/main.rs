@@ -1,5 +1,5 @@
 //! A control plane with very many clusters of three nodes each, and all of its background tasks. The agents are simulated, in a
-//! second process. It fails if a goal is missed, other than that for the time of requests, which depends too much on the machine.
+//! second process. It fails if a goal is missed, other than those for requests and cores, which depend too much on the machine.
 //!
 //! `cargo run --release -p mainstay-api --example many_clusters [-- CLUSTERS HOSTS SECONDS]`
 
@@ -232,23 +232,24 @@ async fn run(clusters: usize, host_count: usize, seconds: u64) -> Result<bool> {
         }
     };
     let (took, ()) = tokio::join!(ask(&url, token.reveal(), clusters, seconds), watch);
-    println!("{clusters} clusters on {host_count} hosts take {:.2} cores", (processor_seconds() - before) / seconds as f64);
+    let cores = (processor_seconds() - before) / seconds as f64;
     for (path, ms) in &took {
         println!("{path:<24} median {:6.1} ms, slowest {:6.1} ms", quantile(ms.clone(), 0.5), quantile(ms.clone(), 1.0));
     }
     let alerts = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let goals = [
         ("p99 of all requests, ms", quantile(took.into_values().flatten().collect(), 0.99), 50.0),
+        ("cores, with the requests", cores, 0.5),
         ("oldest probe, s", oldest, 10.0),
         ("most memory, MiB", peak_mib(), 1024.0),
         ("alerts", alerts.len() as f64, 0.0),
     ];
-    goals.iter().for_each(|(what, is, most)| println!("{what:<24} {is:7.1} (at most {most}){}", if is <= most { "" } else { " MISSED" }));
+    goals.iter().for_each(|(what, is, most)| println!("{what:<24} {is:7.2} (at most {most}){}", if is <= most { "" } else { " MISSED" }));
     alerts.iter().take(3).for_each(|alert| println!("{}", alert.condition.sentence));
     stop.cancel();
     runner.await.map_err(Error::internal)?;
     agents.wait()?;
-    Ok(goals[1..].iter().all(|(_, is, most)| is <= most))
+    Ok(goals[2..].iter().all(|(_, is, most)| is <= most))
 }
 
 #[tokio::main]
