@@ -421,6 +421,10 @@ pub struct Resync {
     /// Names or IDs of the replicas. An empty list means all replicas.
     #[serde(default)]
     pub nodes: Vec<String>,
+    /// Whether a fenced former primary copies only what differs, where that is possible. An empty `nodes` then means the fenced
+    /// nodes, if there are any.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rewind: bool,
     /// Name of the cluster, as confirmation. Required unless `dry_run` is set.
     #[serde(default)]
     pub confirm: Option<String>,

@@ -36,6 +36,7 @@ pub mod pooler;
 pub mod progress;
 pub mod provider;
 pub mod proxy;
+pub mod rewind;
 pub mod runtime;
 pub mod script;
 mod scrub;

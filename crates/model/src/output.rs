@@ -23,6 +23,42 @@ macro_rules! results {
     )*};
 }
 
+/// How a node got the data of its primary.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RebuildMethod {
+    #[default]
+    Copy,
+    /// Only what differed was copied.
+    Rewind,
+    /// Its own data had not diverged.
+    Follow,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rebuild {
+    pub method: RebuildMethod,
+    /// Why everything was copied although a rewind was wanted.
+    pub reason: Option<String>,
+    /// The directory beside the node's data that keeps writes which the primary may lack.
+    pub kept_in: Option<String>,
+}
+
+impl Rebuild {
+    pub fn copy(reason: &str, kept_in: Option<String>) -> Rebuild {
+        Rebuild { method: RebuildMethod::Copy, reason: Some(reason.into()), kept_in }
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct NodeRebuilt {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    #[serde(flatten)]
+    pub rebuild: Rebuild,
+}
+
 results! {
     OfCluster { cluster: ClusterId }
     OfNode { cluster: ClusterId, node: NodeId }
@@ -32,7 +68,7 @@ results! {
     Configured { cluster: ClusterId; restart_needed: bool }
     Resized { cluster: ClusterId; restarted: bool }
     Reindexed { cluster: ClusterId; indexes: u64 }
-    Resynced { cluster: ClusterId; nodes: Vec<NodeId> }
+    Resynced { cluster: ClusterId; nodes: Vec<NodeId>, rebuilt: Vec<NodeRebuilt> }
     NodeMoved { cluster: ClusterId; node: Option<NodeId> }
     /// The machines are as in `ClusterDeleted`.
     NodeRemoved { cluster: ClusterId, node: NodeId; destroyed_machines: Vec<String>, kept_machines: Vec<String> }

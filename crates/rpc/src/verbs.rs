@@ -122,6 +122,7 @@ pub const READ_ONLY: &[&str] = &[
 /// The [`crate::PROTOCOL`] from which hosts perform this verb.
 pub fn since(verb: &str) -> u32 {
     match verb {
+        AllowRewind::NAME | RewindNode::NAME | StartRewound::NAME => 4,
         CheckAssertions::NAME | CountDatabase::NAME | MaskBeside::NAME | Reindex::NAME | VerifySource::NAME => 2,
         HoldLog::NAME | InstallEtcd::NAME | ResumeLog::NAME | SetWatch::NAME | TakeOwnUser::NAME => 2,
         ListPrepared::NAME | ReplicasData::NAME | TrySettings::NAME => 3,

@@ -18,6 +18,8 @@ mod handover;
 mod hold;
 mod members;
 pub mod migration;
+mod replicas;
+mod rewind;
 mod script;
 pub mod shards;
 mod shelves;
@@ -34,11 +36,8 @@ use database::{append_to_log, log_length, position_of, write_db, write_log};
 use hold::HELD;
 use mainstay_drivers::{
     Result,
-    engine::{
-        Abilities, AssertionQueries, Chunking, Configured, Engine, Exposure, Info, Installed, Node, Replicas, Service, Settings, Upstream,
-    },
+    engine::{Abilities, AssertionQueries, Chunking, Configured, Engine, Exposure, Info, Installed, Node, Service, Settings, Upstream},
     peers::PeerPorts,
-    progress::Progress,
     runtime::{InstanceId, InstanceSpec, Runtime, Signal},
 };
 use mainstay_model::{
@@ -53,7 +52,7 @@ pub(crate) use members::MEMBER;
 use parking_lot::Mutex;
 use shelves::settings_file;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -342,6 +341,7 @@ impl Engine for FakeEngine {
             server: Some(self),
             replicas: Some(self),
             failover: Some(self),
+            rewind: Some(self),
             backups: Some(self),
             accounts: (!self.is_attached()).then_some(self),
             incremental: Some(self),
@@ -444,39 +444,6 @@ impl mainstay_drivers::engine::Server for FakeEngine {
         };
         write_db(&node.paths.data, &db)?;
         self.faults.after("engine.bootstrap")
-    }
-}
-
-#[async_trait]
-impl Replicas for FakeEngine {
-    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
-        self.faults.before("engine.join").await?;
-        let filled = std::fs::read_dir(&node.paths.data).is_ok_and(|mut d| d.next().is_some());
-        if filled {
-            return Err(Error::internal("join was given a directory that is not empty"));
-        }
-        std::fs::create_dir_all(&node.paths.data)?;
-        self.change_upstream(upstream, |db| {
-            db.slots.insert(node.plan.name.clone());
-        })?;
-        let source = self.listening(upstream).ok_or_else(|| Error::unavailable(ErrorCode::Upstream, "it went away"))?;
-        write_log(&node.paths.data, &read_log(&source.data))?;
-        self.faults.before("engine.join.half").await?;
-        if progress.is_cancelled() {
-            return Err(Error::conflict(ErrorCode::Cancelled, "the copy was cancelled"));
-        }
-        let mut db = Database { upstream: Some(upstream.clone()), slots: BTreeSet::new(), ..read_db(&source.data)? };
-        db.accounts = accounts_of(node);
-        write_db(&node.paths.data, &db)?;
-        self.faults.after("engine.join")
-    }
-
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
-        self.faults.before("engine.leave").await?;
-        self.change(&node.paths.data, |db| {
-            db.slots.remove(&leaving.name);
-        })?;
-        self.faults.after("engine.leave")
     }
 }
 

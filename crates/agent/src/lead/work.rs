@@ -135,9 +135,8 @@ impl Agent {
             Work::Start => drop(brief(self.resume_node(ResumeNode { node: id.clone() }, &act)).await?),
             Work::Fence => drop(self.fence_node(FenceNode { node: id.clone() }, &act).await?),
             Work::Promote => {
-                let key = self.leads.shared(&plan.cluster).and_then(|shared| shared.seen);
-                let is_replaced = |node: &NodeId| key.iter().flat_map(|seen| &seen.key.replaced).any(|replaced| replaced.node == *node);
-                let replicas = some(&|other| other != id && !is_replaced(other));
+                // The replaced primary is among them, as its rewind needs the log from now on.
+                let replicas = some(&|other| other != id);
                 self.promote(Promote { plan, replicas }, &act).await?;
             }
             Work::Follow(primary) => {

@@ -358,6 +358,7 @@ impl Agent {
             runs_with: None,
             refused: None,
             held_back: None,
+            rebuild: None,
             held_asides: Default::default(),
             stop: None,
         })

@@ -20,6 +20,7 @@ pub mod ready;
 pub mod registry;
 pub mod reindex;
 mod replaced_files;
+mod rewind;
 pub mod settings;
 mod shards;
 pub mod slow;

@@ -10,6 +10,7 @@ use mainstay_model::{
     ClusterId, Error, NodeId, Result, Seal,
     engine::{RefusedTuning, Tuning},
     node::NodeRole,
+    output::{Rebuild, RebuildMethod},
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -61,6 +62,9 @@ pub(crate) struct Record {
     /// It outlasts a stop, so that no restart gives the better copy up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_back: Option<HeldBack>,
+    /// What came of a rewind since `data` was last moved aside. A repeated call gets the same reply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebuild: Option<Rebuild>,
     /// The holds of directories that were moved aside, for an operation that fails and puts them back.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub held_asides: BTreeMap<String, HeldBack>,
@@ -86,11 +90,17 @@ pub(crate) struct HeldBack {
 }
 
 impl Record {
+    /// Whether `data` is complete and was made from that directory, which therefore is not.
+    pub fn is_rewound_from(&self, aside: &str) -> bool {
+        self.fenced_asides.contains(aside) && self.rebuild.as_ref().is_some_and(|rebuild| rebuild.method != RebuildMethod::Copy)
+    }
+
     /// Call this before `data` is moved aside: its state moves with it. Can be repeated.
     pub fn note_aside(&mut self, aside: &str) {
         self.asides.entry(aside.into()).or_insert(self.initialised);
         self.held_asides.extend(self.held_back.take().map(|held| (aside.into(), held)));
         self.stop = None;
+        self.rebuild = None;
         if self.fenced {
             self.fenced_asides.insert(aside.into());
         }

@@ -119,6 +119,9 @@ impl Agent {
                 }
                 self.exchanged(root, &verb.plan, &aside, label).await?;
             }
+            None if self.registry.get(&id)?.is_rewound_from(aside.as_str()) => {
+                return self.registry.change(&id, |r| r.fenced = true).await.map(|()| Done {});
+            }
             None => self.take_back(root, &aside).await?,
         }
         self.registry

@@ -306,7 +306,8 @@ pub async fn move_endpoint(on: OnCluster) -> Answer {
 }
 
 pub async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
-    let act = async |cluster: &Cluster| nodes::resync(&on.shared.app, &on.caller.actor, cluster, &b.nodes, b.confirm.as_deref()).await;
+    let act =
+        async |cluster: &Cluster| nodes::rebuild(&on.shared.app, &on.caller.actor, cluster, &b.nodes, b.confirm.as_deref(), b.rewind).await;
     let check = async |cluster: &Cluster| {
         running(cluster)?;
         let topology = super::nodes::topology(&on.shared, cluster).await?;
@@ -314,14 +315,18 @@ pub async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
         if !on.is_dry_run() {
             return Ok(Numbers::new());
         }
-        let chosen = if named.is_empty() { topology.beside_primary().map(|n| n.id.clone()).collect() } else { named };
+        let chosen = if named.is_empty() { nodes::rebuilt_by_default(&topology, b.rewind) } else { named };
         let clients = impact::clients(&on.shared.app, &topology, &chosen).await;
         Ok::<Numbers, Error>(vec![
             ("bytes_to_copy", impact::seed_bytes(&on.shared.app, &topology, chosen.len()).await),
             ("connections_cut", clients),
         ])
     };
-    on.counted::<resync::Resync, _, _>("the data of the selected replicas is deleted and copied again from the primary", check, act).await
+    let summary = match b.rewind {
+        true => "a former primary is rewound, and writes that only it has are kept aside; where that is not possible, all data is copied",
+        false => "the data of the selected replicas is deleted and copied again from the primary",
+    };
+    on.counted::<resync::Resync, _, _>(summary, check, act).await
 }
 
 pub async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {

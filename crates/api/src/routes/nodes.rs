@@ -278,7 +278,7 @@ fn forced(topology: &Topology, node: &Node, loss: &Loss) -> Result<Would<'static
     });
     let unseen = loss.seconds.map(|s| s.round() as u64);
     Ok(Would::of::<forced::ForcePromote>(summary)
-        .also(format!("{old} is stopped and fenced; `cluster resync` deletes its data and rebuilds it as a replica"))
+        .also(format!("{old} is stopped and fenced; `cluster resync --rewind` makes it a replica"))
         .warning(std::iter::once(loss.sentence(&node.name)).chain(waits).collect())
         // The primary may have taken writes since it was last seen.
         .number("bytes_lost", loss.bytes.filter(|bytes| *bytes > 0))

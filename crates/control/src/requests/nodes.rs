@@ -46,6 +46,24 @@ use mainstay_rpc::verbs::{NodeUsage, NodeUsageReply};
 
 /// `nodes` are IDs or names; empty means all replicas.
 pub async fn resync(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], confirm: Option<&str>) -> Result<OperationId> {
+    rebuild(app, by, cluster, nodes, confirm, false).await
+}
+
+/// The nodes that are rebuilt if none is named. A rewind leaves the other replicas alone while there are fenced nodes.
+pub fn rebuilt_by_default(topology: &Topology, rewinds: bool) -> Vec<mainstay_model::NodeId> {
+    let only_fenced = rewinds && topology.beside_primary().any(Node::is_fenced);
+    topology.beside_primary().filter(|node| !only_fenced || node.is_fenced()).map(|node| node.id.clone()).collect()
+}
+
+/// As [`resync()`]. With `rewinds`, a former primary keeps the data that it has in common with the primary.
+pub async fn rebuild(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    nodes: &[String],
+    confirm: Option<&str>,
+    rewinds: bool,
+) -> Result<OperationId> {
     state::clusters::running(cluster)?;
     app::confirmed(confirm, cluster.name.as_str())?;
     let topology = shards::load(app, &cluster.id).await?;
@@ -64,14 +82,15 @@ pub async fn resync(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], 
         chosen.push(node.id.clone());
     }
     if chosen.is_empty() {
-        chosen = topology.beside_primary().map(|n| n.id.clone()).collect();
+        chosen = rebuilt_by_default(&topology, rewinds);
     }
     state::monitoring::probe::look(app, &topology).await?;
     for node in topology.nodes.iter().filter(|node| chosen.contains(&node.id)) {
         crate::plan::nodes::better_copy::may_rebuild(cluster.name.as_str(), node, &app.observed(&node.id))?;
     }
     let copied = if cluster.is_multi_primary() { Some(multi_primary::copied(app, &topology, &chosen).await?) } else { None };
-    submit_to::<resync::Resync>(app, by, cluster, &resync::State { cluster: cluster.id.clone(), nodes: chosen }, copied).await
+    let state = resync::State { cluster: cluster.id.clone(), nodes: chosen, rewinds, rebuilt: vec![] };
+    submit_to::<resync::Resync>(app, by, cluster, &state, copied).await
 }
 
 /// The warning before a replica is removed that has more than its primary.

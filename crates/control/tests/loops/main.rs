@@ -31,6 +31,7 @@ mod released;
 mod repair;
 mod resize;
 mod restores;
+mod rewinds;
 mod room;
 mod scene;
 mod settings;
@@ -147,6 +148,7 @@ loops! {
     node_restart_primary: nodes::Restart(LEDGERS, "shop-1");
     node_restart_replica: nodes::Restart(MEMOS, "shop-2");
     node_resync: nodes::ResyncNode(LEDGERS);
+    node_rewind: nodes::Rewind(LEDGERS);
     nodes_resync: nodes::Resync(MEMOS);
     recover_from_storage: restores::Recover(LEDGER);
     restore_in_place_of_another: restores::InPlace(LEDGER, "other");

@@ -180,6 +180,38 @@ impl Story for Resync {
     }
 }
 
+/// A former primary is rewound. Whatever fails, it ends as a replica or stays fenced.
+#[derive(Clone)]
+pub struct Rewind(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for Rewind {
+    fn kind(&self) -> &'static str {
+        resync_node::ResyncNode::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await?;
+        desk.done(&Force(self.0).submit(&desk.app).await?).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let shop = topology(app, "shop").await?;
+        let state = resync_node::State { rewinds: true, ..resync_node::State::new(&shop.cluster.id, &nodes::find(&shop, "shop-1")?.id) };
+        let subject = Some(submit::subject(&shop.cluster));
+        app.runner.submit(submit::submission::<resync_node::ResyncNode>(&state, subject, Lock::Exclusive, "test")?).await
+    }
+    /// A fenced node keeps rewound data, which has another role and no slots. Its rows are still compared.
+    fn comparable(&self, snapshot: String) -> String {
+        match snapshot.contains("Some(Fenced)") {
+            true => snapshot.replace("replica of shop-2", "primary").replace(r#"slots ["shop-2"]"#, "slots []"),
+            false => snapshot,
+        }
+    }
+    async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
+        let is_fenced = nodes::find(&topology(app, "shop").await?, "shop-1")?.is_fenced();
+        if is_fenced == succeeded { wrong(format!("shop-1 is fenced: {is_fenced}")) } else { Ok(()) }
+    }
+}
+
 #[derive(Clone)]
 pub struct ResyncNode(pub Shop);
 
@@ -193,12 +225,7 @@ impl Story for ResyncNode {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = topology(app, "shop").await?;
-        let state = resync_node::State {
-            cluster: shop.cluster.id.clone(),
-            node: nodes::find(&shop, "shop-2")?.id.clone(),
-            was_fenced: false,
-            keeps_old: false,
-        };
+        let state = resync_node::State::new(&shop.cluster.id, &nodes::find(&shop, "shop-2")?.id);
         let subject = Some(submit::subject(&shop.cluster));
         app.runner.submit(submit::submission::<resync_node::ResyncNode>(&state, subject, Lock::Exclusive, "test")?).await
     }

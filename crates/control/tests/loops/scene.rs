@@ -45,6 +45,11 @@ pub trait Story: Send + Sync + 'static {
         false
     }
 
+    /// The snapshot without what an undo leaves changed on purpose.
+    fn comparable(&self, snapshot: String) -> String {
+        snapshot
+    }
+
     /// What must be true at the end beside what is true of every world.
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let _ = (world, app, succeeded);
@@ -175,7 +180,7 @@ impl Stage<App> for Set {
 
     async fn snapshot(&self) -> Result<String> {
         self.judge().await?;
-        self.world.snapshot(&self.left().await?).await
+        Ok(self.story.comparable(self.world.snapshot(&self.left().await?).await?))
     }
 }
 

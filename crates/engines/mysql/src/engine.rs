@@ -79,6 +79,7 @@ impl Engine for MariaDb {
             server: Some(self),
             replicas: Some(self),
             failover: Some(self),
+            rewind: Some(self),
             backups: Some(self),
             accounts: Some(self),
             certificates: Some(self),

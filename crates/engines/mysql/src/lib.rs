@@ -45,6 +45,7 @@ mod parameters;
 mod probe;
 mod prove;
 mod read_only_sessions;
+mod rejoin;
 mod renamed;
 mod replicate;
 mod restore;

@@ -6,7 +6,7 @@ use mainstay_model::backup::Check;
 
 const TABLES: &str = "
 SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES
- WHERE TABLE_TYPE = 'BASE TABLE' AND TABLE_SCHEMA NOT IN ('sys', 'information_schema', 'performance_schema')
+ WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') AND TABLE_SCHEMA NOT IN ('sys', 'information_schema', 'performance_schema')
  ORDER BY TABLE_SCHEMA, TABLE_NAME";
 
 /// `CHECK TABLE` of each, and all rows counted, which reads them.

@@ -325,7 +325,7 @@ pub(super) fn following(auto_conf: &str, node: &Node, upstream: &Upstream) -> St
     format!("{}primary_conninfo = {}\nprimary_slot_name = {}\n", cleaned(auto_conf), quoted(&link), quoted(&slot))
 }
 
-fn conninfo(node: &Node, address: IpAddr, port: u16) -> String {
+pub(super) fn conninfo(node: &Node, address: IpAddr, port: u16) -> String {
     let value = |v: &str| format!("'{}'", v.replace('\\', "\\\\").replace('\'', "\\'"));
     format!(
         "host={} port={port} user={REPLICATION} application_name={} passfile={} dbname=postgres connect_timeout=5 gssencmode=disable",

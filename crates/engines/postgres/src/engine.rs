@@ -107,6 +107,7 @@ impl Engine for Postgres {
             server: Some(self),
             replicas: Some(self),
             failover: Some(self),
+            rewind: Some(self),
             backups: Some(self),
             accounts: Some(self),
             incremental: Some(self),

@@ -49,6 +49,7 @@ mod reader;
 mod replicate;
 mod restore;
 mod restored_files;
+mod rewind;
 mod roles;
 mod script;
 mod sequences;

@@ -63,6 +63,14 @@ pub(super) async fn take(node: &Node, lost: &Path) -> Result<Option<LogTaken>> {
     Ok(Some(LogTaken { unreadable: written.max(end).saturating_sub(reached) }))
 }
 
+/// Where the last page of this timeline begins that was written in `data`, or `from` if that is later.
+pub(super) async fn last_written(data: &Path, timeline: u32, from: u64) -> Result<u64> {
+    let dir = data.join("pg_wal");
+    // The system identifier only selects segments, which are not needed here.
+    let found = tokio::task::spawn_blocking(move || left(&dir, 0, timeline, from)).await.map_err(Error::internal)??;
+    Ok(found.map_or(u64::MAX, |(_, written)| written))
+}
+
 /// The segments of this history from a position on, without a gap, and where the last page begins that was written.
 /// `None` where the primary had gone on to another history.
 fn left(dir: &Path, system: u64, timeline: u32, from: u64) -> io::Result<Option<(Vec<Segment>, u64)>> {

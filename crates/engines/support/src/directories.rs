@@ -10,6 +10,7 @@ use mainstay_drivers::{
 use mainstay_model::Error;
 use nix::unistd::User;
 use std::{
+    fs::File,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -25,6 +26,11 @@ pub async fn give_to(node: &Node, dir: &Path) -> Result<()> {
     let Some(user) = user.and_then(|name| User::from_name(name).ok()?) else { return Ok(()) };
     let dir = dir.to_owned();
     tokio::task::spawn_blocking(move || Ok(files::chown_all(dir, user.uid.as_raw(), user.gid.as_raw())?)).await.map_err(Error::internal)?
+}
+
+/// Lets `copy` share the blocks of `original`. It fails on file systems without reflinks.
+pub fn reflink(original: &File, copy: &File) -> std::io::Result<()> {
+    Ok(rustix::fs::ioctl_ficlone(copy, original)?)
 }
 
 pub fn sibling(path: &Path, suffix: &str) -> PathBuf {

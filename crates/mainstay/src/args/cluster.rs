@@ -115,15 +115,10 @@ Example:
         mode: String,
     },
     /// Rebuild replicas, one at a time: delete their data and copy it again from the primary
-    #[command(after_help = "Examples:\n  mainstay cluster resync shop\n  mainstay cluster resync shop --node shop-2")]
-    Resync {
-        /// Cluster name or ID
-        #[arg(value_name = "CLUSTER")]
-        name: String,
-        /// Replica to rebuild; may be repeated [default: all]
-        #[arg(long = "node", value_name = "NODE", value_parser = names)]
-        nodes: Vec<List>,
-    },
+    #[command(
+        after_help = "Examples:\n  mainstay cluster resync shop\n  mainstay cluster resync shop --node shop-2\n  mainstay cluster resync shop --rewind"
+    )]
+    Resync(super::node::Resync),
 }
 
 #[derive(Debug, Args)]

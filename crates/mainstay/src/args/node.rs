@@ -1,5 +1,6 @@
 //! `mainstay node …`
 
+use super::{List, names};
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Args)]
@@ -116,4 +117,17 @@ pub struct One {
     pub cluster: String,
     /// Node name or ID
     pub node: String,
+}
+
+#[derive(Debug, Args)]
+pub struct Resync {
+    /// Cluster name or ID
+    #[arg(value_name = "CLUSTER")]
+    pub name: String,
+    /// Replica to rebuild; may be repeated [default: all]
+    #[arg(long = "node", value_name = "NODE", value_parser = names)]
+    pub nodes: Vec<List>,
+    /// Copy only what differs to a former primary, if possible; selects the fenced nodes by default
+    #[arg(long)]
+    pub rewind: bool,
 }

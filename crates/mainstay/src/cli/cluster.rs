@@ -10,7 +10,9 @@ use crate::{
 };
 use mainstay_api_types::{
     AllowListEntry, Cluster, ClusterEvents, CreateCluster, DeleteCluster, Operation, PatchCluster, Resync, SetPointInTime, SetSchedule,
-    output::OfCluster, request::Request, routes,
+    output::{NodeRebuilt, OfCluster, RebuildMethod},
+    request::Request,
+    routes,
 };
 use mainstay_model::cluster::Mode;
 use serde::Serialize;
@@ -46,7 +48,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::MoveEndpoint(a) => show_after(s, routes::move_endpoint(&a.name)).await,
         Verb::Pooling(a) => pooling(s, a).await,
         Verb::Connect(a) => connect::run(s, a).await,
-        Verb::Resync { name, nodes } => resync(s, &name, nodes.concat()).await,
+        Verb::Resync(a) => resync(s, &a.name, a.nodes.concat(), a.rewind).await,
         Verb::Protect(a) => {
             let on = a.state == Switch::On;
             switch(s, a, PatchCluster { protected: Some(on), ..PatchCluster::default() }, "termination protection").await
@@ -217,12 +219,23 @@ async fn delete(s: &Session, a: Delete) -> Outcome {
     Ok(Exit::Done)
 }
 
-async fn resync(s: &Session, name: &str, nodes: Vec<String>) -> Outcome {
+async fn resync(s: &Session, name: &str, nodes: Vec<String>, rewind: bool) -> Outcome {
     let cluster = get(s, name).await?;
-    let ask = routes::resync_cluster(name, &Resync { nodes, confirm: Some(cluster.name.clone()) });
+    let ask = routes::resync_cluster(name, &Resync { nodes, rewind, confirm: Some(cluster.name.clone()) });
     s.confirm(&ask, &cluster.name).await?;
-    if s.perform(ask).await?.is_some() {
-        shown(s, &get(s, &cluster.id).await?)?;
+    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
+    shown(s, &get(s, &cluster.id).await?)?;
+    for NodeRebuilt { node, rebuild, .. } in done.rebuilt {
+        let name = cluster.nodes.iter().find(|known| known.id == node.as_str()).map_or(node.as_str(), |known| known.name.as_str());
+        match (rebuild.method, rebuild.reason) {
+            (RebuildMethod::Rewind, _) => note(format!("{name} was rewound")),
+            (RebuildMethod::Follow, _) => note(format!("{name} had not diverged, and replicates again")),
+            (RebuildMethod::Copy, Some(reason)) => note(format!("{name} got a full copy: {reason}")),
+            (RebuildMethod::Copy, None) => {}
+        }
+        if let Some(dir) = rebuild.kept_in {
+            note(format!("writes that only {name} had are kept for at least 3 days in nodes/{node}/{dir} on its host"));
+        }
     }
     Ok(Exit::Done)
 }

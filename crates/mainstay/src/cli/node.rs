@@ -108,7 +108,7 @@ async fn promote(s: &Session, a: &One, allow_data_loss: bool) -> Outcome<()> {
         let known = lost.bytes.map_or("an unknown amount".into(), bytes);
         let unseen = if lost.log_taken { "" } else { ", and all writes after the last contact with the old primary" };
         note(format!("lost: {known}{unseen}; the old primary is fenced"));
-        note(format!("next: mainstay cluster resync {} (deletes the data of the old primary and makes it a replica)", a.cluster));
+        note(format!("next: mainstay cluster resync {} --rewind (makes the old primary a replica)", a.cluster));
     }
     if let Some(backup) = done.backup {
         note(format!("backup of the new primary: {backup}"));

@@ -62,6 +62,7 @@ mod recover;
 mod released;
 mod repair;
 mod replication;
+mod rewind;
 mod schedules;
 mod servers;
 mod sessions;

@@ -3,6 +3,7 @@
 use crate::{
     checked::{Checked, is_ready, open, signal},
     fleet::{FIRST, Fleet, placed},
+    rewind::last_rebuild,
     soak::{archive_outlives_host, promote_with, unpacked_dir},
     support::{Mainstay, files, lease},
 };
@@ -21,14 +22,17 @@ fn begin(engine: &'static str, is_direct: bool) -> Option<(Fleet, Checked)> {
     Some((fleet, checked))
 }
 
-/// The takeover is recorded and told, and the old primary becomes a replica by itself, with its data kept aside.
+/// The takeover is recorded and told, and the old primary becomes a replica by itself, by a rewind or with its data kept aside.
 fn mend(m: &Mainstay, old: &str, data: &Path) {
     let cluster = old.rsplit_once('-').unwrap().0;
     until("the old primary is fenced", || m.nodes(cluster).iter().any(|node| node["name"] == old && node["status"] == "fenced"));
     until("it is told", || m.cli(&["alert", "list"]).to_string().contains(&format!("{old} or its host failed")));
     is_ready(m, cluster, 2);
     let is_aside = |file: &PathBuf| file.components().any(|part| part.as_os_str().to_string_lossy().starts_with("old-op_"));
-    assert!(files(&data.join("nodes")).iter().any(is_aside), "the data of {old} is gone");
+    let rebuild = last_rebuild(m);
+    assert_eq!(rebuild["method"] == "rewind", cluster == "postgres", "{rebuild}");
+    let has_lost_nothing = rebuild["method"] != "copy" && rebuild["kept_in"].is_null();
+    assert!(has_lost_nothing || files(&data.join("nodes")).iter().any(is_aside), "the data of {old} is gone");
     let timeline = &m.cli(&["cluster", "show", cluster, "--explain-failover"])["timeline"];
     let seconds: Option<Vec<f64>> = timeline["steps"].as_array().unwrap().iter().map(|step| step["seconds"].as_f64()).collect();
     assert!(

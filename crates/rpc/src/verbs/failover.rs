@@ -9,6 +9,7 @@ use mainstay_model::{
     ClusterId, HostId, NodeId, Secret,
     leader::{Coordination, EtcdLogin, Members, Replication, Sealed, Versioned},
     node::Position,
+    output::Rebuild,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -24,6 +25,13 @@ verbs! {
     Promote { plan: NodePlan, replicas: Vec<Upstream> } -> Done where on plan.id;
     /// Follows `upstream` and runs; starts a node that was stopped for the hand-over.
     Follow { plan: NodePlan, upstream: Upstream } -> Done where on plan.id;
+    /// The primary lets other nodes read what a rewind needs, or ends that. An error if the engine has no rewind.
+    AllowRewind { plan: NodePlan, is_allowed: bool } -> Done where on plan.id;
+    /// Makes the data of a replica from the former primary's in `aside`, by way of the directory `work`. If the reply's method is
+    /// `copy`, the node has no data and needs `JoinNode`.
+    RewindNode { plan: NodePlan, upstream: Upstream, aside: String, work: String } -> Rebuild where on plan.id;
+    /// After `RewindNode`, and with the same reply: starts the node, waits until it has caught up, and checks its data.
+    StartRewound { plan: NodePlan, aside: String } -> Rebuild where on plan.id;
 
     /// With a new life of etcd, nodes that led and are not among `primaries` are fenced.
     SetCoordination { own: HostId, coordination: Coordination, primaries: Vec<NodeId>, login: Option<EtcdLogin> } -> Done;

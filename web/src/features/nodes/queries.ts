@@ -69,13 +69,13 @@ export function useNodeAct(act: Act) {
   });
 }
 
-export const resyncPlanQuery = (project: string, cluster: string, nodes: readonly string[]) =>
+export const resyncPlanQuery = (project: string, cluster: string, nodes: readonly string[], rewind: boolean) =>
   queryOptions({
-    queryKey: keys.plan(project, 'clusters', cluster, 'resync', { nodes }),
+    queryKey: keys.plan(project, 'clusters', cluster, 'resync', { nodes, rewind }),
     queryFn: async (): Promise<Planned> => {
       const tag = await tagOf({ project, cluster, verb: 'add' });
       const params = { path: { id: cluster }, query: { project, dry_run: 'true' } };
-      return { plan: (await ask(api.POST('/api/v1/clusters/{id}/resync', { params, body: { nodes: [...nodes] } }))) as Plan, tag };
+      return { plan: (await ask(api.POST('/api/v1/clusters/{id}/resync', { params, body: { nodes: [...nodes], rewind } }))) as Plan, tag };
     },
     gcTime: 0,
     staleTime: 0,
@@ -86,11 +86,11 @@ export const resyncPlanQuery = (project: string, cluster: string, nodes: readonl
 export function useResync(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: ({ key, tag, nodes }: { key: string; tag?: string; nodes: readonly string[] }) =>
+    mutationFn: ({ key, tag, nodes, rewind }: { key: string; tag?: string; nodes: readonly string[]; rewind: boolean }) =>
       ask(
         api.POST('/api/v1/clusters/{id}/resync', {
           params: { path: { id: cluster }, query: { project }, header: { 'Idempotency-Key': key, 'If-Match': tag } },
-          body: { nodes: [...nodes], confirm: cluster },
+          body: { nodes: [...nodes], rewind, confirm: cluster },
         }),
       ),
     onSuccess: (operation) => began(client, project, operation as Operation),

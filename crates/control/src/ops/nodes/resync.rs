@@ -1,10 +1,10 @@
-//! Rebuild replicas: delete the data of the selected ones and copy it again from the primary, one at a time.
+//! Rebuild replicas: delete the data of the selected ones and copy it again from the primary, or rewind it, one at a time.
 
 use crate::{
     App,
     ops::{nodes::resync_node, submit::child},
 };
-use mainstay_model::{ClusterId, NodeId, Result, output};
+use mainstay_model::{ClusterId, Error, NodeId, Result, output};
 use mainstay_operations::{Cx, GivesWay, Operation, steps};
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +12,10 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     pub nodes: Vec<NodeId>,
+    #[serde(default)]
+    pub rewinds: bool,
+    #[serde(default)]
+    pub rebuilt: Vec<output::NodeRebuilt>,
 }
 
 steps! {
@@ -32,14 +36,16 @@ impl Operation for Resync {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::Resynced { cluster: s.cluster.clone(), nodes: s.nodes.clone() }
+        output::Resynced { cluster: s.cluster.clone(), nodes: s.nodes.clone(), rebuilt: s.rebuilt.clone() }
     }
 }
 
-async fn replicas(cx: &Cx<App>, s: &State) -> Result<()> {
+async fn replicas(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    s.rebuilt.clear();
     for node in &s.nodes {
-        let state = resync_node::State { cluster: s.cluster.clone(), node: node.clone(), was_fenced: false, keeps_old: false };
-        child::<resync_node::ResyncNode>(cx, &format!("resync-{node}"), &state).await?;
+        let state = resync_node::State { rewinds: s.rewinds, ..resync_node::State::new(&s.cluster, node) };
+        let result = child::<resync_node::ResyncNode>(cx, &format!("resync-{node}"), &state).await?;
+        s.rebuilt.push(serde_json::from_value(result).map_err(Error::internal)?);
     }
     Ok(())
 }

@@ -14,8 +14,8 @@ pub const STALE_SECONDS: f64 = 15.0;
 pub const LAG_BYTES: u64 = 64 * 1024 * 1024;
 
 /// What fenced means, and what to do.
-const FENCED: &str = "another node is the primary now, and this node may have writes that no other node has; `cluster resync` deletes \
-                      its data and rebuilds it";
+const FENCED: &str = "another node is the primary now, and this node may have writes that no other node has; \
+                      `cluster resync --rewind` keeps those aside and makes it a replica";
 
 pub fn node_status(node: &Node, role: NodeRole, wanted: Wanted, seen: &Observed, now: Time) -> (NodeStatus, Option<String>) {
     if node.is_fenced() {

@@ -153,7 +153,7 @@ fn advice(f: &Facts, why: &str, node: Option<&Node>) -> String {
 pub fn outcome(cluster: &str, (old, cause): (&str, &str), new: &str, lost: &str) -> String {
     format!(
         "{old} {cause}; {new} is now the primary of {cluster}. {lost}. {old} is fenced and keeps its data; \
-         `mainstay cluster resync {cluster}` deletes that data and makes {old} a replica"
+         `mainstay cluster resync {cluster} --rewind` makes {old} a replica"
     )
 }
 

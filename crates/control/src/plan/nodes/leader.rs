@@ -197,7 +197,7 @@ pub fn lost(replaced: &Replaced, unit: PositionUnit) -> String {
 pub fn outcome(cluster: &str, old: &str, new: &str, lost: &str) -> String {
     format!(
         "{old} or its host failed; {new} is now the primary of {cluster}. {lost}. {old} is fenced. It becomes a replica when its host \
-         answers and has room for a second copy; its data is kept aside for at least 3 days"
+         answers and has room for a second copy; writes that only it has are kept aside for at least 3 days"
     )
 }
 

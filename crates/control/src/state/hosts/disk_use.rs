@@ -33,7 +33,7 @@ async fn of_cluster(app: &App, topology: &Topology, has_operation: bool) -> Resu
     }
     let position = |node: &Node| app.with_observed(&node.id, |seen| seen.position.as_ref().map(|position| position.bytes));
     let reached = |node: &Node| position(node).filter(|_| node.phase.is_none()).unwrap_or(0);
-    // A former primary gets a new copy of the data in any case.
+    // A former primary gets a full copy if the log that it needs is gone.
     let following = topology.nodes.iter().filter(|node| !node.is_fenced());
     let nodes = following.map(|node| (node.id.clone(), node.name.to_string(), reached(node))).collect();
     Ok(ClusterReaders { nodes, archive, has_consumers: topology.accounts.has_replication_user(), has_operation })

@@ -1,5 +1,5 @@
-//! Makes a primary that was replaced by a takeover a replica again, by a new copy. Its old data may have writes that no other node
-//! has, so it stays beside the copy for some days, and until there is a newer backup.
+//! Makes a primary that was replaced by a takeover a replica again, by a rewind or a new copy. Writes that no other node has
+//! stay beside its data for some days, and until there is a newer backup.
 
 use crate::{
     Actor, App,
@@ -49,9 +49,10 @@ async fn attempt(app: &App, node: &Node) -> Result<()> {
     if !serves || !is_there(node) || app.runner.blocker(cluster.id.as_str(), Lock::Exclusive).await?.is_some() {
         return Ok(());
     }
+    // A rewind that fails is followed by a copy, which must not fill the disk while nobody watches.
     let needed = app.agent.look(&NodeUsage { node: primary.id.clone() }).await?.data_bytes;
     if app.agent.look(&NodeUsage { node: node.id.clone() }).await?.disk_free_bytes > needed + needed / 4 {
-        let state = resync_node::State { cluster: cluster.id.clone(), node: node.id.clone(), was_fenced: false, keeps_old: true };
+        let state = resync_node::State { rewinds: true, ..resync_node::State::new(&cluster.id, &node.id) };
         match submit_with::<ResyncNode>(app, &Actor::mainstay(), cluster, &state, Lock::Exclusive).await {
             Err(e) if e.kind == Kind::Conflict => return Ok(()),
             submitted => _ = submitted?,

@@ -95,6 +95,7 @@ impl Engine for MySql {
             server: Some(self),
             replicas: Some(self),
             failover: Some(self),
+            rewind: Some(self),
             backups: Some(self),
             accounts: Some(self),
             certificates: Some(&MariaDb),

@@ -25,6 +25,7 @@ pub(super) mod parameters;
 mod password;
 mod point_in_time;
 pub(super) mod probe;
+mod rejoin;
 mod replicate;
 mod restore;
 mod role;

@@ -142,13 +142,13 @@ pub(crate) fn segment(path: &Path) -> Option<u32> {
 }
 
 /// Positions are two halves of four bytes each, the higher first.
-fn position(page: &[u8]) -> u64 {
+pub(crate) fn position(page: &[u8]) -> u64 {
     let half = |at: usize| u64::from(u32::from_le_bytes([page[at], page[at + 1], page[at + 2], page[at + 3]]));
     half(0) << 32 | half(4)
 }
 
 /// Nothing was put into it yet: its free space ends at its very beginning.
-fn is_new(page: &[u8]) -> bool {
+pub(crate) fn is_new(page: &[u8]) -> bool {
     page[14..16] == [0, 0]
 }
 

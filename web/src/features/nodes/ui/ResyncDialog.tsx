@@ -18,8 +18,12 @@ export function ResyncDialog({ project, cluster, onClose }: { project: string; c
   const sharded = isSharded(cluster);
   const others = cluster.nodes.filter((n) => (sharded ? n.role !== 'primary' : n !== primary));
   const noun = isMultiPrimary(cluster) ? 'node' : 'replica';
-  const [nodes, setNodes] = useState(others.map((n) => n.name));
-  const { data, error, isLoading, refetch } = useQuery(resyncPlanQuery(project, cluster.name, nodes));
+  const fenced = others.filter((n) => n.status === 'fenced');
+  const [nodes, setNodes] = useState((fenced.length > 0 ? fenced : others).map((n) => n.name));
+  const [wantsRewind, setWantsRewind] = useState(true);
+  const hasFenced = fenced.some((n) => nodes.includes(n.name));
+  const rewind = wantsRewind && hasFenced;
+  const { data, error, isLoading, refetch } = useQuery(resyncPlanQuery(project, cluster.name, nodes, rewind));
   const act = useResync(project, cluster.name);
   const [key] = useState(newKey);
   const blocked = nodes.length === 0 ? `Choose at least one ${noun}.` : error ? error.message : data ? undefined : 'Checking what will change…';
@@ -34,11 +38,13 @@ export function ResyncDialog({ project, cluster, onClose }: { project: string; c
       busy={act.isPending}
       error={act.error}
       blocked={blocked}
-      onConfirm={() => act.mutate({ key, tag: data?.tag, nodes }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
+      onConfirm={() => act.mutate({ key, tag: data?.tag, nodes, rewind }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
     >
       <p style={{ margin: 0 }}>
-        The data on the selected {noun}s is replaced by a copy of {sharded ? 'the primary of their shard' : (primary?.name ?? 'the primary')}, one node at a time. Writes that exist only on these nodes are
-        lost. The old data is kept until the copies are healthy.
+        The data on the selected {noun}s is replaced by a copy of {sharded ? 'the primary of their shard' : (primary?.name ?? 'the primary')}, one node at a time.{' '}
+        {rewind
+          ? 'Writes that exist only on a fenced node are kept aside for 3 days.'
+          : 'Writes that exist only on these nodes are lost. The old data is kept until the copies are healthy.'}
       </p>
       <Checkbox.Group label={noun === 'node' ? 'Nodes' : 'Replicas'} value={nodes} onChange={setNodes}>
         <Stack gap="xs" mt={4}>
@@ -47,6 +53,14 @@ export function ResyncDialog({ project, cluster, onClose }: { project: string; c
           ))}
         </Stack>
       </Checkbox.Group>
+      {hasFenced && (
+        <Checkbox
+          label="Rewind the former primary"
+          description="Copies only what differs. Falls back to a full copy."
+          checked={wantsRewind}
+          onChange={(e) => setWantsRewind(e.currentTarget.checked)}
+        />
+      )}
       {isLoading ? <Waiting /> : data ? <PlanText plan={data.plan} summary={false} /> : <ActError error={error} />}
     </ConfirmDialog>
   );

@@ -258,7 +258,8 @@ async fn measure(cx: &Cx<App>, s: &mut State) -> Result<()> {
 async fn promote(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
-    let follow = |n: &NodeId| n != &s.old && !s.ahead.contains(n);
+    // The old primary is among them, as its rewind needs the log from now on.
+    let follow = |n: &NodeId| !s.ahead.contains(n);
     let replicas = topology.others(&s.node)?.into_iter().filter(|peer| follow(&peer.node)).collect();
     act(cx, PromoteVerb { plan, replicas }).await.map(drop)
 }

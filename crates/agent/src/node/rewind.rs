@@ -1,0 +1,139 @@
+//! Makes a replica from the data of a former primary, which was moved aside before.
+//!
+//! The files are changed in a directory of their own, which becomes `data` only when it is complete. The old directory is recorded as
+//! incomplete and fenced before the first change, so nothing starts it, and an interrupted rewind is followed by a full copy.
+
+use crate::{
+    agent::{Act, Agent},
+    host::files::blocking,
+    node::{
+        heartbeat::going_on,
+        lifecycle::Entry,
+        locks::cancelled,
+        ready::is_in_step,
+        registry::{Record, Wanted, served},
+        volumes::{DATA, Label, Stands},
+    },
+};
+use mainstay_drivers::{
+    engine::{Node, NodePlan},
+    progress::Progress,
+    rewind::Rewind,
+    runtime::StopMode,
+};
+use mainstay_model::{
+    Error, ErrorCode, Result,
+    output::{Rebuild, RebuildMethod},
+};
+use mainstay_rpc::verbs::{AllowRewind, Done, RewindNode, StartRewound};
+use std::time::Duration;
+
+impl Agent {
+    pub(crate) async fn allow_rewind(&self, verb: AllowRewind, act: &Act) -> Result<Done> {
+        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        let node = self.node(&verb.plan).await?;
+        let allowing = self.rewinder(&verb.plan)?.allow(&node, verb.is_allowed);
+        cancellable(&act.progress, "preparing the primary for a rewind", allowing).await.map(|()| Done {})
+    }
+
+    pub(crate) async fn rewind_node(&self, verb: RewindNode, act: &Act) -> Result<Rebuild> {
+        let aside = Label::parse(&verb.aside)?;
+        let work = Label::parse(&verb.work)?;
+        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        if let Some(rebuild) = self.registry.get(&verb.plan.id)?.rebuild {
+            return Ok(rebuild);
+        }
+        let node = self.prepared(&verb.plan).await?;
+        let rewound = cancellable(&act.progress, "rewinding the old data", self.rewind_files(&verb, node, &act.progress)).await;
+        let root = self.volumes.own_root(&verb.plan)?;
+        let kept_in = (root.stands(aside.as_str())? == Stands::Filled).then(|| verb.aside.clone());
+        let rebuild = match rewound {
+            Ok(method) => {
+                blocking(move || root.remove_empty(DATA).and_then(|()| root.rename(work.as_str(), DATA))).await?;
+                Rebuild { method, reason: None, kept_in }
+            }
+            Err(e) if e.is_transient() || act.progress.is_cancelled() => return Err(e),
+            Err(e) => {
+                blocking(move || root.discard(work.as_str())).await?;
+                Rebuild::copy(&e.message, kept_in)
+            }
+        };
+        self.note_rebuild(&verb.plan, rebuild).await
+    }
+
+    async fn rewind_files(&self, verb: &RewindNode, mut old: Node, progress: &Progress) -> Result<RebuildMethod> {
+        let record = self.registry.get(&verb.plan.id)?;
+        if record.initialised || record.asides.get(&verb.aside) != Some(&true) {
+            return Err(Error::conflict(ErrorCode::NotInitialised, "its old data is missing, or an earlier rewind was interrupted"));
+        }
+        old.paths.data = old.paths.root.join(&verb.aside);
+        let plan = self.rewinder(&verb.plan)?.examine(&old, &verb.upstream, progress).await?;
+        let give_up = |record: &mut Record| {
+            record.asides.insert(verb.aside.clone(), false);
+            record.fenced_asides.insert(verb.aside.clone());
+        };
+        self.registry.change(&verb.plan.id, give_up).await?;
+        plan.apply(&old, &old.paths.root.join(&verb.work), &verb.upstream, progress).await
+    }
+
+    pub(crate) async fn start_rewound(&self, verb: StartRewound, act: &Act) -> Result<Rebuild> {
+        let aside = Label::parse(&verb.aside)?;
+        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        let rebuild = self.registry.get(&verb.plan.id)?.rebuild.ok_or_else(|| Error::internal("the node was not rewound"))?;
+        if rebuild.method == RebuildMethod::Copy {
+            return Ok(rebuild);
+        }
+        let failure = match self.start_and_verify(&verb.plan, act).await {
+            Ok(()) => return Ok(rebuild),
+            Err(e) if e.code == ErrorCode::NoLease || act.progress.is_cancelled() => return Err(e),
+            Err(e) => e,
+        };
+        // A node may hang because the primary is lost. The copy would then delete the last whole data, which has no place aside.
+        if failure.code == ErrorCode::EngineHangs && rebuild.kept_in.is_some() {
+            return Err(failure);
+        }
+        self.parts.runtime.stop(&served(&verb.plan.id), StopMode::Kill).await?;
+        let root = self.volumes.own_root(&verb.plan)?;
+        if root.stands(aside.as_str())? == Stands::Nothing {
+            blocking(move || root.rename(DATA, aside.as_str())).await?;
+        }
+        // Data that was not rewound may have writes that its log did not show.
+        let kept_in = if rebuild.method == RebuildMethod::Follow { Some(verb.aside) } else { rebuild.kept_in };
+        self.note_rebuild(&verb.plan, Rebuild::copy(&failure.message, kept_in)).await
+    }
+
+    async fn start_and_verify(&self, plan: &NodePlan, act: &Act) -> Result<()> {
+        let node = self.complete(plan).await?;
+        act.progress.say(&format!("waiting until {} has caught up", plan.name));
+        self.run(&node, act, is_in_step).await?;
+        cancellable(&act.progress, "checking the data", self.rewinder(plan)?.verify(&node)).await
+    }
+
+    async fn note_rebuild(&self, plan: &NodePlan, rebuild: Rebuild) -> Result<Rebuild> {
+        let note = |record: &mut Record| {
+            record.initialised = rebuild.method != RebuildMethod::Copy;
+            record.wanted = Wanted::Stopped;
+            record.rebuild = Some(rebuild.clone());
+        };
+        self.registry.change(&plan.id, note).await?;
+        Ok(rebuild)
+    }
+
+    fn rewinder(&self, plan: &NodePlan) -> Result<&dyn Rewind> {
+        let engine = self.engine(&plan.engine)?;
+        let unable = || Error::conflict(ErrorCode::NoHandOver, format!("{} does not support a rewind", engine.info().title));
+        engine.abilities().rewind.ok_or_else(unable)
+    }
+}
+
+async fn cancellable<T>(progress: &Progress, doing: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let cancellation = async {
+        while !progress.is_cancelled() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        done = going_on(progress, doing, work) => done,
+        () = cancellation => Err(cancelled()),
+    }
+}

@@ -1,0 +1,44 @@
+//! Making a former primary a replica with the data that it has, in place of a full copy.
+
+use crate::{
+    Result,
+    node::{Node, Upstream},
+    progress::Progress,
+    stored::{LogEnd, Stored, StoredData},
+};
+use async_trait::async_trait;
+use mainstay_model::{Error, ErrorCode, node::NodeRole, output::RebuildMethod};
+use std::path::Path;
+
+/// An error of any of these leads to a full copy, and its message is shown as the reason.
+#[async_trait]
+pub trait Rewind: Send + Sync {
+    /// Lets other nodes read from the running primary what a rewind needs, or ends that.
+    async fn allow(&self, _primary: &Node, _is_allowed: bool) -> Result<()> {
+        Ok(())
+    }
+
+    /// Compares the files of the stopped node with `upstream`. It changes none of them.
+    async fn examine(&self, old: &Node, upstream: &Upstream, progress: &Progress) -> Result<Box<dyn RewindPlan>>;
+
+    /// Checks the running replica for damage that its files did not show.
+    async fn verify(&self, _node: &Node) -> Result<()> {
+        Ok(())
+    }
+}
+
+#[async_trait]
+pub trait RewindPlan: Send + Sync {
+    /// Creates `into` from the files of `old`, durable and ready to start as a replica. Writes that `upstream` lacks stay readable in
+    /// the directory of `old` at every moment. If there are none, that directory is gone afterwards.
+    async fn apply(&self, old: &Node, into: &Path, upstream: &Upstream, progress: &Progress) -> Result<RebuildMethod>;
+}
+
+/// An error unless the files are those of a primary and have a log.
+pub fn log_of_primary(stored: Option<Stored>) -> Result<LogEnd> {
+    match stored {
+        Some(Stored { role: NodeRole::Primary, data: StoredData::Log(end) }) => Ok(end),
+        Some(Stored { role: NodeRole::Replica, .. }) => Err(Error::conflict(ErrorCode::NotAPrimary, "it is not a former primary")),
+        _ => Err(Error::failed(ErrorCode::LogMissing, "its log or its data files are missing")),
+    }
+}

@@ -1,0 +1,79 @@
+//! A former primary follows again if its binary log ends exactly where the new primary took over. Neither server can take
+//! transactions back. A shorter log is damaged, and the tables may have more than it says.
+
+use crate::{
+    MariaDb,
+    connect::{admin, ident, peer},
+    damage, gtid, prove,
+    role::{self, Role},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Failover, Node, Upstream},
+    progress::Progress,
+    rewind::{Rewind, RewindPlan, log_of_primary},
+};
+use mainstay_engine_support::publish;
+use mainstay_model::{Error, ErrorCode, output::RebuildMethod};
+use std::{cmp::Ordering, path::Path};
+
+const USER_TABLES: &str = "
+SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES
+ WHERE TABLE_TYPE NOT IN ('VIEW', 'SEQUENCE') AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
+
+#[async_trait]
+impl Rewind for MariaDb {
+    async fn examine(&self, old: &Node, upstream: &Upstream, _: &Progress) -> Result<Box<dyn RewindPlan>> {
+        let end = log_of_primary(self.stored(old).await?)?.position;
+        let held = peer(old, upstream).await?.one("comparing histories", gtid::HELD).await?;
+        let positions = gtid::parse(&held).into_iter().map(gtid::Gtid::position);
+        let taken_over = positions.filter(|position| position.history == end.history).map(|position| position.bytes).max();
+        require_same_end(end.bytes, taken_over.unwrap_or(0), upstream)?;
+        Ok(Box::new(MariaDb))
+    }
+
+    async fn verify(&self, node: &Node) -> Result<()> {
+        verify_tables(node).await
+    }
+}
+
+#[async_trait]
+impl RewindPlan for MariaDb {
+    async fn apply(&self, old: &Node, into: &Path, upstream: &Upstream, _: &Progress) -> Result<RebuildMethod> {
+        let role = Role::ReplicaOf { address: upstream.address, port: upstream.port, password: &old.plan.accounts.replication };
+        role::write(old, &old.paths.data, &role).await?;
+        publish(&old.paths.data, into).await.map(|()| RebuildMethod::Follow)
+    }
+}
+
+/// Both numbers count the transactions of the former primary.
+pub(crate) fn require_same_end(own: u64, taken_over: u64, upstream: &Upstream) -> Result<()> {
+    let sentence = match own.cmp(&taken_over) {
+        Ordering::Equal => return Ok(()),
+        Ordering::Greater => format!("it has transactions that {} lacks", upstream.name),
+        Ordering::Less => format!("its binary log has lost transactions that it sent to {}", upstream.name),
+    };
+    Err(Error::conflict(ErrorCode::Diverged, sentence))
+}
+
+/// Has the server read all tables and indexes.
+pub(crate) async fn verify_tables(node: &Node) -> Result<()> {
+    const DOING: &str = "checking its tables";
+    let mut session = admin(node).await?.patient();
+    for row in session.rows(DOING, USER_TABLES).await? {
+        let [Some(database), Some(name), engine] = row.as_slice() else { continue };
+        let table = format!("{}.{}", ident(database), ident(name));
+        if engine.as_deref().is_some_and(|engine| engine != "InnoDB") {
+            return Err(Error::conflict(ErrorCode::NotClean, format!("{table} is not an InnoDB table, so it may differ after a crash")));
+        }
+        // `CHECK TABLE` does not read long values, which have pages of their own.
+        let sums = session.rows(DOING, &format!("CHECKSUM TABLE {table} EXTENDED")).await?;
+        if sums.iter().flatten().any(Option::is_none) {
+            return Err(Error::integrity(format!("its table {table} cannot be read")));
+        }
+    }
+    let failed = prove::read_all(node).await?.into_iter().find(|check| check.failed()).map(|check| check.detail);
+    let logged = damage::recent(node, jiff::Timestamp::now().into()).await?;
+    failed.or(logged).map_or(Ok(()), |place| Err(Error::integrity(format!("its data is damaged: {place}"))))
+}

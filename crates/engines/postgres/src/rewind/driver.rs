@@ -1,0 +1,108 @@
+//! The order of a rewind.
+
+use super::{
+    aside, lost,
+    scan::Scan,
+    single_user::SingleUser,
+    source::{self, Fork, Source},
+};
+use crate::{
+    Postgres,
+    config::{conninfo, pass_file_spec},
+    replicate::write_following,
+    stored, take_log,
+    tools::{ControlData, LONG, Tool, parse_lsn},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Node, Upstream},
+    files::{self, unblocked},
+    progress::Progress,
+    rewind::{Rewind, RewindPlan, log_of_primary},
+};
+use mainstay_engine_support::{arg, last_words, remove_file, sync_file_system};
+use mainstay_model::{Error, ErrorCode, output::RebuildMethod};
+use std::path::Path;
+
+struct Plan {
+    source: Source,
+    fork: Fork,
+    scan: Scan,
+    /// Whether a checkpoint after the fork may have removed WAL from before it.
+    may_lack_wal: bool,
+    /// The oldest of the transactions that only the former primary has committed.
+    oldest_lost: Option<u32>,
+}
+
+#[async_trait]
+impl Rewind for Postgres {
+    async fn allow(&self, primary: &Node, is_allowed: bool) -> Result<()> {
+        source::allow(primary, is_allowed).await
+    }
+
+    async fn examine(&self, old: &Node, upstream: &Upstream, progress: &Progress) -> Result<Box<dyn RewindPlan>> {
+        let (control, stored, source) = tokio::try_join!(ControlData::read(old), stored::read(old), Source::connect(old, upstream))?;
+        let log = log_of_primary(Some(stored))?;
+        if !control.data_checksums {
+            return Err(Error::conflict(ErrorCode::NotClean, "its pages have no checksums, so they cannot be verified"));
+        }
+        let fork = source.find_fork(&old.paths.data, &log.position).await?;
+        source.require_wal_from(control.checkpoint.min(fork.at)).await?;
+        let end = log.position.bytes;
+        progress.say("verifying the pages of the old data");
+        let empty = Scan::new(source.page_bytes, source.file_pages);
+        let (scan, oldest_lost, written) = tokio::try_join!(
+            empty.refreshed(&old.paths.data, progress),
+            lost::oldest_transaction(old, fork, end),
+            take_log::last_written(&old.paths.data, fork.timeline, end)
+        )?;
+        if scan.newest() > end || written > end + log.slack {
+            return Err(Error::integrity("the end of its WAL is damaged, so its last changes are unknown"));
+        }
+        Ok(Box::new(Plan { source, fork, scan, may_lack_wal: control.checkpoint >= fork.at, oldest_lost }))
+    }
+}
+
+#[async_trait]
+impl RewindPlan for Plan {
+    async fn apply(&self, old: &Node, into: &Path, upstream: &Upstream, progress: &Progress) -> Result<RebuildMethod> {
+        progress.say("recovering the old data");
+        let server = SingleUser::recover(old, self.oldest_lost.is_some()).await?;
+        if self.may_lack_wal {
+            self.source.fetch_missing_wal(old, self.fork).await?;
+        }
+        let scan = self.scan.refreshed(&old.paths.data, progress).await?;
+        match self.oldest_lost {
+            None => unblocked::rename(&old.paths.data, into).await?,
+            Some(transaction) => {
+                progress.say("keeping the writes that only this node has");
+                let since = lost::position_before(old, self.fork, transaction).await;
+                aside::split(&server, &scan, since, into).await?;
+            }
+        }
+        server.remove_configuration().await?;
+        scan.cut_unverified(into).await?;
+        // `pg_rewind` copies these files only if they are missing.
+        for database in files::read_dir(into.join("base"))? {
+            remove_file(&database?.path().join("PG_VERSION")).await?;
+        }
+        progress.say(&format!("copying what differs from {}", upstream.name));
+        let replay_from = pg_rewind(old, into, upstream).await?;
+        // A replica would wait for ever for WAL that is gone.
+        self.source.require_wal_from(replay_from).await?;
+        write_following(old, upstream, into).await?;
+        sync_file_system(into).await.map(|()| RebuildMethod::Rewind)
+    }
+}
+
+/// Returns the position from which the node will replay.
+async fn pg_rewind(node: &Node, data: &Path, upstream: &Upstream) -> Result<u64> {
+    node.put_files(vec![pass_file_spec(node)]).await?;
+    let source = conninfo(node, upstream.address, upstream.port);
+    let args = ["--no-sync", "--no-ensure-shutdown", "-D", &arg(data), "--source-server", &source].map(String::from);
+    let out = Tool { name: "pg_rewind", args: args.into(), env: vec![], stdin: vec![], timeout: LONG }.succeed(node).await?;
+    let label = unblocked::read_to_string(data.join("backup_label")).await.unwrap_or_default();
+    let start = label.strip_prefix("START WAL LOCATION: ").and_then(|rest| parse_lsn(rest.split(' ').next()?));
+    start.ok_or_else(|| Error::failed(ErrorCode::ToolFailed, format!("pg_rewind changed nothing: {}", last_words(&out))))
+}

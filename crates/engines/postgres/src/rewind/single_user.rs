@@ -1,0 +1,64 @@
+//! The server in single-user mode on the old data, where no client and no other node can reach it.
+
+use crate::{
+    config,
+    connect::literal,
+    standby_limits,
+    tools::{LONG, Tool},
+};
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node},
+    files::{self, unblocked},
+};
+use mainstay_engine_support::{arg, remove_dir, remove_file};
+
+/// The checkpoint at the end of each run must not remove the WAL that `pg_rewind` reads.
+const SETTINGS: [&str; 4] = ["--wal_keep_size=1000TB", "--exit_on_error=on", "--search_path=pg_catalog", "--jit=off"];
+
+pub(super) struct SingleUser {
+    pub node: Node,
+    args: Vec<String>,
+}
+
+impl SingleUser {
+    /// Completes crash recovery. This also writes a checkpoint after the fork, without which `pg_rewind` would replace no file.
+    /// Data that is not kept needs no fsync, as an interrupted rewind gives it up.
+    pub async fn recover(old: &Node, is_kept: bool) -> Result<SingleUser> {
+        let node = standby_limits::startable(&Node { exposure: Exposure::Isolated, ..old.clone() }).await?;
+        let service = config::service(&node);
+        node.put_files(service.files).await?;
+        remove_file(&node.paths.data.join("postmaster.pid")).await?;
+        for slot in files::read_dir(node.paths.data.join("pg_replslot"))? {
+            remove_dir(&slot?.path()).await?;
+        }
+        let mut args = vec!["--single".to_string(), format!("--fsync={is_kept}")];
+        args.extend(service.spec.args);
+        args.extend(SETTINGS.map(String::from));
+        let server = SingleUser { node, args };
+        server.run("postgres", String::new()).await?;
+        Ok(server)
+    }
+
+    /// Returns a line for each row, with tabs between the values.
+    pub async fn query(&self, database: &str, query: &str) -> Result<String> {
+        let path = self.node.paths.run.join("rewind.rows");
+        // One line is one statement in this mode.
+        self.run(database, format!("COPY ({}) TO {}\n", query.replace('\n', " "), literal(&arg(&path)))).await?;
+        let rows = unblocked::read_to_string(&path).await?;
+        remove_file(&path).await.map(|()| rows)
+    }
+
+    pub async fn remove_configuration(self) -> Result<()> {
+        for file in config::isolated_files(&self.node) {
+            remove_file(&file).await?;
+        }
+        Ok(())
+    }
+
+    async fn run(&self, database: &str, statements: String) -> Result<()> {
+        let mut args = self.args.clone();
+        args.extend(["--", database].map(String::from));
+        Tool { name: "postgres", args, env: vec![], stdin: statements.into_bytes(), timeout: LONG }.succeed(&self.node).await.map(drop)
+    }
+}

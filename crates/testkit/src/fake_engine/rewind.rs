@@ -1,0 +1,51 @@
+//! A rewind, which keeps the old directory if that has rows of its own.
+
+use super::{
+    FakeEngine,
+    database::{Database, read_db, read_log, write_db, write_log},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Node, Upstream},
+    progress::Progress,
+    rewind::{Rewind, RewindPlan},
+};
+use mainstay_model::{Error, ErrorCode, output::RebuildMethod};
+use std::path::{Path, PathBuf};
+
+struct Plan {
+    source: PathBuf,
+}
+
+#[async_trait]
+impl Rewind for FakeEngine {
+    async fn examine(&self, old: &Node, upstream: &Upstream, _: &Progress) -> Result<Box<dyn RewindPlan>> {
+        self.faults.before("engine.rewind.examine").await?;
+        self.change_upstream(upstream, |db| {
+            db.slots.insert(old.plan.name.clone());
+        })?;
+        let source = self.listening(upstream).ok_or_else(|| Error::unavailable(ErrorCode::Upstream, "it went away"))?;
+        Ok(Box::new(Plan { source: source.data }))
+    }
+
+    async fn verify(&self, _: &Node) -> Result<()> {
+        self.faults.before("engine.rewind.verify").await
+    }
+}
+
+#[async_trait]
+impl RewindPlan for Plan {
+    async fn apply(&self, old: &Node, into: &Path, upstream: &Upstream, _: &Progress) -> Result<RebuildMethod> {
+        let rows = read_log(&self.source);
+        match rows.starts_with(&read_log(&old.paths.data)) {
+            true => std::fs::rename(&old.paths.data, into)?,
+            false => std::fs::create_dir(into)?,
+        }
+        // The runtime's faults interrupt the rewind here.
+        old.put_dir(into).await?;
+        write_log(into, &rows)?;
+        write_db(into, &Database { upstream: Some(upstream.clone()), slots: Default::default(), ..read_db(&self.source)? })?;
+        Ok(RebuildMethod::Rewind)
+    }
+}
