@@ -73,6 +73,13 @@ pub struct RestoreRequest {
     /// Number of shards of the cluster in `new`; 0 for a cluster without shards. Default: as many as the backup has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
+    /// Whether to overwrite the files of the cluster in `to` where they differ from the backup. This needs no space for a second copy,
+    /// but the outage is longer, and an undo restores the safety backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub delta: bool,
+    /// Whether a restore with `delta` makes no safety backup. The current data is then lost, and the restore cannot be undone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_safety_backup: bool,
 }
 
 /// One table, one database, or some keys, to copy from a backup to a running cluster. Give `backup`, `until` or both.

@@ -3,6 +3,7 @@
 
 pub mod chunker;
 pub mod rabin;
+pub mod sha256;
 
 const LANES: usize = 32;
 const PRIME: u32 = 16_777_619;

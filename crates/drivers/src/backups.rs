@@ -2,6 +2,7 @@
 
 use crate::{
     Result,
+    delta::{DeltaMethod, ReplicasFromBackups},
     node::{Node, NodePlan, Target, Upstream},
     progress::Progress,
     storage::{FileSink, Source},
@@ -38,6 +39,15 @@ pub trait Backups: Send + Sync {
     }
 
     fn seeds(&self, _plan: &NodePlan) -> Option<&dyn Seeds> {
+        None
+    }
+
+    /// `None` if a restore must never overwrite the files of a node.
+    fn delta_method(&self) -> Option<DeltaMethod> {
+        None
+    }
+
+    fn replicas_from_backups(&self) -> Option<&dyn ReplicasFromBackups> {
         None
     }
 

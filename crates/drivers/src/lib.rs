@@ -13,6 +13,7 @@ mod backups;
 pub mod browse;
 pub mod chunks;
 pub mod console;
+pub mod delta;
 pub mod disk_limits;
 mod edition;
 pub mod endpoint;

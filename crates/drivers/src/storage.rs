@@ -6,6 +6,7 @@
 use crate::{
     Result,
     chunks::ChunkRule,
+    delta::Selection,
     info::Chunking,
     progress::Progress,
     versions::{Deletion, Expected, Undeleted},
@@ -239,6 +240,11 @@ pub trait Storage: Send + Sync {
 
     /// Streams every wanted entry into `sink`; every byte's hash is checked on the way.
     async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()>;
+
+    /// Like [`Self::get`], for a part of the files' content. The error [`ErrorCode::NotSupported`] comes before any entry.
+    async fn get_selection(&self, _snapshot: &str, _selection: Selection, _sink: Arc<dyn Sink>, _progress: &Progress) -> Result<()> {
+        Err(Error::conflict(ErrorCode::NotSupported, "this kind of storage gives only whole files"))
+    }
 
     /// The facts file of the snapshot.
     async fn facts(&self, snapshot: &str) -> Result<(SnapshotLabel, Facts)>;

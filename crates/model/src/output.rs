@@ -3,7 +3,8 @@
 //! Results are stored, and scripts read them. A new field needs a default, because earlier releases stored results without it.
 
 use crate::{
-    BackupId, ClusterId, GroupBackupId, HostId, NodeId, ProjectId, RestoreId, StorageId, Time, node::PositionUnit, route::MovedSessions,
+    BackupId, ClusterId, GroupBackupId, HostId, NodeId, ProjectId, RestoreId, StorageId, Time, node::PositionUnit, restore::DeltaBytes,
+    route::MovedSessions,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -121,6 +122,8 @@ results! {
         away_seconds: Option<f64>,
         safety_backup: Option<BackupId>,
         emptied: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")] delta: Option<DeltaBytes>,
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")] replica_deltas: BTreeMap<String, DeltaBytes>,
         notes: Vec<String>
     }
     /// `passed_over` lists the newer, damaged backups that a recovery skipped.

@@ -31,6 +31,9 @@ pub struct Restore {
     /// Where nodes vote, the previous data is that of all nodes: these keep theirs under the same label.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub previous_voters: Vec<crate::NodeId>,
+    /// After a delta restore, this backup has the previous data in place of a directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_backup: Option<BackupId>,
     pub previous_until: Option<Time>,
     pub safety_backup: Option<BackupId>,
     pub error: Option<String>,
@@ -40,4 +43,11 @@ pub struct Restore {
     /// Counts that differ from those of the backup, which a user has accepted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differences: Vec<String>,
+}
+
+/// How much of a backup was fetched, and how much was in the existing files already.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeltaBytes {
+    pub fetched_bytes: u64,
+    pub kept_bytes: u64,
 }

@@ -87,6 +87,7 @@ pub fn operation_title(kind: &str) -> String {
         "purge_cluster" => "delete cluster permanently".into(),
         "rekey_storage" => "start new repositories".into(),
         "remove_node_and_machine" => "remove node".into(),
+        "restore_delta" => "delta restore".into(),
         "restore_new" => "restore to a new cluster".into(),
         "set_database" => "create or delete database".into(),
         "set_db_user" => "change database user".into(),

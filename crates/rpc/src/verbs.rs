@@ -45,6 +45,7 @@ macro_rules! verbs {
 mod backup;
 mod builds;
 mod console;
+mod delta;
 mod disk;
 mod endpoint;
 mod failover;
@@ -62,7 +63,7 @@ mod users;
 mod wal;
 
 pub use {
-    backup::*, builds::*, console::*, disk::*, endpoint::*, failover::*, host::*, inspect::*, migration::*, node::*, polling::*,
+    backup::*, builds::*, console::*, delta::*, disk::*, endpoint::*, failover::*, host::*, inspect::*, migration::*, node::*, polling::*,
     recovery::*, restore::*, shards::*, upgrade::*, users::*, wal::*,
 };
 
@@ -72,6 +73,7 @@ pub const READ_ONLY: &[&str] = &[
     CheckAssertions::NAME,
     CheckConversion::NAME,
     CheckDatabase::NAME,
+    CheckDelta::NAME,
     CheckEngine::NAME,
     CheckMigration::NAME,
     CheckPart::NAME,
@@ -130,6 +132,7 @@ pub fn since(verb: &str) -> u32 {
         DescribeGateway::NAME | EndOldConnections::NAME | ReplaceGateway::NAME => 4,
         ListExtensionsIn::NAME | SetExtensionIn::NAME => 4,
         verb if [builds::NAMES, inspect::NAMES, shards::NAMES, users::NAMES].iter().any(|names| names.contains(&verb)) => 2,
+        verb if delta::NAMES.contains(&verb) => 4,
         verb if disk::NAMES.contains(&verb) => 3,
         verb if polling::NAMES.contains(&verb) => 4,
         _ => 1,
@@ -152,6 +155,7 @@ pub fn all() -> Vec<&'static str> {
         migration::NAMES,
         recovery::NAMES,
         restore::NAMES,
+        delta::NAMES,
         shards::NAMES,
         upgrade::NAMES,
         users::NAMES,

@@ -2,7 +2,7 @@
 //! one process writes to each repository, and logins and keys stay on one machine.
 
 use crate::{
-    backup::pipe::TICK,
+    backup::pipe::{CHUNK, TICK},
     host::files::blocking,
     node::locks::cancelled,
     peers::{
@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use futures::StreamExt;
 use mainstay_checksums::chunker::Chunker;
 use mainstay_drivers::{
+    delta::Selection,
     progress::Progress,
     storage::{
         Base, Bases, Depth, RepositoryRef, Sink, Snapshot, SnapshotEntry, SnapshotLabel, Source, Storage, StorageReport, StorageSpec,
@@ -108,6 +109,11 @@ impl Borrowed {
     }
 }
 
+async fn write_all(mut chunks: Chunks, sink: Arc<dyn Sink>, progress: Progress) -> Result<()> {
+    let runtime = tokio::runtime::Handle::current();
+    blocking(move || relay::write_all(|| runtime.block_on(next(&mut chunks, &progress)), &*sink)).await
+}
+
 pub(crate) async fn next(chunks: &mut Chunks, progress: &Progress) -> Result<Option<Vec<u8>>> {
     while !progress.is_cancelled() {
         if let Ok(chunk) = tokio::time::timeout(TICK, chunks.next()).await {
@@ -144,9 +150,17 @@ impl Storage for Borrowed {
     }
 
     async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
-        let mut chunks = self.begin(RepositoryWork::Get { snapshot: snapshot.into(), compress: true }, None, progress).await?;
-        let (runtime, progress) = (tokio::runtime::Handle::current(), progress.clone());
-        blocking(move || relay::write_all(|| runtime.block_on(next(&mut chunks, &progress)), &*sink)).await
+        let chunks = self.begin(RepositoryWork::Get { snapshot: snapshot.into(), compress: true }, None, progress).await?;
+        write_all(chunks, sink, progress.clone()).await
+    }
+
+    async fn get_selection(&self, snapshot: &str, selection: Selection, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
+        let json = serde_json::to_vec(&selection).map_err(Error::internal)?;
+        let (parts, input) = mpsc::channel(json.len().div_ceil(CHUNK));
+        json.chunks(CHUNK).try_for_each(|part| parts.try_send(part.to_vec())).map_err(Error::internal)?;
+        drop(parts);
+        let chunks = self.begin(RepositoryWork::GetSelection { snapshot: snapshot.into() }, Some(input), progress).await?;
+        write_all(chunks, sink, progress.clone()).await
     }
 
     async fn facts(&self, snapshot: &str) -> Result<(SnapshotLabel, Facts)> {

@@ -51,6 +51,7 @@ impl Agent {
                     storage.get(&snapshot, Arc::new(Sending::new(compressing(sender(&act.out), compress))), &act.progress).await?;
                     act.out.chunk(Frame::Whole.write()?).await
                 }
+                RepositoryWork::GetSelection { snapshot } => get_selection(&*storage, &snapshot, act).await,
                 RepositoryWork::Put { label, base, expected_bytes, deduplicate } => {
                     if rights.store.as_ref() != Some(&label.backup) || label.cluster != repository.cluster {
                         return Err(refused());
@@ -119,6 +120,21 @@ fn receive(base: Option<String>, expected_bytes: Option<u64>, deduplicate: bool,
         true => Box::new(ReceivedChunks::new(next, compressing(sender(&act.out), true), base, expected_bytes, &act.progress)),
         false => Box::new(Received::new(next, base, expected_bytes, &act.progress)),
     }
+}
+
+async fn get_selection(storage: &dyn Storage, snapshot: &str, act: &Act) -> Result<()> {
+    /// This is enough if every second chunk of several terabytes differs.
+    const MOST_BYTES: usize = 1 << 30;
+    let mut json = vec![];
+    while let Some(part) = act.out.input().await {
+        json.extend(part);
+        if json.len() > MOST_BYTES {
+            return Err(Error::malformed("the list of the wanted parts of the backup is too long"));
+        }
+    }
+    let selection = serde_json::from_slice(&json).map_err(Error::internal)?;
+    storage.get_selection(snapshot, selection, Arc::new(Sending::new(compressing(sender(&act.out), true))), &act.progress).await?;
+    act.out.chunk(Frame::Whole.write()?).await
 }
 
 async fn put(storage: &dyn Storage, label: &SnapshotLabel, source: Box<dyn Source>, act: &Act) -> Result<Stored> {

@@ -27,9 +27,15 @@ use mainstay_drivers::{
 use mainstay_model::{
     Error, ErrorCode, Kind, NodeId, Result,
     backup::{Check, Facts, first_failure},
+    restore::DeltaBytes,
 };
 use mainstay_rpc::verbs::{Replay, RestoreBeside, RestoredBeside};
-use std::{collections::BTreeMap, path::Path, sync::Arc, time::Instant};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Instant,
+};
 
 /// The results of the isolated instance.
 struct Ran {
@@ -39,16 +45,34 @@ struct Ran {
     start_seconds: f64,
 }
 
+/// What the directory of a restore begins with.
+pub(super) enum Start {
+    Empty,
+    /// Reflinks of the files in this directory.
+    Clone(PathBuf),
+    /// The files that it has. If the restore is resumed, an earlier attempt has written to them.
+    Existing {
+        is_resumed: bool,
+    },
+}
+
+pub(super) struct Fetched {
+    pub sink: Arc<DirectorySink>,
+    /// The size of all files.
+    pub bytes: u64,
+    pub delta: Option<DeltaBytes>,
+}
+
 /// A running restore.
-struct Beside<'a> {
-    verb: &'a RestoreBeside,
-    label: &'a Label,
-    node: Node,
+pub(super) struct Beside<'a> {
+    pub verb: &'a RestoreBeside,
+    pub label: &'a Label,
+    pub node: Node,
     /// `None` if the engine reads the files after they were written.
-    restore: Option<Arc<dyn Restore>>,
-    owner: Option<Owner>,
-    instance: InstanceId,
-    act: &'a Act,
+    pub restore: Option<Arc<dyn Restore>>,
+    pub owner: Option<Owner>,
+    pub instance: InstanceId,
+    pub act: &'a Act,
 }
 
 /// The ID of the instance that runs next to a node's data. IDs of nodes have no dot.
@@ -63,6 +87,10 @@ fn isolated_node(id: &InstanceId) -> Option<NodeId> {
 
 impl Agent {
     pub(crate) async fn restore_beside(&self, verb: RestoreBeside, act: &Act) -> Result<RestoredBeside> {
+        self.restore_from(verb, Start::Empty, act).await
+    }
+
+    pub(super) async fn restore_from(&self, verb: RestoreBeside, start: Start, act: &Act) -> Result<RestoredBeside> {
         let label = Label::parse(&verb.label)?;
         if verb.drill.is_some() {
             act.progress.set_quiet();
@@ -73,7 +101,7 @@ impl Agent {
             return Ok(reply);
         }
         self.make_room(&verb.plan, &label).await?;
-        let outcome = self.restore(&verb, &label, act).await;
+        let outcome = self.restore(&verb, &label, &start, act).await;
         if outcome.is_err()
             && let Err(e) = self.clear_beside(&verb.plan, &label).await
         {
@@ -105,7 +133,7 @@ impl Agent {
         self.clear_beside(plan, label).await
     }
 
-    async fn restore(&self, verb: &RestoreBeside, label: &Label, act: &Act) -> Result<RestoredBeside> {
+    pub(super) async fn restore(&self, verb: &RestoreBeside, label: &Label, start: &Start, act: &Act) -> Result<RestoredBeside> {
         let begun = Instant::now();
         let beside = self.beside(verb, label, act).await?;
         let storage = self.opened(&verb.repository).await?;
@@ -115,8 +143,13 @@ impl Agent {
         }
         let log_bytes = verb.replay.as_ref().map_or(0, |r| r.bytes);
         let parts = Parts::of(&facts, verb.slots.as_ref())?;
-        let bytes = self.refuse_without_space(storage.as_ref(), &verb.snapshot, &parts, log_bytes).await?;
-        let sink = self.fetch(&beside, storage.as_ref(), &parts, bytes).await?;
+        let Fetched { sink, bytes, delta } = match self.fetch_delta(&beside, storage.as_ref(), start).await? {
+            Some(fetched) => fetched,
+            None => {
+                let bytes = self.refuse_without_space(storage.as_ref(), &verb.snapshot, &parts, log_bytes).await?;
+                Fetched { sink: self.fetch(&beside, storage.as_ref(), &parts, bytes).await?, bytes, delta: None }
+            }
+        };
         let backups = self.backups(&verb.plan.engine)?;
         act.progress.say("checking the files");
         let restore = beside.restore.as_deref();
@@ -147,12 +180,12 @@ impl Agent {
         blocking(move || Ok(sink.sync()?)).await?;
         self.clear_isolated_files(&verb.plan.id, label).await?;
         let (seconds, start_seconds) = (begun.elapsed().as_secs_f64(), ran.start_seconds);
-        let reply = RestoredBeside { checks, facts, bytes, seconds, start_seconds, proof: ran.proof, answers: ran.answers };
+        let reply = RestoredBeside { checks, facts, bytes, seconds, start_seconds, proof: ran.proof, answers: ran.answers, delta };
         self.mark(&beside, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
         Ok(reply)
     }
 
-    async fn beside<'a>(&self, verb: &'a RestoreBeside, label: &'a Label, act: &'a Act) -> Result<Beside<'a>> {
+    pub(super) async fn beside<'a>(&self, verb: &'a RestoreBeside, label: &'a Label, act: &'a Act) -> Result<Beside<'a>> {
         let served = self.node(&verb.plan).await?;
         let owner = Owner::of(served.installed.user.as_deref())?;
         let paths = self.volumes.prepare_beside(&verb.plan, label, owner.as_ref())?;
@@ -166,10 +199,14 @@ impl Agent {
     async fn refuse_without_space(&self, storage: &dyn Storage, snapshot: &str, parts: &Parts, log_bytes: u64) -> Result<u64> {
         let size = |kind: &SnapshotEntryKind| if let SnapshotEntryKind::File { size } = kind { *size } else { 0 };
         let bytes: u64 = storage.entries(snapshot).await?.iter().filter(|e| parts.has(&e.path)).map(|e| size(&e.kind)).sum();
+        self.require_space(bytes, log_bytes).await.map(|()| bytes)
+    }
+
+    pub(super) async fn require_space(&self, bytes: u64, log_bytes: u64) -> Result<()> {
         let needed = bytes.saturating_add(bytes / 10).saturating_add(log_bytes);
         let free = self.parts.runtime.host(&self.parts.data_dir).await?.disk_free_bytes;
         if free >= needed {
-            return Ok(bytes);
+            return Ok(());
         }
         let place = self.parts.data_dir.display();
         let sentence = format!(
@@ -284,7 +321,7 @@ impl Agent {
         Ok(checks)
     }
 
-    async fn mark(&self, beside: &Beside<'_>, stage: Stage) -> Result<()> {
+    pub(super) async fn mark(&self, beside: &Beside<'_>, stage: Stage) -> Result<()> {
         let marker = Marker {
             snapshot: beside.verb.snapshot.clone(),
             source: beside.verb.repository.cluster.clone(),

@@ -3,6 +3,7 @@
 pub mod beside;
 pub mod browse;
 pub mod checks;
+mod delta;
 pub mod extract;
 pub mod markers;
 mod parts;

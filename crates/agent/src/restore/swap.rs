@@ -97,6 +97,7 @@ impl Agent {
         };
         self.registry.change(id, came).await?;
         self.markers.remove(id, &label).await?;
+        self.clear_overwritten(&verb.plan).await?;
         Ok(Done {})
     }
 

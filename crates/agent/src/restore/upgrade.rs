@@ -129,7 +129,16 @@ impl Agent {
         blocking(move || Ok(rustix::fs::syncfs(&data).map_err(std::io::Error::from)?)).await?;
         self.clear_isolated_files(&verb.plan.id, label).await?;
         let seconds = begun.elapsed().as_secs_f64() - proof_seconds;
-        let reply = RestoredBeside { checks, facts: Facts::default(), bytes, seconds, start_seconds, proof, answers: Default::default() };
+        let reply = RestoredBeside {
+            checks,
+            facts: Facts::default(),
+            bytes,
+            seconds,
+            start_seconds,
+            proof,
+            answers: Default::default(),
+            delta: None,
+        };
         self.mark_upgrade(verb, label, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
         Ok(reply)
     }

@@ -22,7 +22,10 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     ops::{
         self,
-        restores::{restore_in_place, restore_new, undo_restore},
+        restores::{
+            restore_delta::{DeltaRestore, SAFETY_BACKUP},
+            restore_in_place, restore_new, undo_restore,
+        },
     },
     requests::restores::{
         self, RestoreRequest,
@@ -38,7 +41,20 @@ use mainstay_model::{
 use mainstay_store::restores::RestoreFilter;
 
 fn request(b: dto::RestoreRequest) -> RestoreRequest {
-    let dto::RestoreRequest { backup, until, from_cluster, to, new, storage, confirm, accept_differences, use_installed, shards } = b;
+    let dto::RestoreRequest {
+        backup,
+        until,
+        from_cluster,
+        to,
+        new,
+        storage,
+        confirm,
+        accept_differences,
+        use_installed,
+        shards,
+        delta,
+        skip_safety_backup,
+    } = b;
     RestoreRequest {
         backup,
         until,
@@ -51,6 +67,8 @@ fn request(b: dto::RestoreRequest) -> RestoreRequest {
         follow_version: false,
         use_installed,
         shards,
+        delta,
+        skip_safety_backup,
     }
 }
 
@@ -75,6 +93,8 @@ pub async fn run(
         let moment = plan.until.map(|t| format!(" as of {t}")).unwrap_or_default();
         let summary = format!("backup {} is restored to {}{moment}", plan.backup, plan.target);
         let would = match request.to {
+            Some(_) if request.skip_safety_backup => Would::of::<DeltaRestore>(summary).without(&[SAFETY_BACKUP]),
+            Some(_) if request.delta => Would::of::<DeltaRestore>(summary),
             Some(_) => Would::of::<restore_in_place::RestoreInPlace>(summary),
             None => Would::of::<restore_new::RestoreNew>(summary),
         };
@@ -156,11 +176,15 @@ pub async fn undo(
     let restore = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&restore)])?;
     if q.is_true("dry_run") {
-        restores::undoable(&s.app, &restore).await?;
         let (from, since) =
             if restore.status == RestoreStatus::Undone { ("before the undo", "the undo") } else { ("before the restore", "the restore") };
         let summary = format!("{} returns to the data it had {from}", restore.target_name);
         let aside = format!("data written since {since} is kept for {} days; undo again to return to it", s.app.options.previous_days);
+        if let Some(planned) = restores::plan_undo_by_backup(&s.app, &restore).await? {
+            let would = Would::of::<DeltaRestore>(summary).also(aside).warning(planned.plan.loses).warning(planned.plan.warnings);
+            return would.locking(restore.target.as_str()).planned(&s).await;
+        }
+        restores::undoable(&s.app, &restore).await?;
         let emptied = restores::emptied_by_undo(&s.app, &restore).await?;
         let lost_slots = slots::lost_with_data(&s.app, &restore.target).await?;
         let would = Would::of::<undo_restore::UndoRestore>(summary).also(aside).warning(emptied.into_iter().chain(lost_slots).collect());

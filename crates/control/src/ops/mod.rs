@@ -66,6 +66,7 @@ pub fn registry() -> Registry<App> {
         .with(restart_node::RestartNode)
         .with(restores::restore_group::RestoreGroup)
         .with(restores::restore_in_place::RestoreInPlace)
+        .with(restores::restore_delta::DeltaRestore)
         .with(restores::restore_new::RestoreNew)
         .with(nodes::resync::Resync)
         .with(nodes::resync_node::ResyncNode)

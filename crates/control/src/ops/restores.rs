@@ -1,9 +1,12 @@
 //! Operations on restores and recovery.
 
+pub(crate) mod delta;
 pub mod extract;
 pub mod group_barrier;
 pub mod open_backup;
 pub mod recover_cluster;
+pub mod replicas;
+pub mod restore_delta;
 pub mod restore_group;
 pub mod restore_in_place;
 pub mod restore_new;

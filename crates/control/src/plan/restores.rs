@@ -1,4 +1,5 @@
 //! Decisions about restores and recovery.
 
 pub mod db_users;
+pub mod delta;
 pub mod restore;

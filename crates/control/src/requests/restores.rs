@@ -1,6 +1,7 @@
 //! Restores: first a plan, then exactly that plan.
 
 pub mod control_plane_kit;
+mod delta;
 pub mod extract;
 pub mod open;
 pub mod planning;
@@ -19,7 +20,7 @@ use crate::{
     Actor, App, app,
     ops::{
         self,
-        restores::{restore_in_place, restore_new, undo_restore},
+        restores::{restore_delta, restore_in_place, restore_new, undo_restore},
     },
     plan::{backups::damage, nodes::slot_map},
     requests::{self, backups::schedules},
@@ -50,6 +51,10 @@ pub async fn run(app: &App, by: &Actor, project: &ProjectId, request: &RestoreRe
     if let Some(target) = &planned.target {
         app::confirmed(request.confirm.as_deref(), target.name.as_str())?;
     }
+    start(app, by, project, planned).await
+}
+
+async fn start(app: &App, by: &Actor, project: &ProjectId, planned: Planned) -> Result<(Restore, OperationId)> {
     let prepared = prepare(app, by, project, planned, None).await?;
     let row = prepared.row.clone();
     let mut tx = app.store.begin_write().await?;
@@ -136,6 +141,7 @@ pub(crate) fn begun(app: &App, backup: &BackupId, target: &Cluster, in_place: bo
         previous_label: None,
         previous_node: None,
         previous_voters: vec![],
+        previous_backup: None,
         previous_until: None,
         safety_backup: None,
         error: None,
@@ -149,6 +155,8 @@ fn prepare_into(app: &App, by: &Actor, planned: Planned, target: Cluster, group:
     let row = Restore { until: planned.until, ..begun(app, &planned.backup.id, &target, true) };
     let state = restore_in_place::State {
         returning: vec![],
+        delta: None,
+        reseeded: Default::default(),
         shards: slot_map::for_restore(&target, planned.backup.facts.as_ref()),
         cluster: target.id.clone(),
         restore: row.id.clone(),
@@ -169,12 +177,14 @@ fn prepare_into(app: &App, by: &Actor, planned: Planned, target: Cluster, group:
         notes: vec![],
         upgrade: planned.upgrade.map(|to| (ops::clusters::upgrade::release_of(&target), to)),
     };
-    let submit = ops::submit::submission::<restore_in_place::RestoreInPlace>(
-        &state,
-        Some(ops::submit::subject(&target)),
-        Lock::Exclusive,
-        &by.name,
-    )?;
+    let subject = Some(ops::submit::subject(&target));
+    let submit = match planned.overwrite {
+        Some(delta::Overwrite { skip_safety_backup, undoes }) => {
+            let state = restore_delta::State { base: state, skip_safety_backup, undoes };
+            ops::submit::submission::<restore_delta::DeltaRestore>(&state, subject, Lock::Exclusive, &by.name)?
+        }
+        None => ops::submit::submission::<restore_in_place::RestoreInPlace>(&state, subject, Lock::Exclusive, &by.name)?,
+    };
     Ok(Prepared { row, submit, target: Target::Existing(Box::new(target)) })
 }
 
@@ -233,9 +243,25 @@ pub async fn list(app: &App, filter: &RestoreFilter, paging: &Paging) -> Result<
 
 /// Returns to the data that the restore replaced. Undoing it again returns to the restored data.
 pub async fn undo(app: &App, by: &Actor, restore: &Restore) -> Result<OperationId> {
+    if let Some(planned) = plan_undo_by_backup(app, restore).await? {
+        return Ok(start(app, by, &restore.project, planned).await?.1);
+    }
     let (cluster, state) = undoable(app, restore).await?;
     let to = Some(&state.node).filter(|_| cluster.is_multi_primary());
     requests::submit::submit_to::<undo_restore::UndoRestore>(app, by, &cluster, &state, to).await
+}
+
+/// The undo of a delta restore is a delta restore of its safety backup. The result is `None` if no backup is kept for an undo.
+pub async fn plan_undo_by_backup(app: &App, restore: &Restore) -> Result<Option<Planned>> {
+    let is_done = matches!(restore.status, RestoreStatus::Completed | RestoreStatus::Undone);
+    let is_kept = restore.previous_until.is_some_and(|until| until > app.now());
+    let Some(backup) = restore.previous_backup.as_ref().filter(|_| is_done && is_kept) else { return Ok(None) };
+    let request =
+        RestoreRequest { backup: Some(backup.to_string()), to: Some(restore.target.to_string()), delta: true, ..Default::default() };
+    let planned = plan(app, &restore.project, &request).await;
+    let mut planned = planned.map_err(|e| e.context(format!("an undo would restore backup {backup} with --delta")))?;
+    planned.overwrite = Some(delta::Overwrite { skip_safety_backup: false, undoes: Some(restore.id.clone()) });
+    Ok(Some(planned))
 }
 
 /// A sentence about tables that are empty after an undo, as far as the backup of that data names them.

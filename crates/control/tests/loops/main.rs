@@ -151,6 +151,7 @@ loops! {
     node_rewind: nodes::Rewind(LEDGERS);
     nodes_resync: nodes::Resync(MEMOS);
     recover_from_storage: restores::Recover(LEDGER);
+    restore_delta: restores::Delta(LEDGERS);
     restore_in_place_of_another: restores::InPlace(LEDGER, "other");
     restore_in_place_stopped: restores::InPlaceStopped(LEDGERS);
     restore_in_place_pair: restores::InPlace(MEMOS, "shop");

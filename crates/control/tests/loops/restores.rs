@@ -9,7 +9,8 @@ use async_trait::async_trait;
 use mainstay_control::{
     App,
     ops::restores::{
-        recover_cluster::RecoverCluster, restore_in_place::RestoreInPlace, restore_new::RestoreNew, undo_restore::UndoRestore,
+        recover_cluster::RecoverCluster, restore_delta::DeltaRestore, restore_in_place::RestoreInPlace, restore_new::RestoreNew,
+        undo_restore::UndoRestore,
     },
     requests::{
         backups, clusters,
@@ -139,6 +140,44 @@ async fn safety(world: &World, primary: &NodeId) -> Result<()> {
     let all = world.backups().await?;
     let rows = all.iter().find(|b| b.kind == BackupKind::PreRestore && b.is_good()).map(|b| world.rows_in(b)).unwrap_or_default();
     if rows.starts_with(&["a".into(), "b".into()]) { Ok(()) } else { wrong(format!("the safety backup of {primary} holds {rows:?}")) }
+}
+
+/// The files are overwritten, so the safety backup must have every write that was acknowledged.
+#[derive(Clone)]
+pub struct Delta(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for Delta {
+    fn kind(&self) -> &'static str {
+        DeltaRestore::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        request(app, RestoreRequest { delta: true, ..into("shop") }).await
+    }
+    fn leaves(&self) -> Option<BackupKind> {
+        Some(BackupKind::PreRestore)
+    }
+    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+        !world.is_live(ack)
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let shop = topology(app, "shop").await?;
+        let rows = world.rows(&shop.primary()?.id);
+        let acks = world.clients.acks(&shop.cluster.id).into_iter();
+        if !succeeded {
+            return if is(&rows, &["a", "b"], acks) { Ok(()) } else { wrong(format!("not undone: {rows:?}")) };
+        }
+        let (new, old): (Vec<_>, Vec<_>) = acks.partition(|a| world.is_live(a));
+        let safety = latest(app).await?.and_then(|restore| restore.previous_backup);
+        let kept = world.backups().await?.iter().find(|b| Some(&b.id) == safety.as_ref()).map(|b| world.rows_in(b)).unwrap_or_default();
+        if is(&rows, &["a"], new.into_iter()) && is(&kept, &["a", "b"], old.into_iter()) {
+            return Ok(());
+        }
+        wrong(format!("restored {rows:?}; the safety backup has {kept:?}"))
+    }
 }
 
 #[derive(Clone)]

@@ -217,6 +217,7 @@ async fn a_recovery_forgets_no_suspicion() {
         previous_label: None,
         previous_node: None,
         previous_voters: vec![],
+        previous_backup: None,
         previous_until: None,
         safety_backup: None,
         differences: vec![],

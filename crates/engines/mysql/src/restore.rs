@@ -15,6 +15,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
+    delta::DeltaMethod,
     engine::{AccountKeeper, Backups, Node, NodePlan, Restore, Seeds},
     files,
     progress::Progress,
@@ -37,6 +38,10 @@ use tokio::runtime::Handle;
 impl Backups for MariaDb {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
         capture(node, None, progress).await
+    }
+
+    fn delta_method(&self) -> Option<DeltaMethod> {
+        Some(DeltaMethod::Replace)
     }
 
     fn begin_restore(&self, node: &Node) -> Option<Arc<dyn Restore>> {

@@ -46,6 +46,7 @@ mod privileges;
 mod probe;
 mod prove;
 mod reader;
+mod replica_from_backup;
 mod replicate;
 mod restore;
 mod restored_files;

@@ -25,6 +25,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
+    delta::{DeltaMethod, ReplicasFromBackups},
     engine::{AccountKeeper, Backups, Incremental, Node, Restore, Target},
     gate::Gate,
     progress::Progress,
@@ -53,6 +54,14 @@ impl Backups for Postgres {
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
         capture(node, None, None, progress).await
+    }
+
+    fn delta_method(&self) -> Option<DeltaMethod> {
+        Some(DeltaMethod::Compare)
+    }
+
+    fn replicas_from_backups(&self) -> Option<&dyn ReplicasFromBackups> {
+        Some(self)
     }
 
     fn begin_restore(&self, node: &Node) -> Option<Arc<dyn Restore>> {

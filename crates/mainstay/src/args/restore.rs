@@ -23,11 +23,15 @@ With --to, a safety backup of the cluster is made first. Then the backup is rest
 and checked. The restored data then replaces the live data. The old data is kept for 3 days; use
 `mainstay restore undo` to return to it.
 
+With --delta, the cluster is stopped and its files are overwritten where they differ from the backup. On a disk
+with reflinks (XFS, Btrfs), PostgreSQL and MySQL fetch only what differs without this option too.
+
 With --until, the cluster is restored to a point in time: the WAL archive (`mainstay cluster pitr`) is replayed
 up to that time. The restore starts from the backup that you name, or else from the newest backup before that time.
 
 Examples:
   mainstay restore run bk_… --to shop
+  mainstay restore run bk_… --to shop --delta
   mainstay restore run bk_… --new shop-copy
   mainstay restore run --until '2026-11-30 14:05:00' --to shop
   mainstay restore run --until '2026-11-30 14:05 Europe/Berlin' --from-cluster shop --new shop-before")]
@@ -68,6 +72,7 @@ Examples:
     /// Undo a restore: return to the data that it replaced
     #[command(after_help = "\
 Data written since the restore is also kept. To return to that data, run this command again.
+After a restore with --delta, the undo is a delta restore of the safety backup.
 
 Example:
   mainstay restore undo rs_…")]
@@ -106,6 +111,14 @@ pub struct Wanted {
     /// All other checks must pass. The option is recorded in the audit log.
     #[arg(long)]
     pub accept_differences: bool,
+    /// Overwrite the files of the cluster where they differ from the backup; needs no space for a second copy
+    ///
+    /// The outage is longer, and `mainstay restore undo` restores a safety backup, which is made after writes have stopped.
+    #[arg(long, conflicts_with = "new")]
+    pub delta: bool,
+    /// With --delta, make no safety backup: the current data is lost, and the restore cannot be undone
+    #[arg(long, requires = "delta")]
+    pub skip_safety_backup: bool,
 }
 
 #[derive(Debug, Args)]

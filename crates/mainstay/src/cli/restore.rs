@@ -32,7 +32,7 @@ async fn get(s: &Session, id: &str) -> Outcome<Restore> {
 }
 
 fn request(s: &Session, a: Wanted) -> Outcome<RestoreRequest> {
-    let Wanted { backup, until, from_cluster, to, new, shards, storage, accept_differences } = a;
+    let Wanted { backup, until, from_cluster, to, new, shards, storage, accept_differences, delta, skip_safety_backup } = a;
     let until = input::moment("--until", until)?;
     Ok(RestoreRequest {
         backup,
@@ -44,6 +44,8 @@ fn request(s: &Session, a: Wanted) -> Outcome<RestoreRequest> {
         storage,
         confirm: None,
         accept_differences,
+        delta,
+        skip_safety_backup,
         use_installed: s.common.no_install,
     })
 }
@@ -68,9 +70,13 @@ async fn restore(s: &Session, mut request: RestoreRequest) -> Outcome<()> {
     if let Some(away) = done.away_seconds {
         note(format!("the cluster was unavailable for {}", seconds(away)));
     }
+    if let Some(delta) = done.delta {
+        note(format!("{} were fetched; {} were already on the disk", bytes(delta.fetched_bytes), bytes(delta.kept_bytes)));
+    }
     done.emptied.iter().for_each(note);
     tell_notes(&done.notes);
     match request.to {
+        Some(_) if request.skip_safety_backup => {}
         Some(_) => {
             let undo = format!("mainstay restore undo {}", done.restore);
             note(format!("the replaced data is kept for 3 days; to return to it: {undo}"));

@@ -12,6 +12,7 @@ use mainstay_model::{
     backup::{Check, Facts},
     engine::EngineEntry,
     node::{Observed, Position, PositionUnit},
+    restore::DeltaBytes,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
@@ -367,6 +368,9 @@ pub struct RestoredBeside {
     /// Of the drill of a shard: its answers to the assertions that name no key, by their names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub answers: BTreeMap<String, String>,
+    /// `None` unless the restore began with existing files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delta: Option<DeltaBytes>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -63,6 +63,10 @@ pub enum RepositoryWork {
         #[serde(default)]
         compress: bool,
     },
+    /// The input is the selection, as JSON in parts.
+    GetSelection {
+        snapshot: String,
+    },
     Put {
         label: SnapshotLabel,
         base: Option<String>,

@@ -9,16 +9,17 @@ use crate::{
 };
 use bytes::Bytes;
 use mainstay_drivers::{
+    delta::ChunkSum,
     progress::Progress,
     storage::{FileSink, Sink, SnapshotEntry, SnapshotEntryKind},
 };
 use mainstay_model::{Error, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     io,
     ops::Range,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -49,11 +50,40 @@ fn is_ours(entry: &SnapshotEntry) -> bool {
     entry.path == Path::new(record::NAME)
 }
 
-pub fn get(repo: &Repo, snapshot: &str, sink: &dyn Sink, progress: &Progress, abandoned: &AtomicBool) -> Result<()> {
+/// Gives each wanted file with the list of its chunks as its content. Only trees and the index are read.
+pub fn chunk_sums(repo: &Repo, snapshot: &str, sink: &dyn Sink) -> Result<()> {
+    let found = snapshots::get(repo, snapshot)?;
+    let blobs = Blobs::open(repo)?;
+    blobs.walk(&found.file.tree, |path, node, content| {
+        let Some(entry) = nodes::entry(path, node).filter(|e| node.is_file() && !is_ours(e) && sink.wants(e)) else { return Ok(()) };
+        let mut list = vec![];
+        for id in content {
+            let (_, blob) = blobs.locate(BlobType::Data, &id?)?;
+            ChunkSum { size: blob.size() as u32, sha256: blob.id }.append_to(&mut list);
+        }
+        let mut out = sink.file(&entry)?;
+        out.write(&list)?;
+        Ok(out.finish()?)
+    })
+}
+
+type Ranges = BTreeMap<PathBuf, Vec<Range<u64>>>;
+
+fn length(ranges: &[Range<u64>]) -> u64 {
+    ranges.iter().map(|range| range.end.saturating_sub(range.start)).fold(0, u64::saturating_add)
+}
+
+fn covers(ranges: &[Range<u64>], offset: u64) -> bool {
+    ranges.get(ranges.partition_point(|range| range.end <= offset)).is_some_and(|range| range.contains(&offset))
+}
+
+/// With `only`, other files and other parts of files are left out.
+pub fn get(repo: &Repo, snapshot: &str, only: Option<&Ranges>, sink: &dyn Sink, progress: &Progress, abandoned: &AtomicBool) -> Result<()> {
     let found = snapshots::get(repo, snapshot)?;
     let blobs = Arc::new(Blobs::open(repo)?);
     progress.say("restoring");
-    progress.total(found.file.summary.as_ref().map_or(0, |s| s.total_bytes_processed));
+    let whole = found.file.summary.as_ref().map_or(0, |s| s.total_bytes_processed);
+    progress.total(only.map_or(whole, |only| only.values().map(|ranges| length(ranges)).fold(0, u64::saturating_add)));
     let (source, opener, readers, decoders) = (repo.clone(), blobs.clone(), repo.readers(), processors());
     let fetch = move |batch: &Batch| batch.stretches.iter().map(|(pack, bytes)| fetch(&source, pack, bytes)).collect();
     let mut pipeline = Pipeline {
@@ -61,15 +91,23 @@ pub fn get(repo: &Repo, snapshot: &str, sink: &dyn Sink, progress: &Progress, ab
         batch_bytes: if repo.objects.is_far() { FAR_BATCH_BYTES } else { BATCH_BYTES },
         fetchers: Workers::new(readers, readers, fetch)?,
         decoders: Workers::new(decoders, 2 * decoders + 2, move |part| decode(&opener, part))?,
-        writer: Writer { sink, progress, abandoned, file: None },
+        writer: Writer { sink, only, progress, abandoned, file: None },
     };
     blobs.walk(&found.file.tree, |path, node, content| {
         let Some(entry) = nodes::entry(path, node).filter(|e| !is_ours(e) && sink.wants(e)) else { return Ok(()) };
+        let ranges = only.and_then(|only| only.get(&entry.path));
+        if node.is_file() && only.is_some() && ranges.is_none() {
+            return Ok(());
+        }
         pipeline.batch.steps.push(Step::Entry(entry));
+        let mut offset = 0;
         for id in content.filter(|_| node.is_file()) {
             let (pack, blob) = blobs.locate(BlobType::Data, &id?)?;
-            pipeline.batch.add(pack, blob);
-            pipeline.advance()?;
+            if ranges.is_none_or(|ranges| covers(ranges, offset)) {
+                pipeline.batch.add(pack, blob);
+                pipeline.advance()?;
+            }
+            offset += blob.size();
         }
         pipeline.advance()
     })?;
@@ -206,6 +244,7 @@ struct Open {
 
 struct Writer<'a> {
     sink: &'a dyn Sink,
+    only: Option<&'a Ranges>,
     progress: &'a Progress,
     abandoned: &'a AtomicBool,
     file: Option<Open>,
@@ -257,7 +296,11 @@ impl Writer<'_> {
 
     fn close(&mut self) -> Result<()> {
         let Some(Open { entry, out, written }) = self.file.take() else { return Ok(()) };
-        if entry.kind != (SnapshotEntryKind::File { size: written }) {
+        let is_complete = match self.only.and_then(|only| only.get(&entry.path)) {
+            Some(ranges) => length(ranges) == written,
+            None => entry.kind == SnapshotEntryKind::File { size: written },
+        };
+        if !is_complete {
             return Err(Error::integrity(format!(
                 "{} has {written} bytes, which is not the size it was stored with",
                 entry.path.display()

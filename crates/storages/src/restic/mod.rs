@@ -60,6 +60,7 @@ use blobs::Blobs;
 use jiff::SignedDuration;
 use mainstay_drivers::{
     chunks::ChunkRule,
+    delta::Selection,
     progress::Progress,
     storage::{
         Base, Bases, Depth, Described, Keys, LOG, Listing, Locks, RepositoryKeys, Scrubbed, Sink, Snapshot, SnapshotEntry, SnapshotLabel,
@@ -210,7 +211,19 @@ impl Storage for Restic {
     async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
         let (snapshot, progress) = (snapshot.to_owned(), progress.clone());
         self.run(Lane::reading(&progress), move |repo, abandoned| {
-            traffic::shown_while_reading(repo, &progress, || get::get(repo, &snapshot, sink.as_ref(), &progress, &abandoned))
+            traffic::shown_while_reading(repo, &progress, || get::get(repo, &snapshot, None, sink.as_ref(), &progress, &abandoned))
+        })
+        .await
+    }
+
+    async fn get_selection(&self, snapshot: &str, selection: Selection, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
+        let snapshot = snapshot.to_owned();
+        let progress = progress.clone();
+        self.run(Lane::reading(&progress), move |repo, abandoned| {
+            traffic::shown_while_reading(repo, &progress, || match &selection {
+                Selection::ChunkSums => get::chunk_sums(repo, &snapshot, sink.as_ref()),
+                Selection::Ranges(ranges) => get::get(repo, &snapshot, Some(ranges), sink.as_ref(), &progress, &abandoned),
+            })
         })
         .await
     }

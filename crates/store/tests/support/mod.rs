@@ -251,6 +251,7 @@ pub fn restore(backup: &Backup, started_at: Time) -> Restore {
         previous_label: None,
         previous_node: None,
         previous_voters: vec![],
+        previous_backup: None,
         previous_until: None,
         safety_backup: None,
         differences: vec![],

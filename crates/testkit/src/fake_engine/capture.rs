@@ -8,6 +8,7 @@ use crate::Faults;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
+    delta::DeltaMethod,
     engine::{Backups, Consistency, Exposure, Incremental, Node},
     gate::Gate,
     progress::Progress,
@@ -210,6 +211,10 @@ impl Backups for FakeEngine {
             let _ = std::fs::remove_file(node.paths.data.join(name));
         }
         self.faults.after("engine.settle")
+    }
+
+    fn delta_method(&self) -> Option<DeltaMethod> {
+        Some(DeltaMethod::Compare)
     }
 
     fn download_file(&self) -> Option<&'static str> {

@@ -34,6 +34,7 @@ use mainstay_drivers::{
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, NodeId, Result, StorageId,
     backup::{Backup, BackupKind, BackupStatus, Copy, Proof, ReadFrom},
+    cluster::ClusterStatus,
     node::{EngineState, Position},
     output,
 };
@@ -325,7 +326,10 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let restored = RestoreFilter { target: Some(s.cluster.clone()), ..RestoreFilter::default() };
     let restores = store::restores::list(tx, &restored, &Paging::default()).await?.items;
     let last_good = store::backups::last_good(tx, &s.cluster).await?;
-    let previous = backups::compared_with(tx, last_good, &restores).await?;
+    // Data that a running restore has just brought may differ from that of any earlier backup.
+    let is_restoring = store::clusters::get(tx, &s.cluster).await?.phase == Some(ClusterStatus::Restoring);
+    let is_new_data = is_restoring && backup.kind != BackupKind::PreRestore;
+    let previous = backups::compared_with(tx, last_good, &restores).await?.filter(|_| !is_new_data);
     for (storage, result) in &s.results {
         if let Some(copy) = backup.copies.iter_mut().find(|c| &c.storage == storage) {
             record_copy(copy, result);

@@ -9,7 +9,7 @@ use crate::{
             promote::{self, forced},
             resync, resync_node, shards,
         },
-        restores::{extract, recover_cluster, restore_in_place, restore_new, undo_restore},
+        restores::{extract, recover_cluster, restore_delta, restore_in_place, restore_new, undo_restore},
     },
     plan::{self, monitoring::notices::Draft},
     state,
@@ -69,7 +69,10 @@ async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
         // again.
         back_up::BackUp::KIND if ended.parent.is_some() && plan::monitoring::notices::met_nobody(end) => None,
         back_up::BackUp::KIND => plan::monitoring::notices::backup(&backup(ended, tx).await?, end),
-        restore_in_place::RestoreInPlace::KIND | restore_new::RestoreNew::KIND | undo_restore::UndoRestore::KIND => {
+        restore_in_place::RestoreInPlace::KIND
+        | restore_delta::DeltaRestore::KIND
+        | restore_new::RestoreNew::KIND
+        | undo_restore::UndoRestore::KIND => {
             let restore = store::restores::get(tx, &id_in(ended.state, "restore", ended, RestoreId::parse)?).await?;
             plan::monitoring::notices::restore(&restore, kind == undo_restore::UndoRestore::KIND, end)
         }

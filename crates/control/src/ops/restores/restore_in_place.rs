@@ -11,7 +11,9 @@ use crate::{
         clusters::create_cluster,
         nodes::{cold_start, node_steps, shard_steps},
         restores::{
+            delta,
             group_barrier::{self, GATHER, MEET},
+            replicas::{self, OldData, Reseeded},
             restore_new,
         },
         submit::label,
@@ -23,7 +25,6 @@ use crate::{
             routes::{self, Lead},
             topology::Topology,
         },
-        hosts,
         monitoring::probe,
         nodes::shards,
         restores::db_users,
@@ -35,13 +36,12 @@ use mainstay_model::{
     backup::{BackupKind, ReadFrom},
     cluster::{Cluster, ClusterStatus, Release, Wanted},
     db_user::DbUser,
-    node::Node,
     output,
-    restore::Restore,
+    restore::{DeltaBytes, Restore},
     shard::{HashSlots, Shard},
 };
 use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
-use mainstay_rpc::verbs::{DropBeside, ReclaimNode, RestoreBeside, StopNode, SwapBack, SwapData};
+use mainstay_rpc::verbs::{Basis, DropBeside, OVERWRITTEN, ReclaimNode, RestoreBeside, RestoreDelta, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -92,9 +92,27 @@ pub struct State {
     /// Of a sharded cluster: the nodes that get the data in place of `node`, with their slots. All shards switch, or none.
     #[serde(default)]
     pub shards: Vec<(NodeId, HashSlots)>,
+    /// `None` unless the restore began with the node's files.
+    #[serde(default)]
+    pub delta: Option<DeltaBytes>,
+    #[serde(default)]
+    pub reseeded: Reseeded,
 }
 
 impl State {
+    pub(super) fn output(&self) -> output::RestoredInPlace {
+        output::RestoredInPlace {
+            restore: self.restore.clone(),
+            cluster: self.cluster.clone(),
+            away_seconds: self.away_until.zip(self.away_from).map(|(until, from)| until.seconds_since(from)),
+            safety_backup: self.safety.clone(),
+            emptied: self.emptied.clone(),
+            delta: self.delta,
+            replica_deltas: self.reseeded.deltas.clone(),
+            notes: self.notes.iter().chain(&self.reseeded.notes).cloned().collect(),
+        }
+    }
+
     fn receivers(&self) -> Vec<NodeId> {
         shard_steps::receivers(&self.node, &self.shards).into_iter().map(|(node, _)| node).collect()
     }
@@ -135,7 +153,7 @@ impl Operation for RestoreInPlace {
             Effect::SafetyBackup => safety_backup(cx, s, &topology).await,
             Effect::Restore => {
                 crate::state::hosts::placement::place_anew(&cx.world, &topology, |_| true).await?;
-                restore(cx, s, &Topology::load(&cx.world, &s.cluster).await?).await
+                restore(cx, s, &Topology::load(&cx.world, &s.cluster).await?, OldData::Keep).await
             }
             Effect::Gather => group_barrier::wait(cx, s.group.as_deref(), GATHER).await,
             Effect::Meet => group_barrier::wait(cx, s.group.as_deref(), MEET).await,
@@ -155,7 +173,10 @@ impl Operation for RestoreInPlace {
             }
             Effect::Reseed => {
                 s.voters = voters(cx, &topology, std::slice::from_ref(&s.node)).await?;
-                if s.voters.is_empty() { reseed(cx, &topology).await } else { create_cluster::seed_replicas(cx, &s.cluster).await }
+                match s.voters.is_empty() {
+                    true => replicas::reseed_by_delta(cx, &topology, OldData::Keep).await.map(|done| s.reseeded = done),
+                    false => create_cluster::seed_replicas(cx, &s.cluster).await,
+                }
             }
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
             Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
@@ -235,15 +256,7 @@ impl Operation for RestoreInPlace {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        let away_seconds = s.away_until.zip(s.away_from).map(|(u, f)| u.seconds_since(f));
-        output::RestoredInPlace {
-            restore: s.restore.clone(),
-            cluster: s.cluster.clone(),
-            away_seconds,
-            safety_backup: s.safety.clone(),
-            emptied: s.emptied.clone(),
-            notes: s.notes.clone(),
-        }
+        s.output()
     }
 }
 
@@ -266,27 +279,37 @@ async fn safety_backup(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Resu
     Ok(())
 }
 
-async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
+pub(super) async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology, old: OldData) -> Result<()> {
     let plan = restored_plan(s, topology, &s.node)?;
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
     s.emptied = backup.facts.as_ref().and_then(damage::emptied_by_restore);
-    let (restored, accept_differences, mut checks) = (label("restored", &cx.operation), s.accepted.is_some(), vec![]);
+    let restored = if old == OldData::Overwrite { OVERWRITTEN.into() } else { label("restored", &cx.operation) };
+    let accept_differences = s.accepted.is_some();
+    let mut checks = vec![];
     let verb =
         RestoreBeside { plan: plan.clone(), repository, snapshot, label: restored, drill: None, replay, accept_differences, slots: None };
     for (node, slots) in shard_steps::receivers(&s.node, &s.shards) {
         let plan = restored_plan(s, topology, &node)?;
         act(cx, ReclaimNode { plan: plan.clone() }).await?;
-        let done = act(cx, RestoreBeside { plan, slots, ..verb.clone() }).await;
+        let restore = RestoreBeside { plan, slots, ..verb.clone() };
+        let done = match old {
+            OldData::Overwrite => act(cx, RestoreDelta { restore, basis: Basis::Overwrite }).await,
+            // A success clears the doubt about this copy of the backup, so all of it has to be read.
+            OldData::Keep if backup.may_have_sound_copy() => act(cx, restore).await,
+            OldData::Keep => delta::restore_beside(cx, restore, &node).await,
+        };
         s.refused = Refused::by(&done, &s.storage, s.until);
-        checks.extend(done?.checks);
+        let done = done?;
+        s.delta = done.delta;
+        checks.extend(done.checks);
     }
     s.notes = restore_new::findings(checks, &mut s.accepted);
     s.returning = db_users::returning(&cx.world, &backup, s.until, &topology.accounts).await?;
     s.notes.extend(plan::restores::db_users::returning(topology.cluster.name.as_str(), &s.returning));
     s.notes.extend(s.refresh.then(|| format!("the data is that of the newest good backup, from {}", backup.data_as_of())));
-    s.notes.extend(restore_new::run_script(cx, topology, &backup, plan, label("restored", &cx.operation)).await?);
+    s.notes.extend(restore_new::run_script(cx, topology, &backup, plan, verb.label).await?);
     Ok(())
 }
 
@@ -334,31 +357,6 @@ async fn make_primaries(tx: &mut Tx, s: &State) -> Result<()> {
 async fn voters(cx: &Cx<App>, topology: &Topology, except: &[NodeId]) -> Result<Vec<NodeId>> {
     let vote = topology.cluster.is_sharded() || crate::state::nodes::multi_primary::vote(&cx.world, &topology.cluster).await?;
     Ok(topology.nodes.iter().map(|n| n.id.clone()).filter(|id| vote && !except.contains(id)).collect())
-}
-
-/// Rebuilds every replica: their data has another history now. A replica's old data is kept until the new copy is
-/// complete.
-pub(crate) async fn reseed(cx: &Cx<App>, topology: &Topology) -> Result<()> {
-    if topology.cluster.is_multi_primary() {
-        // All at once: should all nodes go down before the end, the old data of one would be taken for the newest.
-        for node in topology.replicas() {
-            put_aside(cx, topology, node).await?;
-        }
-        cold_start::ensure_first(cx, topology).await?;
-    }
-    for replica in topology.replicas() {
-        put_aside(cx, topology, replica).await?;
-        act(cx, hosts::joining(&cx.world, topology, replica).await?).await?;
-        act(cx, DropBeside { node: replica.id.clone(), label: label("old", &cx.operation) }).await?;
-    }
-    Ok(())
-}
-
-async fn put_aside(cx: &Cx<App>, topology: &Topology, node: &Node) -> Result<()> {
-    let plan = topology.plan(node)?;
-    act(cx, StopNode { node: node.id.clone() }).await?;
-    act(cx, ReclaimNode { plan: plan.clone() }).await?;
-    act(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) }).await.map(drop)
 }
 
 async fn finish(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {

@@ -7,7 +7,7 @@ use crate::{
     ops::{
         backups::last_wal,
         nodes::{cold_start, node_steps, shard_steps},
-        restores::restore_in_place,
+        restores::replicas::{self, OldData},
         submit::label,
     },
     state::{
@@ -96,7 +96,7 @@ impl Operation for UndoRestore {
                 }
                 routes::lead(cx, &topology, &Lead::PrimaryOnly).await
             }
-            Effect::Reseed if s.voters.is_empty() => restore_in_place::reseed(cx, &topology).await,
+            Effect::Reseed if s.voters.is_empty() => replicas::reseed_by_delta(cx, &topology, OldData::Keep).await.map(drop),
             Effect::Reseed => cold_start::start_all(cx, &topology).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
             Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,

@@ -262,6 +262,7 @@ pub(crate) mod tests {
             previous_label: None,
             previous_node: None,
             previous_voters: vec![],
+            previous_backup: None,
             previous_until: None,
             differences: vec![],
             safety_backup: None,

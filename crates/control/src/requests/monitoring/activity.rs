@@ -84,7 +84,7 @@ pub async fn latest(app: &App, cluster: &Cluster) -> Result<Vec<Event>> {
 
 /// What a graph marks, oldest first: when it happened, and its kind.
 pub async fn marks(app: &App, cluster: &Cluster, period: std::ops::RangeInclusive<Time>) -> Result<Vec<(Time, &'static str)>> {
-    const MARKED: [(&str, &str); 8] = [
+    const MARKED: [(&str, &str); 9] = [
         ("back_up", "backup"),
         ("promote", "promotion"),
         ("force_promote", "promotion"),
@@ -92,6 +92,7 @@ pub async fn marks(app: &App, cluster: &Cluster, period: std::ops::RangeInclusiv
         ("restart_node", "restart"),
         ("start_cluster", "restart"),
         ("restore_in_place", "restore"),
+        ("restore_delta", "restore"),
         ("resize", "resize"),
     ];
     let crashes = entries(&mut *app.store.read().await?, cluster, CRASHED).await?;

@@ -13,7 +13,10 @@ use crate::{
     },
     requests::{
         self,
-        restores::source::{self, RestoreRequest, Source},
+        restores::{
+            delta::Overwrite,
+            source::{self, RestoreRequest, Source},
+        },
     },
     state::{
         self,
@@ -49,6 +52,8 @@ pub struct Planned {
     pub(super) upgrade: Option<Release>,
     /// Of a new cluster.
     pub(super) shards: Option<u32>,
+    /// `None` unless it is a delta restore.
+    pub(super) overwrite: Option<Overwrite>,
 }
 
 pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Planned> {
@@ -59,10 +64,16 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
     if request.to.is_some() && request.shards.is_some() {
         return Err(Error::invalid("shards", "an existing cluster keeps its number of shards; change it with `mainstay cluster shards`"));
     }
+    if request.delta && request.to.is_none() {
+        return Err(Error::invalid("delta", "a delta restore needs an existing cluster (to)"));
+    }
+    if request.skip_safety_backup && !request.delta {
+        return Err(Error::invalid("skip_safety_backup", "only a delta restore can skip the safety backup"));
+    }
     let source = source::find(app, project, request).await?;
     let copy = source::choose_copy(app, project, &source.backup, request.storage.as_deref()).await?;
     let mut planned = match (&request.to, &request.new) {
-        (Some(to), None) => plan_into(app, project, source, copy, to, request.follow_version).await,
+        (Some(to), None) => plan_into(app, project, source, copy, to, request).await,
         (None, Some(new)) => plan_new(app, project, source, copy, new, request).await,
         _ => Err(neither_nor_both()),
     }?;
@@ -72,17 +83,36 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
         planned.plan.warnings.push("counts that differ from those of the backup are accepted and listed; other checks must pass".into());
     }
     // Data restored from a snapshot on this host shares its disk blocks.
-    // The host of a new cluster is not chosen yet; its agent checks that.
-    if planned.copy_kind != SNAPSHOT && (request.to.is_some() || app.agent.is_alone()) {
-        let host = match &request.to {
-            Some(to) => hosts::of_primary(app, &crate::requests::clusters::resolve(app, project, to).await?.id).await?,
-            None => None,
-        };
-        // Shards may be on other hosts, whose agents check their own part.
-        let parts = planned.target.as_ref().filter(|_| !app.agent.is_alone()).map_or(1, |target| target.setup.shards.len().max(1));
-        refuse_without_space(app, host.as_ref(), planned.plan.space_needed_bytes / parts as u64).await?;
+    if planned.copy_kind != SNAPSHOT && !request.delta {
+        check_space(app, &mut planned).await?;
     }
     Ok(planned)
+}
+
+async fn check_space(app: &App, planned: &mut Planned) -> Result<()> {
+    let bytes = planned.plan.space_needed_bytes;
+    let Some(target) = &planned.target else {
+        // The host of a new cluster is not chosen yet; its agent checks that.
+        return if app.agent.is_alone() { refuse_without_space(app, None, bytes).await } else { Ok(()) };
+    };
+    let support = match Topology::load(app, &target.id).await?.primary_plan() {
+        Ok(primary) => state::restores::delta::support(app, primary).await,
+        Err(_) => Default::default(),
+    };
+    if support.shares_blocks() {
+        let shared = "the disk has reflinks, so only what differs from the current data takes space; the restore checks that it fits";
+        planned.plan.warnings.push(shared.into());
+        return Ok(());
+    }
+    // Shards may be on other hosts, whose agents check their own part.
+    let parts = if app.agent.is_alone() { 1 } else { target.setup.shards.len().max(1) };
+    let host = hosts::of_primary(app, &target.id).await?;
+    match refuse_without_space(app, host.as_ref(), bytes / parts as u64).await {
+        Err(e) if e.kind == Kind::NoSpace && support.method.is_some() && !target.is_multi_primary() => {
+            Err(e.with_hint("or overwrite the current data with `restore run --delta`"))
+        }
+        checked => checked,
+    }
 }
 
 /// The restored data is written next to the current data. The agent wants a tenth more free.
@@ -132,13 +162,13 @@ fn base(source: &Source, copy: &Copy, target: &str, action: Action, steps: &[mai
     }
 }
 
-async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, to: &str, follow_version: bool) -> Result<Planned> {
+async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, to: &str, request: &RestoreRequest) -> Result<Planned> {
     let backup = &source.backup;
     let target = requests::clusters::resolve(app, project, to).await?;
     state::clusters::alive(&target)?;
     state::clusters::managed(&target)?;
     let topology = Topology::load(app, &target.id).await?;
-    let upgrade = if follow_version { newer_release(app, &topology, backup).await? } else { None };
+    let upgrade = if request.follow_version { newer_release(app, &topology, backup).await? } else { None };
     match engines::facts(app, &target.engine).await? {
         _ if upgrade.is_some() => {}
         Some(facts) if facts.reads_backups_of.contains(&backup.engine) => {}
@@ -167,15 +197,10 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
         plan.warnings.push("the replicas are rebuilt from the restored primary".into());
     }
     let is_stopped = target.wanted == Wanted::Stopped;
-    if is_stopped {
-        plan.warnings.push(format!("{} is stopped, so no safety backup can be made; the cluster runs after the restore", target.name));
-    }
-    plan.warnings.push(format!("the current data is kept for {} days; return to it with `restore undo`", app.options.previous_days));
-    if !is_stopped && let Some(note) = engines::backup_note(app, &target.engine).await? {
-        plan.warnings.push(format!("the safety backup is made of the running cluster. {note}"));
-    }
-    if !is_stopped {
-        plan.warnings.push("the safety backup does not have what is written while the restore runs; only the kept data has it".into());
+    let overwrite = request.delta.then_some(Overwrite { skip_safety_backup: request.skip_safety_backup, undoes: None });
+    match &overwrite {
+        Some(overwrite) => overwrite.complete(app, &topology, backup, &mut plan).await?,
+        None => plan.warnings.extend(undo_warnings(app, &target).await?),
     }
     let accounts = store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &target.id).await?;
     let returning = state::restores::db_users::returning(app, backup, plan.until, &accounts).await?;
@@ -183,9 +208,24 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     let names = AccountNames { user: accounts.user.user, database: accounts.user.database };
     plan.warnings.extend(engine_warnings(app, backup, names, &target.settings, target.setup.shards.len().max(1) as u32).await?);
     let basis = format!("{:?}/{is_stopped}/{:?}", target.primary, topology.nodes.iter().map(|n| &n.id).collect::<Vec<_>>());
+    let basis = if request.delta { format!("{basis}/delta/{}", request.skip_safety_backup) } else { basis };
     let until = source.replay.map(|r| r.until);
     let (hash, backup, target) = (plan.hash(&basis), source.backup, Some(target));
-    Ok(Planned { hash, plan, until, copy_kind: copy.kind, backup, target, origin: None, accept_differences: false, upgrade, shards: None })
+    let copy_kind = copy.kind;
+    Ok(Planned { hash, plan, until, copy_kind, backup, target, origin: None, accept_differences: false, upgrade, shards: None, overwrite })
+}
+
+/// What remains of the current data after a restore next to it.
+async fn undo_warnings(app: &App, target: &Cluster) -> Result<Vec<String>> {
+    let kept = format!("the current data is kept for {} days; return to it with `restore undo`", app.options.previous_days);
+    if target.wanted == Wanted::Stopped {
+        return Ok(vec![format!("{} is stopped, so no safety backup can be made; the cluster runs after the restore", target.name), kept]);
+    }
+    let mut warnings = vec![kept];
+    let note = engines::backup_note(app, &target.engine).await?;
+    warnings.extend(note.map(|note| format!("the safety backup is made of the running cluster. {note}")));
+    warnings.push("the safety backup does not have what is written while the restore runs; only the kept data has it".into());
+    Ok(warnings)
 }
 
 /// The restore would succeed, and the tables that use the extension could not be read.
@@ -260,6 +300,7 @@ async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, ne
         origin,
         accept_differences: false,
         upgrade: None,
+        overwrite: None,
         shards,
     })
 }

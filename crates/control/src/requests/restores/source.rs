@@ -40,6 +40,9 @@ pub struct RestoreRequest {
     pub use_installed: bool,
     /// Of a new cluster. Default: as many as the backup has. 0 is a cluster without shards.
     pub shards: Option<u32>,
+    /// Whether the files of the cluster `to` are overwritten, instead of restoring next to them.
+    pub delta: bool,
+    pub skip_safety_backup: bool,
 }
 
 /// What is restored: a backup, and for a point in time the WAL to replay after it.

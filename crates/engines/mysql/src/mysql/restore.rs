@@ -21,6 +21,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
+    delta::DeltaMethod,
     engine::{AccountKeeper, Backups, Node, NodePlan, Restore, Seeds},
     progress::Progress,
     storage::{FileSink, Source},
@@ -37,6 +38,10 @@ use std::{
 impl Backups for MySql {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
         capture(node, None, progress).await
+    }
+
+    fn delta_method(&self) -> Option<DeltaMethod> {
+        Some(DeltaMethod::Compare)
     }
 
     fn begin_restore(&self, node: &Node) -> Option<Arc<dyn Restore>> {

@@ -11,7 +11,7 @@ use crate::{
     ops::{
         backups::{child_backup, last_wal},
         nodes::{cold_start, node_steps},
-        restores::restore_in_place,
+        restores::replicas,
         submit::{child, label},
     },
     state::clusters::{
@@ -106,7 +106,7 @@ impl Operation for UpgradeCluster {
                 s.away_until.get_or_insert(cx.world.now());
                 Ok(())
             }
-            Effect::Reseed => restore_in_place::reseed(cx, &topology).await,
+            Effect::Reseed => replicas::reseed(cx, &topology).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
             Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
             Effect::DropOlder => drop_older(cx, &topology).await,

@@ -8,7 +8,7 @@ use crate::{
     ops::{
         backups::{child_backup, last_wal},
         nodes::{cold_start, node_steps},
-        restores::restore_in_place,
+        restores::replicas,
         submit::label,
     },
     state::{
@@ -87,7 +87,7 @@ impl Operation for UndoUpgrade {
             }
             Effect::Start => node_steps::start_restored(cx, plan).await,
             Effect::Serve => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
-            Effect::Reseed => restore_in_place::reseed(cx, &topology).await,
+            Effect::Reseed => replicas::reseed(cx, &topology).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
             Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
             Effect::BackUp => {

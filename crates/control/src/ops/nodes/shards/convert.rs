@@ -8,7 +8,7 @@ use crate::{
     ops::{
         clusters::{addresses, configure},
         nodes::{cold_start, node_steps, shard_steps, shards::reshard},
-        restores::restore_in_place,
+        restores::replicas,
         submit::child,
     },
     state::{
@@ -93,7 +93,7 @@ impl Operation for ConvertToShards {
             }
             Effect::Serve => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
             Effect::Reseed => {
-                restore_in_place::reseed(cx, &topology).await?;
+                replicas::reseed(cx, &topology).await?;
                 node_steps::wait_running(cx, &id).await?;
                 routes::lead_by_role(cx, &id).await
             }

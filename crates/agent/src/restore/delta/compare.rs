@@ -1,0 +1,117 @@
+//! Finds the chunks of a file that differ from those of a backup. The engine checks the file in the same pass.
+
+use super::{
+    layout::{Layout, PlacedFile},
+    reader::{Reader, Reads},
+};
+use crate::node::locks::cancelled;
+use aws_lc_rs::digest::{SHA256, digest};
+use mainstay_checksums::sha256::{LANES, digests};
+use mainstay_drivers::{delta::ChunkSum, engine::Restore, progress::Progress, storage::FileSink};
+use mainstay_model::{Error, Result};
+use std::{io, ops::Range, sync::Arc};
+
+/// So much is read at once, unless one chunk is larger.
+const READ_BYTES: usize = 1 << 20;
+
+pub(super) struct Comparer {
+    pub layout: Layout,
+    pub reads: Reads,
+    pub engine: Option<Arc<dyn Restore>>,
+    pub progress: Progress,
+}
+
+impl Comparer {
+    /// The ranges that differ. If there are none, the engine has seen the whole file.
+    pub fn differences(&self, file: &PlacedFile, chunks: &[ChunkSum]) -> Result<Vec<Range<u64>>> {
+        if total_size(chunks) != file.size {
+            return Err(Error::integrity(format!("the chunks of {} do not have the size that it was stored with", file.path.display())));
+        }
+        let mut reader = Reader::open(&self.layout.root.join(&file.path), self.reads)?;
+        let mut engine = self.engine_check(file)?;
+        let mut differing: Vec<Range<u64>> = vec![];
+        let mut offset = 0;
+        let largest = chunks.iter().map(|chunk| chunk.size as usize).fold(1, usize::max);
+        for group in chunks.chunks((READ_BYTES / largest).clamp(1, LANES)) {
+            self.advance(total_size(group))?;
+            let bytes: &[u8] = match reader.read(offset..offset + total_size(group)) {
+                Ok(bytes) => bytes,
+                Err(e) => {
+                    tracing::warn!("{} cannot be read at byte {offset}, so the rest of it is fetched: {e}", file.path.display());
+                    self.layout.edit(file)?.set_len(offset)?;
+                    differing.push(offset..file.size);
+                    break;
+                }
+            };
+            for (chunk, is_equal) in group.iter().zip(equal_chunks(group, bytes)) {
+                let end = offset + u64::from(chunk.size);
+                match differing.last_mut() {
+                    _ if is_equal => {}
+                    Some(last) if last.end == offset => last.end = end,
+                    _ => differing.push(offset..end),
+                }
+                offset = end;
+            }
+            if differing.is_empty() {
+                engine.write(bytes)?;
+            }
+        }
+        if differing.is_empty() {
+            engine.finish()?;
+        }
+        Ok(differing)
+    }
+
+    /// Lets the engine see a file that was changed.
+    pub fn check_changed(&self, file: &PlacedFile) -> Result<()> {
+        let mut reader = Reader::open(&self.layout.root.join(&file.path), self.reads)?;
+        let mut engine = self.engine_check(file)?;
+        for offset in (0..file.size).step_by(READ_BYTES) {
+            let bytes = reader.read(offset..file.size.min(offset + READ_BYTES as u64))?;
+            self.advance(bytes.len() as u64)?;
+            engine.write(bytes)?;
+        }
+        Ok(engine.finish()?)
+    }
+
+    fn engine_check(&self, file: &PlacedFile) -> io::Result<Box<dyn FileSink>> {
+        match &self.engine {
+            Some(engine) => engine.file(&file.path, Box::new(Discard)),
+            None => Ok(Box::new(Discard)),
+        }
+    }
+
+    fn advance(&self, bytes: u64) -> Result<()> {
+        self.progress.add(bytes);
+        if self.progress.is_cancelled() { Err(cancelled()) } else { Ok(()) }
+    }
+}
+
+fn total_size(chunks: &[ChunkSum]) -> u64 {
+    chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
+}
+
+/// Whether `bytes` has each of the chunks, one after the other.
+fn equal_chunks(chunks: &[ChunkSum], mut bytes: &[u8]) -> Vec<bool> {
+    let fills_lanes = chunks.len() == LANES && chunks.iter().all(|chunk| chunk.size as usize * LANES == bytes.len());
+    if fills_lanes && let Some(found) = digests(bytes) {
+        return chunks.iter().zip(found).map(|(chunk, found)| chunk.sha256 == found).collect();
+    }
+    let is_next = |chunk: &ChunkSum| {
+        let (own, rest) = bytes.split_at(bytes.len().min(chunk.size as usize));
+        bytes = rest;
+        digest(&SHA256, own).as_ref() == chunk.sha256.as_slice()
+    };
+    chunks.iter().map(is_next).collect()
+}
+
+struct Discard;
+
+impl FileSink for Discard {
+    fn write(&mut self, _: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
+    fn finish(self: Box<Self>) -> io::Result<()> {
+        Ok(())
+    }
+}

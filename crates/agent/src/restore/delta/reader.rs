@@ -1,0 +1,54 @@
+//! Reads ranges of a file, through the page cache or past it.
+
+use mainstay_drivers::files;
+use rustix::fs::OFlags;
+use std::{fs::File, io, ops::Range, os::unix::fs::FileExt, path::Path};
+
+/// Direct reads need offsets, lengths and buffers that are multiples of this.
+const ALIGNMENT: usize = 4096;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reads {
+    Cached,
+    /// A clone is in no cache, and would push the database out of it. And after a failed write, the cache has what the disk lacks.
+    Direct,
+}
+
+pub(super) struct Reader {
+    file: File,
+    buffer: Vec<u8>,
+}
+
+impl Reader {
+    pub fn open(path: &Path, reads: Reads) -> io::Result<Reader> {
+        let file = files::open(path)?;
+        if reads == Reads::Direct {
+            // A file system without direct reads is read through its cache.
+            let _ = rustix::fs::fcntl_setfl(&file, OFlags::DIRECT);
+        }
+        Ok(Reader { file, buffer: vec![] })
+    }
+
+    /// The result is shorter than the range if the file ends before.
+    pub fn read(&mut self, range: Range<u64>) -> io::Result<&[u8]> {
+        let skipped = range.start as usize % ALIGNMENT;
+        let start = range.start - skipped as u64;
+        let wanted = (range.end - start) as usize;
+        let length = wanted.next_multiple_of(ALIGNMENT);
+        if self.buffer.len() < length + ALIGNMENT {
+            self.buffer = vec![0; length + ALIGNMENT];
+        }
+        let shift = self.buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+        let window = &mut self.buffer[shift..shift + length];
+        let mut filled = 0_usize;
+        while filled < wanted && filled.is_multiple_of(ALIGNMENT) {
+            match self.file.read_at(&mut window[filled..], start + filled as u64) {
+                Ok(0) => break,
+                Ok(read) => filled += read,
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(e) => return Err(e),
+            }
+        }
+        Ok(&window[skipped.min(filled)..wanted.min(filled)])
+    }
+}

@@ -1,0 +1,59 @@
+//! Rebuilds a replica from its old files and a backup of its primary.
+
+use super::{compare::Comparer, directory::Differences, reader::Reads, verbs::move_data};
+use crate::{
+    agent::{Act, Agent},
+    host::files::blocking,
+    node::{heartbeat::going_on, lifecycle::Entry, registry::Record, volumes::DATA},
+};
+use mainstay_drivers::{delta::ReplicasFromBackups, engine::NodePlan, files};
+use mainstay_model::{Error, ErrorCode, Result, backup::first_failure, restore::DeltaBytes};
+use mainstay_rpc::verbs::{Done, ReserveLog, RestoreReplica};
+use std::sync::Arc;
+
+impl Agent {
+    pub(crate) async fn reserve_log(&self, verb: ReserveLog, act: &Act) -> Result<Done> {
+        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        self.replicas_from_backups(&verb.plan)?.reserve_log(&self.node(&verb.plan).await?, &verb.upstream).await?;
+        Ok(Done {})
+    }
+
+    pub(crate) async fn restore_replica(&self, verb: RestoreReplica, act: &Act) -> Result<DeltaBytes> {
+        let RestoreReplica { plan, upstream, repository, snapshot } = &verb;
+        let _held = self.enter(plan, act, Entry::Known).await?;
+        let replicas = self.replicas_from_backups(plan)?;
+        let backups = self.backups(&plan.engine)?;
+        let root = self.stopped_root(plan).await?;
+        let storage = self.opened(repository).await?;
+        let (_, facts) = storage.facts(snapshot).await?;
+        let reads = if self.registry.get(&plan.id)?.initialised { Reads::Cached } else { Reads::Direct };
+        self.leads.note_old_data(&plan.id);
+        self.registry.change(&plan.id, forget_data).await?;
+        blocking(move || move_data(&root, DATA)).await?;
+        let node = self.prepared(plan).await?;
+        let directory = files::open(&node.paths.data)?;
+        let engine = backups.begin_restore(&node);
+        let layout = self.arrange(&node, storage.as_ref(), snapshot, None, &act.progress).await?;
+        let comparer = Arc::new(Comparer { layout, reads, engine: engine.clone(), progress: act.progress.clone() });
+        let delta = Differences::find(comparer, storage.as_ref(), snapshot).await?.fetch(storage.as_ref(), snapshot).await?;
+        let preparing = engine.as_deref().map_or_else(|| backups.prepare(&node, &facts), |engine| engine.prepare(&facts));
+        first_failure(&going_on(&act.progress, "checking the files", preparing).await?)?;
+        replicas.make_replica(&node, upstream).await?;
+        blocking(move || Ok(rustix::fs::syncfs(&directory).map_err(std::io::Error::from)?)).await?;
+        self.registry.change(&plan.id, |record| record.initialised = true).await?;
+        Ok(delta)
+    }
+
+    fn replicas_from_backups(&self, plan: &NodePlan) -> Result<&dyn ReplicasFromBackups> {
+        let unable = || Error::conflict(ErrorCode::NotSupported, format!("a replica of {} cannot begin with a backup", plan.engine));
+        self.backups(&plan.engine)?.replicas_from_backups().ok_or_else(unable)
+    }
+}
+
+/// A node that is not initialised is never started.
+fn forget_data(record: &mut Record) {
+    record.initialised = false;
+    record.fenced = false;
+    record.held_back = None;
+    record.stop = None;
+}

@@ -1,0 +1,160 @@
+//! The delta restore of a node. Files that are being changed never have the name `data`, so nothing can start from them.
+
+use super::{compare::Comparer, directory::Differences, layout::Layout, reader::Reads};
+use crate::{
+    agent::{Act, Agent},
+    host::files::blocking,
+    node::{
+        lifecycle::{Entry, beside_key},
+        probe::tree_bytes,
+        volumes::{DATA, Label, Root, Stands},
+    },
+    restore::{
+        beside::{Beside, Fetched, Start, isolated},
+        markers::Stage,
+        sinks::DirectorySink,
+    },
+};
+use mainstay_drivers::{
+    delta::DeltaMethod,
+    engine::{Node, NodePlan},
+    files,
+    progress::Progress,
+    runtime::StopMode,
+    storage::Storage,
+};
+use mainstay_model::Result;
+use mainstay_rpc::verbs::{Basis, CheckDelta, DeltaSupport, OVERWRITTEN, RestoreBeside, RestoreDelta, RestoredBeside};
+use rustix::fs::{Mode, OFlags};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+/// The name of the data directory while its content moves to a new one.
+const MOVING: &str = "moving";
+
+impl Agent {
+    pub(crate) async fn check_delta(&self, verb: CheckDelta, _: &Act) -> Result<DeltaSupport> {
+        let Some(backups) = self.engine(&verb.plan.engine)?.abilities().backups else { return Ok(DeltaSupport::default()) };
+        let method = backups.delta_method();
+        let restores_replicas = backups.replicas_from_backups().is_some();
+        let root = self.volumes.root_path(&verb.plan.id);
+        let disk = if files::is_dir(&root) { root.clone() } else { self.parts.data_dir.clone() };
+        let free_bytes = self.parts.runtime.host(&disk).await?.disk_free_bytes;
+        blocking(move || {
+            let data_bytes = [DATA, MOVING, OVERWRITTEN].iter().map(|name| tree_bytes(&root.join(name))).sum();
+            Ok(DeltaSupport { method, restores_replicas, has_reflinks: has_reflinks(&disk), data_bytes, free_bytes })
+        })
+        .await
+    }
+
+    pub(crate) async fn restore_delta(&self, verb: RestoreDelta, act: &Act) -> Result<RestoredBeside> {
+        let RestoreDelta { restore, basis } = verb;
+        let compares = self.backups(&restore.plan.engine)?.delta_method() == Some(DeltaMethod::Compare) && restore.slots.is_none();
+        match basis {
+            Basis::Clone(node) if compares => self.restore_from(restore, Start::Clone(self.volumes.served(&node).data), act).await,
+            Basis::Clone(_) => self.restore_from(restore, Start::Empty, act).await,
+            Basis::Overwrite => self.overwrite(&restore, compares, act).await,
+        }
+    }
+
+    async fn overwrite(&self, verb: &RestoreBeside, compares: bool, act: &Act) -> Result<RestoredBeside> {
+        let label = Label::parse(&verb.label)?;
+        let held = self.enter(&verb.plan, act, Entry::Known).await?;
+        let _beside = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
+        let root = self.stopped_root(&verb.plan).await?;
+        self.end_isolated(&isolated(&verb.plan.id, &label), StopMode::Kill).await?;
+        // The marker comes first: a directory without one would count as complete.
+        self.mark(&self.beside(verb, &label, act).await?, Stage::Fetching).await?;
+        let is_resumed = root.stands(DATA)? != Stands::Filled;
+        let name = label.clone();
+        blocking(move || {
+            move_data(&root, name.as_str())?;
+            if compares { Ok(()) } else { root.discard(name.as_str()) }
+        })
+        .await?;
+        drop(held);
+        self.restore(verb, &label, &if compares { Start::Existing { is_resumed } } else { Start::Empty }, act).await
+    }
+
+    /// Deletes the files of an abandoned delta restore.
+    pub(crate) async fn clear_overwritten(&self, plan: &NodePlan) -> Result<()> {
+        let label = Label::parse(OVERWRITTEN)?;
+        if self.markers.get(&plan.id, &label)?.is_some() { self.clear_beside(plan, &label).await } else { Ok(()) }
+    }
+
+    /// The result is `None` if an ordinary fetch is as good.
+    pub(in crate::restore) async fn fetch_delta(
+        &self,
+        beside: &Beside<'_>,
+        storage: &dyn Storage,
+        start: &Start,
+    ) -> Result<Option<Fetched>> {
+        let (basis, reads) = match start {
+            Start::Clone(basis) if !storage.keeps_files() => (Some(basis.clone()), Reads::Direct),
+            Start::Existing { is_resumed: true } => (None, Reads::Direct),
+            Start::Existing { is_resumed: false } => (None, Reads::Cached),
+            Start::Clone(_) | Start::Empty => return Ok(None),
+        };
+        let verb = beside.verb;
+        let progress = beside.act.progress.clone();
+        self.mark(beside, Stage::Fetching).await?;
+        let root = self.volumes.own_root(&verb.plan)?;
+        root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
+        let sink = Arc::new(DirectorySink::new(root.open(beside.label.as_str())?, None, |_| None));
+        let layout = self.arrange(&beside.node, storage, &verb.snapshot, basis, &progress).await?;
+        let bytes = layout.bytes();
+        let comparer = Arc::new(Comparer { layout, reads, engine: beside.restore.clone(), progress });
+        let differences = Differences::find(comparer, storage, &verb.snapshot).await?;
+        if matches!(start, Start::Clone(_)) {
+            self.require_space(differences.bytes(), verb.replay.as_ref().map_or(0, |replay| replay.bytes)).await?;
+        }
+        Ok(Some(Fetched { sink, bytes, delta: Some(differences.fetch(storage, &verb.snapshot).await?) }))
+    }
+
+    /// Gives `paths.data` of the node the names that the snapshot has.
+    pub(super) async fn arrange(
+        &self,
+        node: &Node,
+        storage: &dyn Storage,
+        snapshot: &str,
+        basis: Option<PathBuf>,
+        progress: &Progress,
+    ) -> Result<Layout> {
+        let backups = self.backups(&node.plan.engine)?;
+        let layout = Layout::new(&node.paths.data, storage.entries(snapshot).await?, |captured| backups.restored_path(captured))?;
+        let owner = self.owner_of(&node.plan).await?;
+        let progress = progress.clone();
+        progress.say("preparing the files");
+        progress.total(layout.bytes());
+        blocking(move || layout.arrange(basis.as_deref(), owner.as_ref(), &progress).map(|()| layout)).await
+    }
+}
+
+/// Moves the content of `data` into a new directory `to`, or goes on with that. A rename would not do: incremental backups recognize a
+/// data directory by its inode, and must not take the restored data for the earlier one.
+pub(super) fn move_data(root: &Root, to: &str) -> Result<()> {
+    if root.stands(DATA)? == Stands::Filled {
+        root.discard(MOVING)?;
+        if to != DATA {
+            root.discard(to)?;
+        }
+        root.rename(DATA, MOVING)?;
+    }
+    if root.stands(MOVING)? == Stands::Nothing {
+        return Ok(());
+    }
+    root.ensure_dir(to, None)?;
+    for entry in files::read_dir(root.path().join(MOVING))? {
+        let entry = entry?;
+        files::rename(entry.path(), root.path().join(to).join(entry.file_name()))?;
+    }
+    root.remove_empty(MOVING)
+}
+
+/// Tries it with two files that have no names, so nothing is left behind.
+fn has_reflinks(directory: &Path) -> bool {
+    let create = || rustix::fs::open(directory, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
+    create().and_then(|original| rustix::fs::ioctl_ficlone(create()?, original)).is_ok()
+}

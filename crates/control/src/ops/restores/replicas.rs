@@ -1,0 +1,127 @@
+//! Rebuilds the replicas after the data of their primary was replaced: their own data has another history now.
+
+use crate::{
+    App,
+    app::act,
+    ops::{backups::child_backup, nodes::cold_start, submit::label},
+    state::{backups, clusters::topology::Topology, hosts, monitoring::probe, restores::delta::support},
+};
+use mainstay_model::{
+    Result,
+    backup::{BackupKind, ReadFrom},
+    node::Node,
+    restore::DeltaBytes,
+};
+use mainstay_operations::Cx;
+use mainstay_rpc::verbs::{DropBeside, JoinNode, ReclaimNode, ReserveLog, RestoreReplica, StopNode, SwapData};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Whether the disks are expected to have space for a second copy of the data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OldData {
+    Keep,
+    Overwrite,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Reseeded {
+    /// The replicas that fetched only what differs, by their names.
+    pub deltas: BTreeMap<String, DeltaBytes>,
+    /// Why others could not, a sentence each.
+    pub notes: Vec<String>,
+}
+
+/// Copies all data to every replica. A replica's old data is kept until the new copy is complete.
+pub(crate) async fn reseed(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+    if topology.cluster.is_multi_primary() {
+        // All at once: should all nodes go down before the end, the old data of one would be taken for the newest.
+        for node in topology.replicas() {
+            put_aside(cx, topology, node).await?;
+        }
+        cold_start::ensure_first(cx, topology).await?;
+    }
+    for replica in topology.replicas() {
+        copy(cx, topology, replica, OldData::Keep).await?;
+    }
+    Ok(())
+}
+
+/// Where the primary was restored by its differences, the replicas fetch theirs from a new backup of it. The restored backup would
+/// not do: recovery, a point in time or a script have changed the data since. A replica for which that fails is copied.
+pub(crate) async fn reseed_by_delta(cx: &Cx<App>, topology: &Topology, old: OldData) -> Result<Reseeded> {
+    let mut reseeded = Reseeded::default();
+    if topology.cluster.is_multi_primary() || topology.replicas().next().is_none() {
+        return reseed(cx, topology).await.map(|()| reseeded);
+    }
+    let support = support(&cx.world, topology.primary_plan()?).await;
+    let by_delta = support.restores_replicas && (old == OldData::Overwrite || support.shares_blocks());
+    let mut left = vec![];
+    if by_delta {
+        probe::look(&cx.world, topology).await?;
+    }
+    for replica in topology.replicas() {
+        // All replicas were stopped, so one that follows was rebuilt before this step was interrupted.
+        let seen = cx.world.observed(&replica.id);
+        if !by_delta {
+            copy(cx, topology, replica, old).await?;
+        } else if seen.serves() && seen.link_up == Some(true) {
+            drop_old(cx, replica).await?;
+        } else {
+            left.push((replica, reserve_log(cx, topology, replica).await));
+        }
+    }
+    for (replica, reserved) in left {
+        match async { restore(cx, topology, reserved?).await }.await {
+            Ok(delta) => {
+                reseeded.deltas.insert(replica.name.to_string(), delta);
+                drop_old(cx, replica).await?;
+            }
+            Err(e) => {
+                let note = format!("{} got a full copy, as it could not fetch only what differs: {}", replica.name, e.message);
+                tracing::warn!(inside = e.inside, "{note}");
+                reseeded.notes.push(note);
+                copy(cx, topology, replica, old).await?;
+            }
+        }
+    }
+    Ok(reseeded)
+}
+
+async fn reserve_log(cx: &Cx<App>, topology: &Topology, replica: &Node) -> Result<JoinNode> {
+    let join = hosts::joining(&cx.world, topology, replica).await?;
+    act(cx, StopNode { node: replica.id.clone() }).await?;
+    act(cx, ReserveLog { plan: join.plan.clone(), upstream: join.upstream.clone() }).await?;
+    Ok(join)
+}
+
+/// All replicas use the backup that is made for the first one.
+async fn restore(cx: &Cx<App>, topology: &Topology, join: JoinNode) -> Result<DeltaBytes> {
+    let why = "after a restore, to rebuild the replicas".to_string();
+    let days = Some(cx.world.options.final_backup_days);
+    let id = child_backup::child(cx, &topology.cluster.id, "replicas", BackupKind::Scheduled, why, days, ReadFrom::Primary).await?;
+    let (repository, snapshot) = backups::good_copy(&cx.world, &backups::get(&cx.world, &id).await?, None).await?;
+    let delta = act(cx, RestoreReplica { plan: join.plan.clone(), upstream: join.upstream.clone(), repository, snapshot }).await?;
+    act(cx, join).await?;
+    Ok(delta)
+}
+
+async fn copy(cx: &Cx<App>, topology: &Topology, replica: &Node, old: OldData) -> Result<()> {
+    put_aside(cx, topology, replica).await?;
+    if old == OldData::Overwrite {
+        drop_old(cx, replica).await?;
+    }
+    act(cx, hosts::joining(&cx.world, topology, replica).await?).await?;
+    drop_old(cx, replica).await
+}
+
+async fn put_aside(cx: &Cx<App>, topology: &Topology, node: &Node) -> Result<()> {
+    let plan = topology.plan(node)?;
+    act(cx, StopNode { node: node.id.clone() }).await?;
+    act(cx, ReclaimNode { plan: plan.clone() }).await?;
+    act(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) }).await.map(drop)
+}
+
+async fn drop_old(cx: &Cx<App>, node: &Node) -> Result<()> {
+    act(cx, DropBeside { node: node.id.clone(), label: label("old", &cx.operation) }).await.map(drop)
+}

@@ -1,0 +1,193 @@
+//! Restore over the files of an existing cluster, without space for a second copy: stop the writes, make a safety backup, stop the
+//! nodes, and change what differs. From the first changed file on, the operation only goes forward.
+
+use crate::{
+    App,
+    app::act,
+    ops::{
+        backups::child_backup,
+        nodes::node_steps,
+        restores::{
+            replicas::{self, OldData},
+            restore_in_place::{self as in_place, RestoreInPlace},
+        },
+        submit::label,
+    },
+    plan::{
+        backups::damage,
+        restores::delta::{SKIP_SAFETY, space_needed},
+    },
+    state::{
+        backups::{self, wal_archive},
+        clusters::topology::Topology,
+        hosts::placement,
+        restores::db_users,
+    },
+};
+use mainstay_drivers::storage::Depth;
+use mainstay_model::{
+    Error, ErrorCode, RestoreId, Result,
+    backup::{BackupKind, ReadFrom},
+    output,
+    restore::RestoreStatus,
+};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::{CheckDelta, DropBeside, OVERWRITTEN, RefuseClients, StartNode, SwapData, VerifySnapshot};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    #[serde(flatten)]
+    pub base: in_place::State,
+    pub skip_safety_backup: bool,
+    /// The earlier delta restore that this one undoes, or whose undo it undoes.
+    pub undoes: Option<RestoreId>,
+}
+
+pub const SAFETY_BACKUP: &str = "safety_backup";
+const FORWARD: &str = "past the point of no return; the old data is in the safety backup";
+
+steps! {
+    Check = effect("check", "Check that the backup is complete in its storage", no_undo("only looks")),
+    Mark = db("mark", "Mark the cluster as restoring", undo),
+    Hold = effect("hold", "Pause client connections", undo),
+    SafetyBackup = effect(SAFETY_BACKUP, "Stop all writes and back up the current data", undo),
+    Stop = effect("stop", "Stop the nodes", undo),
+    Overwrite = effect("overwrite", "Overwrite what differs from the backup, and check the result", no_undo(FORWARD)).no_return(),
+    Swap = effect("swap", "Switch to the restored data", no_undo(FORWARD)),
+    Record = db("record", "Record that the data was replaced", no_undo(FORWARD)),
+    Start = effect("start", "Start the primary with the current credentials", no_undo(FORWARD)),
+    Serve = effect("serve", "Resume client connections", no_undo(FORWARD)),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)),
+    Finish = db("finish", "Mark the cluster as running", no_undo(FORWARD)),
+}
+
+pub struct DeltaRestore;
+
+impl Operation for DeltaRestore {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "restore_delta";
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, state: &mut State) -> Result<()> {
+        let s = &mut state.base;
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        // The swap puts an empty directory aside, by which a repeated swap knows that it is done.
+        let aside = label("empty", &cx.operation);
+        let shared = match step {
+            Effect::Check => return check(cx, s, &topology).await,
+            Effect::SafetyBackup => return safety_backup(cx, s, &topology).await,
+            Effect::Overwrite => {
+                let done = in_place::restore(cx, s, &topology, OldData::Overwrite).await;
+                return done.map_err(|e| e.with_hint(way_out(cx, s, &topology)));
+            }
+            Effect::Swap => {
+                return act(cx, SwapData { plan: topology.plan_of(&s.node)?, label: OVERWRITTEN.into(), aside }).await.map(drop);
+            }
+            Effect::Reseed => return replicas::reseed_by_delta(cx, &topology, OldData::Overwrite).await.map(|done| s.reseeded = done),
+            Effect::Start => {
+                act(cx, DropBeside { node: s.node.clone(), label: aside }).await?;
+                in_place::Effect::Start
+            }
+            Effect::Hold => in_place::Effect::Hold,
+            Effect::Stop => in_place::Effect::Stop,
+            Effect::Serve => in_place::Effect::Serve,
+            Effect::WaitRunning => in_place::Effect::WaitRunning,
+            Effect::OpenEndpoint => in_place::Effect::OpenEndpoint,
+        };
+        RestoreInPlace.effect(shared, cx, s).await
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::Mark => RestoreInPlace.db(in_place::Db::Mark, cx, tx, &mut s.base).await,
+            Db::Record => record(cx, tx, s).await,
+            Db::Finish => node_steps::set_phase(tx, &s.base.cluster, None).await,
+        }
+    }
+
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let shared = match step {
+            UndoEffect::Hold => in_place::UndoEffect::Hold,
+            UndoEffect::Stop => in_place::UndoEffect::Stop,
+            UndoEffect::SafetyBackup if s.skip_safety_backup => return Ok(()),
+            UndoEffect::SafetyBackup => {
+                let plan = Topology::load(&cx.world, &s.base.cluster).await?.plan_of(&s.base.node)?;
+                return node_steps::start_restored(cx, plan).await;
+            }
+        };
+        RestoreInPlace.undo(shared, cx, &mut s.base).await
+    }
+
+    async fn undo_db(&self, UndoDb::Mark: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        RestoreInPlace.undo_db(in_place::UndoDb::Mark, cx, tx, &mut s.base).await
+    }
+
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        RestoreInPlace.finished(end, cx, tx, &mut s.base).await
+    }
+
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        step != Steps::SafetyBackup || !s.skip_safety_backup
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::RestoredInPlace { restore: s.undoes.as_ref().unwrap_or(&s.base.restore).clone(), ..s.base.output() }
+    }
+}
+
+async fn check(cx: &Cx<App>, s: &in_place::State, topology: &Topology) -> Result<()> {
+    placement::place_anew(&cx.world, topology, |_| true).await?;
+    let backup = backups::get(&cx.world, &s.backup).await?;
+    let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
+    act(cx, VerifySnapshot { repository, snapshot, depth: Depth::Structure }).await.map(drop)
+}
+
+/// The backup is the only way back, so nothing is overwritten unless it can be restored.
+async fn safety_backup(cx: &Cx<App>, s: &mut in_place::State, topology: &Topology) -> Result<()> {
+    let plan = topology.plan_of(&s.node)?;
+    // The host may have rebooted since the operation began.
+    act(cx, StartNode { plan: plan.clone() }).await?;
+    act(cx, RefuseClients { plan: plan.clone() }).await?;
+    let why = "before a restore overwrote the data".to_string();
+    let days = Some(cx.world.options.final_backup_days.max(cx.world.options.previous_days));
+    let made = child_backup::child(cx, &s.cluster, "safety", BackupKind::PreRestore, why, days, ReadFrom::Primary).await;
+    let id = s.safety.insert(made.map_err(|e| e.with_hint(format!("no data was changed. Try again, {SKIP_SAFETY}")))?);
+    if let Some(damage) = backups::get(&cx.world, id).await?.facts.as_ref().and_then(damage::damaged) {
+        let why = format!("no data was changed, as an undo could not restore the safety backup {id}: {damage}");
+        return Err(Error::conflict(ErrorCode::NotRestorable, why).with_hint(SKIP_SAFETY));
+    }
+    // The safety backup may have taken space on the same disk.
+    let backup = backups::get(&cx.world, &s.backup).await?;
+    let log_bytes = wal_archive::replay_of(&cx.world, &backup, s.until).await?.map_or(0, |replay| replay.bytes);
+    let disk = cx.world.agent.look(&CheckDelta { plan }).await?;
+    space_needed(disk.space_for(backup.data_bytes.unwrap_or(0) + log_bytes), disk.data_bytes, disk.free_bytes).map(drop)
+}
+
+fn way_out(cx: &Cx<App>, s: &in_place::State, topology: &Topology) -> String {
+    let name = &topology.cluster.name;
+    let operation = &cx.operation;
+    let (goal, backup) = s.safety.as_ref().map_or(("use another backup", "BACKUP"), |id| ("return to the old data", id.as_str()));
+    format!(
+        "{name} stays down. Remove the cause and run `mainstay operation retry {operation}`. To {goal}, run `mainstay operation abandon \
+         {operation}`, then `mainstay restore run {backup} --to {name} --delta --skip-safety-backup`"
+    )
+}
+
+async fn record(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    db_users::add(&cx.world, tx, &s.base.cluster, &mut s.base.returning).await?;
+    for id in std::iter::once(&s.base.restore).chain(&s.undoes) {
+        let mut row = store::restores::get(tx, id).await?;
+        row.previous_backup.clone_from(&s.base.safety);
+        row.previous_until = s.base.safety.as_ref().map(|_| cx.world.now().plus_days(cx.world.options.previous_days));
+        if *id != s.base.restore {
+            row.status = if row.status == RestoreStatus::Undone { RestoreStatus::Completed } else { RestoreStatus::Undone };
+        }
+        store::restores::update(tx, &row).await?;
+    }
+    wal_archive::end_line(tx, &s.base.cluster, cx.world.now(), "the data was replaced by a restore").await
+}

@@ -1,0 +1,54 @@
+//! What a restore that overwrites a cluster's files needs, and what its plan says.
+
+use mainstay_model::{Error, ErrorCode, Kind, Result};
+
+/// The database needs this much for its log when it starts.
+const MARGIN_BYTES: u64 = 64 << 20;
+
+pub const SKIP_SAFETY: &str = "restore without --delta, which keeps the current files, or give up the undo with --skip-safety-backup";
+
+/// The space that is needed in addition to that of the current files. It is an error if less is free.
+pub fn space_needed(restored_bytes: u64, current_bytes: u64, free_bytes: u64) -> Result<u64> {
+    let needed = restored_bytes.saturating_add(MARGIN_BYTES).saturating_sub(current_bytes);
+    if needed <= free_bytes {
+        return Ok(needed);
+    }
+    let missing = (needed - free_bytes).div_ceil(1 << 20);
+    let why = format!("the restored data does not fit on the disk, even in place of the current data; free {missing} MiB first");
+    Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, why))
+}
+
+/// `undo_days` is `None` without a safety backup.
+pub fn warnings(compares: bool, undo_days: Option<i64>) -> Vec<String> {
+    let files = match compares {
+        true => "the files of the cluster are overwritten where they differ from the backup",
+        false => {
+            "the files of the cluster are deleted and the whole backup is fetched, as this engine's backups cannot be compared with them"
+        }
+    };
+    let outage = "the outage is longer than without --delta: clients cannot connect until the data is restored and checked";
+    let forward =
+        "once files are changed, the restore cannot be cancelled; if it fails then, the cluster stays down until a restore succeeds";
+    let undo = undo_days.map(|days| {
+        format!(
+            "for {days} days, `restore undo` restores a safety backup, which is made after writes have stopped; like every backup, it \
+             lacks the rows of unlogged and MEMORY tables"
+        )
+    });
+    [files, outage, forward].into_iter().map(String::from).chain(undo).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_growth_needs_space() {
+        for (restored, current, free, needed) in
+            [(700, 700, 300, Some(64)), (700, 1000, 0, Some(0)), (700, 100, 664, Some(664)), (700, 100, 663, None), (700, 700, 10, None)]
+        {
+            let found = space_needed(restored << 20, current << 20, free << 20).ok();
+            assert_eq!(found.map(|bytes| bytes >> 20), needed, "{restored} MiB over {current} MiB with {free} MiB free");
+        }
+    }
+}

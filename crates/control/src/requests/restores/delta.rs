@@ -1,0 +1,52 @@
+//! Plans a restore that overwrites the files of a cluster.
+
+use crate::{
+    App,
+    ops::restores::restore_delta::{DeltaRestore, SAFETY_BACKUP},
+    plan::{
+        backups::damage,
+        restores::{delta, restore::RestorePlan},
+    },
+    state::{clusters::topology::Topology, monitoring::probe},
+};
+use mainstay_drivers::delta::DeltaMethod;
+use mainstay_model::{Error, ErrorCode, RestoreId, Result, backup::Backup};
+use mainstay_operations::Operation;
+use mainstay_rpc::verbs::CheckDelta;
+
+#[derive(Debug, Clone)]
+pub(super) struct Overwrite {
+    pub skip_safety_backup: bool,
+    pub undoes: Option<RestoreId>,
+}
+
+impl Overwrite {
+    /// Turns the plan of an ordinary restore in place into that of this one, or says why this one is not possible.
+    pub async fn complete(&self, app: &App, topology: &Topology, backup: &Backup, plan: &mut RestorePlan) -> Result<()> {
+        let cluster = &topology.cluster;
+        let refused = |why: &str| Error::conflict(ErrorCode::NotSupported, format!("{why}; restore without --delta"));
+        if cluster.is_multi_primary() || cluster.is_sharded() {
+            return Err(refused("a delta restore needs a cluster with one primary"));
+        }
+        if damage::is_damaged(backup) || backup.may_have_sound_copy() {
+            return Err(refused("this backup may fail the checks of a restore, after the current files were overwritten"));
+        }
+        let support = app.agent.look(&CheckDelta { plan: topology.primary_plan()? }).await?;
+        let method = support.method.ok_or_else(|| refused(&format!("{} has no delta restores", cluster.engine)))?;
+        if self.skip_safety_backup {
+            plan.loses.push(format!("no safety backup of {} is made, so this restore cannot be undone", cluster.name));
+        } else {
+            probe::look(app, topology).await?;
+            if !app.observed(&topology.primary()?.id).serves() {
+                let why = format!("{} does not run, so no safety backup can be made; start it, {}", cluster.name, delta::SKIP_SAFETY);
+                return Err(Error::conflict(ErrorCode::NotRunning, why));
+            }
+        }
+        let steps = DeltaRestore::STEPS.iter().filter(|step| step.name != SAFETY_BACKUP || !self.skip_safety_backup);
+        plan.steps = steps.map(|step| step.title.to_string()).collect();
+        plan.space_needed_bytes = delta::space_needed(support.space_for(plan.space_needed_bytes), support.data_bytes, support.free_bytes)?;
+        let undo_days = (!self.skip_safety_backup).then_some(app.options.previous_days);
+        plan.warnings.extend(delta::warnings(method == DeltaMethod::Compare, undo_days));
+        Ok(())
+    }
+}

@@ -1,0 +1,65 @@
+//! Verbs for restores that fetch only what differs.
+
+use super::{Done, RestoreBeside, RestoredBeside, Verb, peers::Rights};
+use mainstay_drivers::{
+    delta::DeltaMethod,
+    engine::{NodePlan, Upstream},
+    storage::RepositoryRef,
+};
+use mainstay_model::{NodeId, restore::DeltaBytes};
+use serde::{Deserialize, Serialize};
+
+verbs! {
+    CheckDelta { plan: NodePlan } -> DeltaSupport where on plan.id;
+    /// Does what `restore` says, but begins with existing files and fetches only what differs from them.
+    RestoreDelta { restore: RestoreBeside, basis: Basis } -> RestoredBeside where on restore.plan.id, using of_delta;
+    /// Makes `upstream` keep its log for the stopped replica from now on.
+    ReserveLog { plan: NodePlan, upstream: Upstream } -> Done where on plan.id;
+    /// Overwrites the files of a stopped replica with a backup of `upstream` that was made after `ReserveLog`. `JoinNode` then starts
+    /// the replica, or copies everything if this verb has not finished.
+    RestoreReplica { plan: NodePlan, upstream: Upstream, repository: RepositoryRef, snapshot: String } -> DeltaBytes where on plan.id, using of_replica;
+}
+
+/// The files that a delta restore begins with.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum Basis {
+    /// Reflinks of the data of this node of the same host, which may run. What cannot be cloned is fetched.
+    Clone(NodeId),
+    /// The data of the stopped node itself. It moves to the label, and stays there if the restore fails.
+    Overwrite,
+}
+
+/// The label for [`Basis::Overwrite`]. It is always the same, so that a later restore finds the files of an abandoned one.
+pub const OVERWRITTEN: &str = "overwritten";
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub struct DeltaSupport {
+    /// `None` if the engine has no delta restores.
+    pub method: Option<DeltaMethod>,
+    /// Whether the engine supports [`RestoreReplica`].
+    pub restores_replicas: bool,
+    pub has_reflinks: bool,
+    /// The disk space of the files that [`Basis::Overwrite`] begins with.
+    pub data_bytes: u64,
+    pub free_bytes: u64,
+}
+
+impl DeltaSupport {
+    /// The space that the agent requires for restored files of this size. Like every full fetch, a replacement needs a tenth more.
+    pub fn space_for(&self, bytes: u64) -> u64 {
+        if self.method == Some(DeltaMethod::Replace) { bytes.saturating_add(bytes / 10) } else { bytes }
+    }
+
+    /// Whether [`Basis::Clone`] saves anything.
+    pub fn shares_blocks(&self) -> bool {
+        self.has_reflinks && self.method == Some(DeltaMethod::Compare)
+    }
+}
+
+fn of_delta(verb: &mut RestoreDelta) -> (Vec<&mut RepositoryRef>, Rights) {
+    verb.restore.repositories()
+}
+
+fn of_replica(verb: &mut RestoreReplica) -> (Vec<&mut RepositoryRef>, Rights) {
+    (vec![&mut verb.repository], Rights::default())
+}
