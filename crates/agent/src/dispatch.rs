@@ -224,6 +224,7 @@ table! {
     SwapBack => swap_back,
     DropBeside => drop_beside,
     CheckPart => check_part,
+    RestorePart => restore_part,
     CopyPart => copy_part,
     PlacePart => place_part,
     KeepOpen => keep_open,

@@ -134,6 +134,12 @@ pub struct OpenBackup {
     /// Name or ID of the backup storage to read from. Default: selected automatically.
     #[serde(default)]
     pub storage: Option<String>,
+    /// Opens the backup only to download this table. If possible, the files of other tables are not restored, and queries are refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table: Option<String>,
+    /// Database that contains `table`. Default: the cluster's database.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<String>,
 }
 
 /// A query for an opened backup.

@@ -5,7 +5,7 @@
 
 pub use mainstay_model::output::Copied;
 
-use crate::{Result, node::Node, progress::Progress};
+use crate::{Result, node::Node, partial::PartialRestores, progress::Progress};
 use async_trait::async_trait;
 use mainstay_model::{
     backup::Facts,
@@ -59,4 +59,9 @@ pub trait Extract: Send + Sync {
 
     /// Writes a table of that database to `output`.
     async fn export(&self, source: &Node, name: &str, format: ExportFormat, output: File) -> Result<()>;
+
+    /// `None` if the isolated instance needs all files of a backup.
+    fn partial_restores(&self) -> Option<&dyn PartialRestores> {
+        None
+    }
 }

@@ -31,6 +31,7 @@ pub mod multi_primary;
 mod node;
 pub mod notifier;
 pub mod outgoing;
+pub mod partial;
 pub mod peers;
 mod place;
 pub mod pooler;

@@ -246,6 +246,11 @@ pub trait Storage: Send + Sync {
         Err(Error::conflict(ErrorCode::NotSupported, "this kind of storage gives only whole files"))
     }
 
+    /// Like [`Self::get`], for a sink that does not want the files `skipped`. A storage that cannot ask the sink need not transfer them.
+    async fn get_except(&self, snapshot: &str, _skipped: Vec<PathBuf>, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
+        self.get(snapshot, sink, progress).await
+    }
+
     /// The facts file of the snapshot.
     async fn facts(&self, snapshot: &str) -> Result<(SnapshotLabel, Facts)>;
 

@@ -10,6 +10,9 @@ pub struct BackupContents {
     pub databases: Vec<String>,
     /// Tables of one database. For a key-value engine, one item stands for all keys.
     pub items: Vec<BackupItem>,
+    /// Whether only the table that the backup was opened for was restored. Other tables cannot be read then.
+    #[serde(default)]
+    pub partial: bool,
 }
 
 /// A table in a backup.

@@ -63,7 +63,8 @@ pub struct EngineEntry {
     #[serde(default)]
     pub backup_note: Option<String>,
     /// Features that the engine supports. Possible values: `failover`, `synchronous`, `sessions`, `pooling`, `backups`, `stopped_backups`
-    /// (a stopped cluster can be backed up), `accounts`, `point_in_time`, `terminal`, `extract`, `extensions`, `users`, `databases`, `slots`,
+    /// (a stopped cluster can be backed up), `accounts`, `point_in_time`, `terminal`, `extract`, `partial_restore` (one table or
+    /// database is restored without the files of the others), `extensions`, `users`, `databases`, `slots`,
     /// `workload` (sessions and top queries), `browse`, `log_filters`, `locale`, `scripts`, `migration`, `shards`, `quorum` (people
     /// call its mode `multi-primary` "cluster"), `auto_upgrade` (patch releases can be applied in a maintenance window) and `attached`
     /// (its clusters run without Mainstay, which only backs them up).

@@ -115,7 +115,7 @@ results! {
     BackupDeleted { backup: BackupId; stays: BTreeMap<StorageId, String> }
     BackupsExpired { ; backups: Vec<BackupId>, copies: Vec<(BackupId, StorageId)>, stays: BTreeMap<StorageId, String> }
     RestoreTested { backup: BackupId; seconds: Option<f64> }
-    Extracted { backup: BackupId; copied: Option<Copied> }
+    Extracted { backup: BackupId; copied: Option<Copied>, restored: Option<RestoredFiles> }
     /// `emptied` is a sentence about the tables that are empty now.
     RestoredInPlace {
         restore: RestoreId, cluster: ClusterId;
@@ -174,6 +174,22 @@ pub struct Copied {
     /// What does not fit into the cluster, such as a reference to a table that it lacks; a sentence each.
     #[serde(default)]
     pub left_out: Vec<String>,
+}
+
+/// How much of a backup was restored to read one table or database.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "method")]
+pub enum RestoredFiles {
+    /// Only its own files and the catalogues were restored. They have this size.
+    Partial { bytes: u64 },
+    /// All files were restored.
+    Full { reason: String },
+}
+
+impl RestoredFiles {
+    pub fn full(reason: impl Into<String>) -> Self {
+        RestoredFiles::Full { reason: reason.into() }
+    }
 }
 
 /// What a forced promotion may lose.

@@ -159,6 +159,7 @@ fn capabilities(engine: &dyn Engine) -> Vec<String> {
         ("point_in_time", engine.abilities().wal_archive.is_some()),
         ("terminal", engine.abilities().console.is_some()),
         ("extract", engine.abilities().extract.is_some()),
+        ("partial_restore", engine.abilities().extract.is_some_and(|extract| extract.partial_restores().is_some())),
         ("extensions", engine.abilities().extensions.is_some()),
         ("users", engine.abilities().users.is_some()),
         ("databases", engine.abilities().databases.is_some()),

@@ -150,7 +150,11 @@ impl Storage for Borrowed {
     }
 
     async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
-        let chunks = self.begin(RepositoryWork::Get { snapshot: snapshot.into(), compress: true }, None, progress).await?;
+        self.get_except(snapshot, vec![], sink, progress).await
+    }
+
+    async fn get_except(&self, snapshot: &str, skipped: Vec<std::path::PathBuf>, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
+        let chunks = self.begin(RepositoryWork::Get { snapshot: snapshot.into(), compress: true, skipped }, None, progress).await?;
         write_all(chunks, sink, progress.clone()).await
     }
 

@@ -47,8 +47,9 @@ impl Agent {
                     let lists: Vec<&str> = lists.iter().map(String::as_str).collect();
                     replies.send(&storage.bases().ok_or_else(refused)?.base(&snapshot, &lists).await?).await
                 }
-                RepositoryWork::Get { snapshot, compress } => {
-                    storage.get(&snapshot, Arc::new(Sending::new(compressing(sender(&act.out), compress))), &act.progress).await?;
+                RepositoryWork::Get { snapshot, compress, skipped } => {
+                    let sending = Sending::new(compressing(sender(&act.out), compress)).except(skipped);
+                    storage.get(&snapshot, Arc::new(sending), &act.progress).await?;
                     act.out.chunk(Frame::Whole.write()?).await
                 }
                 RepositoryWork::GetSelection { snapshot } => get_selection(&*storage, &snapshot, act).await,

@@ -10,7 +10,7 @@ use mainstay_drivers::{
 use mainstay_model::{Error, ErrorCode, Result, Time, backup::Facts};
 use serde::{Deserialize, Serialize};
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     io::{self, Read},
     path::{Path, PathBuf},
     sync::{
@@ -246,11 +246,16 @@ impl Source for Received {
 pub(crate) struct Sending {
     send: Sender,
     files: AtomicU32,
+    skipped: HashSet<PathBuf>,
 }
 
 impl Sending {
     pub fn new(send: Sender) -> Sending {
-        Sending { send, files: AtomicU32::new(0) }
+        Sending { send, files: AtomicU32::new(0), skipped: HashSet::new() }
+    }
+
+    pub fn except(self, skipped: Vec<PathBuf>) -> Sending {
+        Sending { skipped: skipped.into_iter().collect(), ..self }
     }
 
     fn begin(&self, entry: &SnapshotEntry) -> io::Result<u32> {
@@ -260,6 +265,9 @@ impl Sending {
 }
 
 impl Sink for Sending {
+    fn wants(&self, entry: &SnapshotEntry) -> bool {
+        !self.skipped.contains(&entry.path)
+    }
     fn dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
         self.begin(entry).map(drop)
     }

@@ -38,11 +38,11 @@ use std::{
 };
 
 /// The results of the isolated instance.
-struct Ran {
-    checks: Vec<Check>,
-    proof: Vec<Check>,
-    answers: BTreeMap<String, String>,
-    start_seconds: f64,
+pub(super) struct Ran {
+    pub checks: Vec<Check>,
+    pub proof: Vec<Check>,
+    pub answers: BTreeMap<String, String>,
+    pub start_seconds: f64,
 }
 
 /// What the directory of a restore begins with.
@@ -111,7 +111,7 @@ impl Agent {
     }
 
     /// The result, if an earlier call has already restored it.
-    fn restored_already(&self, verb: &RestoreBeside, label: &Label) -> Result<Option<RestoredBeside>> {
+    pub(super) fn restored_already(&self, verb: &RestoreBeside, label: &Label) -> Result<Option<RestoredBeside>> {
         let until = verb.replay.as_ref().map(|r| r.until);
         let same = |m: &Marker| m.snapshot == verb.snapshot && m.source == verb.repository.cluster && m.until == until;
         let Some(marker) = self.markers.get(&verb.plan.id, label)?.filter(same) else { return Ok(None) };
@@ -249,7 +249,7 @@ impl Agent {
     }
 
     /// Downloads the WAL next to the data and tells the engine to replay it.
-    async fn fetch_log(&self, beside: &Beside<'_>, replay: &Replay) -> Result<()> {
+    pub(super) async fn fetch_log(&self, beside: &Beside<'_>, replay: &Replay) -> Result<()> {
         const FETCHED: &str = "mainstay_log";
         let progress = &beside.act.progress;
         let segments = self.wal_archive(&beside.verb.plan.engine)?;
@@ -267,7 +267,7 @@ impl Agent {
     }
 
     /// Starts the isolated instance, checks it and stops it. The caller makes sure that it ends.
-    async fn check_running(&self, beside: &Beside<'_>, parts: &Parts) -> Result<Ran> {
+    pub(super) async fn check_running(&self, beside: &Beside<'_>, parts: &Parts) -> Result<Ran> {
         let (engine, progress) = (self.engine(&beside.verb.plan.engine)?, &beside.act.progress);
         progress.say("starting the restored database in isolation");
         let mut service = engine.service_for(&beside.node).await?;
@@ -374,7 +374,7 @@ fn refuse_other_engine(plan: &NodePlan, facts: &Facts) -> Result<()> {
 }
 
 /// The checks, or the error of the first one that failed. Counts are judged last, when everything else is known to be good.
-fn good(checks: Vec<Check>) -> Result<Vec<Check>> {
+pub(super) fn good(checks: Vec<Check>) -> Result<Vec<Check>> {
     match checks.iter().any(|c| c.failed() && !c.compares_counts()) {
         true => first_failure(&checks).map(|()| checks),
         false => Ok(checks),

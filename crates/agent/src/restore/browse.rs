@@ -11,13 +11,13 @@ use crate::{
         locks::cancelled,
         volumes::Label,
     },
-    restore::beside::isolated,
+    restore::{beside::isolated, markers::Stage, partial::is_partial},
 };
 use mainstay_drivers::{
     engine::{Exposure, Node, NodePlan},
     runtime::{InstanceState, StopMode},
 };
-use mainstay_model::{Error, ErrorCode, Result, contents::BackupContents};
+use mainstay_model::{Error, ErrorCode, Kind, Result, contents::BackupContents};
 use mainstay_rpc::verbs::{Done, ExportPart, KeepOpen, ListContents, QueryOpened};
 use std::{fs::File, io, os::fd::OwnedFd, time::Duration};
 use tokio::time::Instant;
@@ -66,12 +66,24 @@ impl Agent {
 
     pub(crate) async fn list_contents(&self, verb: ListContents, _: &Act) -> Result<BackupContents> {
         let source = self.opened_node(&verb.plan, &Label::parse(&verb.label)?).await?;
-        self.extract(&verb.plan.engine)?.contents(&source).await
+        let contents = self.extract(&verb.plan.engine)?.contents(&source).await?;
+        Ok(BackupContents { partial: self.is_opened_in_part(&verb.plan, &verb.label)?, ..contents })
+    }
+
+    fn is_opened_in_part(&self, plan: &NodePlan, label: &str) -> Result<bool> {
+        let marker = self.markers.get(&plan.id, &Label::parse(label)?)?;
+        Ok(marker.is_some_and(|marker| matches!(&marker.stage, Stage::Ready { reply } if is_partial(reply))))
     }
 
     /// As the cluster's user, who can change nothing here.
     pub(crate) async fn query_opened(&self, verb: QueryOpened, _: &Act) -> Result<String> {
         let source = self.opened_node(&verb.plan, &Label::parse(&verb.label)?).await?;
+        if self.is_opened_in_part(&verb.plan, &verb.label)? {
+            return Err(Error::conflict(
+                ErrorCode::NoQueries,
+                "the backup was opened for one table; open it without a table to run queries",
+            ));
+        }
         let engine = self.engine(&verb.plan.engine)?;
         let none = || Error::conflict(ErrorCode::NoQueries, format!("{} does not support queries here", engine.info().title));
         engine.abilities().assertion_queries.ok_or_else(none)?.ask(&source, &verb.query, ANSWER_WITHIN).await
@@ -91,6 +103,15 @@ impl Agent {
         let (written, sent) = tokio::join!(writing, sending);
         // Where nobody reads any more, the tool cannot write: what it says then says little.
         sent?;
-        written.map(|()| Done {})
+        match written {
+            // The engine's own error for an omitted file reads like damage.
+            Err(e)
+                if !matches!(e.kind, Kind::NotFound | Kind::Invalid | Kind::Conflict)
+                    && self.is_opened_in_part(&verb.plan, &verb.label)? =>
+            {
+                Err(e.with_hint("the backup was opened for one table, so other tables cannot be read"))
+            }
+            written => written.map(|()| Done {}),
+        }
     }
 }

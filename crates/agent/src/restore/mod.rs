@@ -6,6 +6,7 @@ pub mod checks;
 mod delta;
 pub mod extract;
 pub mod markers;
+mod partial;
 mod parts;
 pub mod recovery;
 pub mod script;

@@ -17,14 +17,18 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::requests::restores::{
     RestoreRequest,
-    open::{self, OPEN_SECONDS},
+    open::{self, OPEN_SECONDS, Subset},
 };
 use mainstay_model::{Error, contents::ExportFormat};
 
 pub async fn open(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::OpenBackup>) -> Answer {
-    let dto::OpenBackup { backup, until, from_cluster, storage } = b;
+    let dto::OpenBackup { backup, until, from_cluster, storage, table, database } = b;
+    if table.is_none() && database.is_some() {
+        return Err(Error::invalid("database", "choose a table of this database, or give neither").into());
+    }
+    let subset = table.is_some().then_some(Subset { database, table });
     let request = RestoreRequest { backup, until, from_cluster, storage, ..RestoreRequest::default() };
-    let (cluster, operation) = open::open(&s.app, &c.actor, &c.project.id, &request, OPEN_SECONDS).await?;
+    let (cluster, operation) = open::open(&s.app, &c.actor, &c.project.id, &request, subset, OPEN_SECONDS).await?;
     c.on("cluster", cluster.id.as_str(), cluster.name.as_str());
     accepted(&s, &operation, None).await
 }

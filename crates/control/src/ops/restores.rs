@@ -4,6 +4,7 @@ pub(crate) mod delta;
 pub mod extract;
 pub mod group_barrier;
 pub mod open_backup;
+mod partial;
 pub mod recover_cluster;
 pub mod replicas;
 pub mod restore_delta;

@@ -66,7 +66,7 @@ impl Story for Open {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        Ok(open(app, &somebody(), &project(app).await?.id, &backup(oldest(app).await?.id.as_str()), 0).await?.1)
+        Ok(open(app, &somebody(), &project(app).await?.id, &backup(oldest(app).await?.id.as_str()), None, 0).await?.1)
     }
 }
 
@@ -81,7 +81,7 @@ async fn an_opened_backup_is_read_until_it_is_closed() {
     world.clients.stay_away(true);
     let (_, made) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
     let (app, project) = (&desk.app, project(&desk.app).await.unwrap().id);
-    let (_, id) = open(app, &somebody(), &project, &backup(made.id.as_str()), 600).await.unwrap();
+    let (_, id) = open(app, &somebody(), &project, &backup(made.id.as_str()), None, 600).await.unwrap();
     let look = async || opened(app, &project, id.as_str(), None).await.unwrap();
 
     let contents = loop {

@@ -41,6 +41,7 @@ mod names;
 mod next_timeline;
 mod own;
 mod parameters;
+mod partial;
 mod pooler;
 mod privileges;
 mod probe;

@@ -104,7 +104,7 @@ impl Extract for RedisFamily {
         // Queries are about the first database, so the others are not shown.
         let all = admin(source).await?.info().await?.keyspace();
         let item = |keys: u64| BackupItem { name: "*".into(), rows: Some(keys), query: "SCAN 0 COUNT 50".into(), exportable: false };
-        Ok(BackupContents { databases: vec![], items: all.get(&0).map(|first| item(first.keys)).into_iter().collect() })
+        Ok(BackupContents { partial: false, databases: vec![], items: all.get(&0).map(|first| item(first.keys)).into_iter().collect() })
     }
 
     async fn export(&self, _: &Node, _: &str, _: ExportFormat, _: File) -> Result<()> {

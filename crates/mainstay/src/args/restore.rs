@@ -40,6 +40,7 @@ Examples:
     #[command(after_help = "\
 The backup is restored to a temporary instance, and the table is copied from there with its indexes, constraints, owner
 and grants. Nothing else in the cluster is changed. Clients never see a partly restored table.
+Of a PostgreSQL backup, only the files that are needed are restored, if possible. The result says whether it was.
 
 The plan (--dry-run) shows the number of rows, and how many seconds the last restore test took.
 

@@ -8,7 +8,11 @@ use crate::{
     output::{Show, bytes, card, clean, note},
     session::Session,
 };
-use mainstay_api_types::{ExtractRequest, OpenBackup, output::Copied, routes};
+use mainstay_api_types::{
+    ExtractRequest, OpenBackup,
+    output::{Copied, RestoredFiles},
+    routes,
+};
 use mainstay_model::{Error, ErrorCode, Kind};
 use serde::Serialize;
 use std::{
@@ -22,7 +26,7 @@ pub async fn run(s: &Session, a: Extract) -> Outcome<()> {
     let name = table.or(keys);
     if let Some(file) = file {
         let name = name.ok_or_else(|| Failure::usage("--file needs --table"))?;
-        return to_file(s, OpenBackup { backup, until, from_cluster, storage }, &name, database.as_deref(), &file).await;
+        return to_file(s, OpenBackup { backup, until, from_cluster, storage, table: Some(name.clone()), database }, &name, &file).await;
     }
     let to = to.unwrap_or_default();
     let confirm = replace.then(|| to.clone());
@@ -32,11 +36,12 @@ pub async fn run(s: &Session, a: Extract) -> Outcome<()> {
         s.confirm(&ask, &request.to).await?;
     }
     let Some(done) = s.result(ask).await? else { return Ok(()) };
-    s.show(&done.copied.ok_or_else(|| Error::internal("the operation names nothing that it copied"))?)
+    let copied = done.copied.ok_or_else(|| Error::internal("the operation names nothing that it copied"))?;
+    s.show(&CopyResult { copied, restored: done.restored })
 }
 
 /// The backup is open only as long as the file is written.
-async fn to_file(s: &Session, source: OpenBackup, name: &str, database: Option<&str>, file: &Path) -> Outcome<()> {
+async fn to_file(s: &Session, source: OpenBackup, name: &str, file: &Path) -> Outcome<()> {
     let format = match file.extension().and_then(|e| e.to_str()) {
         Some(format @ ("csv" | "sql")) => format,
         _ => return Err(Failure::usage("the file name must end with .csv or .sql")),
@@ -49,24 +54,25 @@ async fn to_file(s: &Session, source: OpenBackup, name: &str, database: Option<&
     let opening = s.send(&routes::open_backup(&source)).await?;
     s.remember(&opening.id);
     let mut query = vec![("name", name), ("as", format)];
-    query.extend(database.map(|d| ("database", d)));
+    query.extend(source.database.as_deref().map(|d| ("database", d)));
     let written = match opened(s, &opening.id).await {
-        Ok(()) => save(s, &routes::export_table(&opening.id).with_query(&query), file).await,
+        Ok(partial) => save(s, &routes::export_table(&opening.id).with_query(&query), file).await.map(|bytes| (bytes, partial)),
         Err(e) => Err(e),
     };
     let close = routes::cancel_operation(&opening.id);
     // One that failed is closed already.
     let closed = s.send(&close).await;
-    let bytes = written?;
+    let (bytes, partial) = written?;
     closed?;
-    s.show(&Written { table: name.into(), file: file.into(), bytes })
+    s.show(&Written { table: name.into(), file: file.into(), bytes, partial })
 }
 
-async fn opened(s: &Session, operation: &str) -> Outcome<()> {
+/// Waits until the backup is open, and returns whether only a part of it was restored.
+async fn opened(s: &Session, operation: &str) -> Outcome<bool> {
     note("restoring the backup into a temporary instance");
     loop {
         match s.client.send(&routes::show_backup_contents(operation)).await {
-            Ok(_) => return Ok(()),
+            Ok(contents) => return Ok(contents.partial),
             Err(e) if e.code == ErrorCode::NotOpen || e.kind == Kind::Unavailable => {}
             Err(e) => return Err(e.into()),
         }
@@ -78,10 +84,25 @@ async fn opened(s: &Session, operation: &str) -> Outcome<()> {
     }
 }
 
-impl Show for Copied {
+const PARTIAL: &str = "only the files that were needed";
+const FULL: &str = "the whole backup";
+
+#[derive(Serialize)]
+struct CopyResult {
+    #[serde(flatten)]
+    copied: Copied,
+    restored: Option<RestoredFiles>,
+}
+
+impl Show for CopyResult {
     fn people(&self) -> String {
-        let mut lines = vec![card(&[("copied", self.name.clone()), ("rows", self.rows.to_string())])];
-        lines.extend(self.left_out.iter().map(|l| format!("left out: {}", clean(l))));
+        let mut fields = vec![("copied", self.copied.name.clone()), ("rows", self.copied.rows.to_string())];
+        fields.extend(self.restored.as_ref().map(|restored| match restored {
+            RestoredFiles::Partial { bytes: size } => ("restored", format!("{PARTIAL} ({})", bytes(*size))),
+            RestoredFiles::Full { reason } => ("restored", format!("{FULL} ({})", clean(reason))),
+        }));
+        let mut lines = vec![card(&fields)];
+        lines.extend(self.copied.left_out.iter().map(|l| format!("left out: {}", clean(l))));
         lines.join("\n")
     }
 }
@@ -91,10 +112,17 @@ struct Written {
     table: String,
     file: PathBuf,
     bytes: u64,
+    partial: bool,
 }
 
 impl Show for Written {
     fn people(&self) -> String {
-        card(&[("table", self.table.clone()), ("file", self.file.display().to_string()), ("size", bytes(self.bytes))])
+        let restored = if self.partial { PARTIAL } else { FULL };
+        card(&[
+            ("table", self.table.clone()),
+            ("file", self.file.display().to_string()),
+            ("size", bytes(self.bytes)),
+            ("restored", restored.into()),
+        ])
     }
 }

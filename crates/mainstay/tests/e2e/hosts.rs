@@ -67,7 +67,8 @@ fn everything_works_away_from_the_first_host() {
     let (before, backup) = (last_read(), m.cli(&["backup", "create", "shop"]));
     assert_ne!(last_read(), before, "it was not read from the replica");
     m.psql("shop", "drop table big");
-    m.cli(&["restore", "extract", id(&backup), "--table", "big", "--to", "shop", "--yes"]);
+    let copied = m.cli(&["restore", "extract", id(&backup), "--table", "big", "--to", "shop", "--yes"]);
+    assert_eq!(copied["restored"]["method"], "partial", "{copied}");
     assert!(script(m, &["shop"], "select count(*) from big;\n").out.contains("50000"));
     assert!(m.cli(&["node", "logs", "shop", "shop-2"]).to_string().contains("ready to accept"));
     m.cli(&["db-user", "create", "shop", "analyst", "--access", "read-only"]);

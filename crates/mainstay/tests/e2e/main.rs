@@ -47,6 +47,7 @@ mod nodes;
 mod notices;
 mod object_lock;
 mod one_address;
+mod one_table;
 mod orphans;
 mod pebble;
 mod pitr;

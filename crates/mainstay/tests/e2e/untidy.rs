@@ -200,7 +200,8 @@ fn extract(mut w: World) {
     let shop = w.untidy();
     let (expected, backup, table) = (shop.content(), w.back_up(), w.sql.table_of_all_types());
     shop.run(&format!("DROP TABLE {table}"));
-    w.m.cli(&["restore", "extract", &backup, "--table", table, "--to", "shop", "--yes"]);
+    let done = w.m.cli(&["restore", "extract", &backup, "--table", table, "--to", "shop", "--yes"]);
+    assert_eq!(done["restored"]["method"] == "partial", w.engine == Engine::Postgres, "{done}");
     assert_same(&expected, &shop);
 
     let done = w.m.cli(&["restore", "extract", &backup, "--database", &shop.login.database, "--as", "copy", "--to", "shop", "--yes"]);

@@ -62,6 +62,9 @@ pub enum RepositoryWork {
         snapshot: String,
         #[serde(default)]
         compress: bool,
+        /// These files need not be sent. An older host sends them all the same.
+        #[serde(default)]
+        skipped: Vec<std::path::PathBuf>,
     },
     /// The input is the selection, as JSON in parts.
     GetSelection {

@@ -4,6 +4,7 @@ use super::{Done, Drill, Replay, RestoredBeside, Verb, peers::Rights};
 use mainstay_drivers::{
     engine::NodePlan,
     extract::{Copied, Part, Placing},
+    partial::Subset,
     storage::RepositoryRef,
 };
 use mainstay_model::{
@@ -11,6 +12,7 @@ use mainstay_model::{
     assertion::Assertion,
     backup::{Check, Facts},
     contents::{BackupContents, ExportFormat},
+    output::RestoredFiles,
     shard::HashSlots,
 };
 use serde::{Deserialize, Serialize};
@@ -46,6 +48,9 @@ verbs! {
     /// An error if the running primary `target` cannot take the part. Otherwise how many rows the backup has of it, as far
     /// as its facts tell.
     CheckPart { target: NodePlan, facts: Facts, part: Part } -> Option<u64> where on target.id;
+    /// Like `restore`, on a temporary node, but only with the files that `subset` needs. If the reply is `Full`, nothing was
+    /// restored, and the caller has to send `restore` itself.
+    RestorePart { restore: RestoreBeside, subset: Subset } -> RestoredFiles where on restore.plan.id, using of_part;
     /// Copies the part out of what `RestoreBeside` left as `label`, under the name of its stage.
     CopyPart { plan: NodePlan, label: String, target: NodePlan, part: Part } -> Copied where on target.id;
     /// Publishes the copy, or takes it back.
@@ -57,6 +62,10 @@ verbs! {
     QueryOpened { plan: NodePlan, label: String, query: String } -> String where on plan.id;
     /// Streams a table as a file (chunks).
     ExportPart { plan: NodePlan, label: String, name: String, format: ExportFormat } -> Done where on plan.id;
+}
+
+fn of_part(verb: &mut RestorePart) -> (Vec<&mut RepositoryRef>, Rights) {
+    of_restore(&mut verb.restore)
 }
 
 fn of_restore(verb: &mut RestoreBeside) -> (Vec<&mut RepositoryRef>, Rights) {

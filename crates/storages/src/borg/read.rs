@@ -20,7 +20,8 @@ use mainstay_drivers::{
 use mainstay_model::{Error, Kind, Result};
 use sha2::{Digest, Sha256};
 use std::{
-    collections::HashMap,
+    cmp::Reverse,
+    collections::{HashMap, HashSet},
     io::{self, Read},
     path::{Path, PathBuf},
     sync::{
@@ -60,7 +61,7 @@ fn until_cancelled(progress: &Progress) -> (Over, Gone) {
     (Arc::new(move || progress.is_cancelled() || gone()), guard)
 }
 
-/// Gives every file of the archive (or those of `names`) to `each`, in the archive's order.
+/// Gives every file of the archive (or those that Borg's arguments `names` select) to `each`, in the archive's order.
 async fn export<T: Send + 'static>(
     repo: &Repo,
     archive: &str,
@@ -293,16 +294,31 @@ fn write_error(path: &Path, e: io::Error) -> Error {
     Error::from(e).context(format!("restoring {}", path.display()))
 }
 
+/// Takes the largest files that the sink does not want off the list, and returns the arguments that keep Borg from reading them.
+fn exclude_unwanted(files: &mut Vec<Listed>, sink: &dyn Sink) -> Vec<String> {
+    // These many arguments of this length fit into a command line.
+    const MOST: usize = 5000;
+    const LONGEST: usize = 100;
+    let is_plain = |path: &Path| path.to_str().is_some_and(|path| path.len() <= LONGEST && path.bytes().all(|b| b.is_ascii_graphic()));
+    let mut unwanted: Vec<&Listed> = files.iter().filter(|l| size_of(l) > 0 && is_plain(&l.entry.path) && !sink.wants(&l.entry)).collect();
+    unwanted.sort_by_key(|listed| Reverse(size_of(listed)));
+    let excluded: HashSet<PathBuf> = unwanted.iter().take(MOST).map(|listed| listed.entry.path.clone()).collect();
+    files.retain(|listed| !excluded.contains(&listed.entry.path));
+    excluded.iter().map(|path| format!("--exclude=pf:{}", path.display())).collect()
+}
+
 pub async fn get(repo: &Repo, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
     if progress.is_cancelled() {
         return Err(cancelled());
     }
-    let Contents { record, files, .. } = contents(repo, snapshot).await?;
+    let Contents { record, mut files, .. } = contents(repo, snapshot).await?;
+    let excludes = exclude_unwanted(&mut files, sink.as_ref());
+    let excludes: Vec<&str> = excludes.iter().map(String::as_str).collect();
     progress.say("restoring");
     progress.total(record.data_bytes);
     let (over, _guard) = until_cancelled(progress);
     let writer = Writer { archive: snapshot.into(), rest: files.into_iter(), sink, progress: progress.clone() };
-    let mut writer = export(repo, snapshot, &[], (Lane::reading(progress), over), writer, Writer::file).await?;
+    let mut writer = export(repo, snapshot, &excludes, (Lane::reading(progress), over), writer, Writer::file).await?;
     match writer.next_file()? {
         None => Ok(()),
         Some(listed) => Err(differs(snapshot, &listed.entry.path, "is missing")),

@@ -66,7 +66,7 @@ impl Extract for FakeEngine {
 
     async fn contents(&self, source: &Node) -> Result<BackupContents> {
         let item = |name: String| BackupItem { rows: Some(1), query: name.clone(), name, exportable: true };
-        Ok(BackupContents { databases: vec![], items: read_log(&source.paths.data).into_iter().map(item).collect() })
+        Ok(BackupContents { partial: false, databases: vec![], items: read_log(&source.paths.data).into_iter().map(item).collect() })
     }
 
     async fn export(&self, source: &Node, name: &str, _: ExportFormat, mut output: File) -> Result<()> {

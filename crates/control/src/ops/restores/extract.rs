@@ -4,7 +4,7 @@
 use crate::{
     App,
     app::{act, act_on},
-    ops::{backups::restore_test::temporary_node, submit::label},
+    ops::{backups::restore_test::temporary_node, restores::partial, submit::label},
     state::{
         backups::{self, wal_archive},
         clusters::topology::Topology,
@@ -13,6 +13,7 @@ use crate::{
 use mainstay_drivers::{
     engine::NodePlan,
     extract::{Copied, Part, Placing},
+    partial::Subset,
 };
 use mainstay_model::{BackupId, ClusterId, HostId, NodeId, Result, StorageId, Time, output};
 use mainstay_operations::{Cx, Lock, Operation, steps};
@@ -37,6 +38,8 @@ pub struct State {
     pub target: ClusterId,
     pub part: Part,
     pub copied: Option<Copied>,
+    #[serde(default)]
+    pub restored: Option<output::RestoredFiles>,
 }
 
 steps! {
@@ -75,11 +78,11 @@ impl Operation for Extract {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::Extracted { backup: s.backup.clone(), copied: s.copied.clone() }
+        output::Extracted { backup: s.backup.clone(), copied: s.copied.clone(), restored: s.restored.clone() }
     }
 }
 
-async fn restore(cx: &Cx<App>, s: &State) -> Result<()> {
+async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
     let plan = temporary(cx, s).await?;
@@ -95,7 +98,9 @@ async fn restore(cx: &Cx<App>, s: &State) -> Result<()> {
         accept_differences: false,
         slots: None,
     };
-    act_on(cx, s.host.as_ref(), restore).await.map(drop)
+    let subset = Subset { database: s.part.database.clone(), table: s.part.name.clone() };
+    s.restored = Some(partial::restore(cx, s.host.as_ref(), restore, subset).await?);
+    Ok(())
 }
 
 async fn remove(cx: &Cx<App>, s: &State) -> Result<()> {

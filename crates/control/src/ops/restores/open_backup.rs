@@ -4,13 +4,13 @@
 use crate::{
     App,
     app::act,
-    ops::{backups::restore_test::temporary_node, submit::label},
+    ops::{backups::restore_test::temporary_node, restores::partial, submit::label},
     state::{
         backups::{self, wal_archive},
         clusters::topology::Topology,
     },
 };
-use mainstay_drivers::engine::NodePlan;
+use mainstay_drivers::{engine::NodePlan, partial::Subset};
 use mainstay_model::{BackupId, ClusterId, Error, NodeId, OperationId, Result, StorageId, Time, output};
 use mainstay_operations::{Cx, Lock, Operation, steps};
 use mainstay_rpc::verbs::{KeepOpen, PrepareNode, RemoveNode, RestoreBeside};
@@ -27,6 +27,9 @@ pub struct State {
     pub storage: StorageId,
     /// The point in time to restore to.
     pub until: Option<Time>,
+    /// What it is opened for; `None` is everything.
+    #[serde(default)]
+    pub subset: Option<Subset>,
     /// How long it stays open.
     pub seconds: u64,
     /// Set when it is restored.
@@ -81,7 +84,11 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let (plan, label) = opened(&Topology::load(&cx.world, &s.cluster).await?, &s.version, &cx.operation)?;
     act(cx, PrepareNode { plan: plan.clone() }).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
-    act(cx, RestoreBeside { plan, repository, snapshot, label, drill: None, replay, accept_differences: false, slots: None }).await?;
+    let restore = RestoreBeside { plan, repository, snapshot, label, drill: None, replay, accept_differences: false, slots: None };
+    match s.subset.clone() {
+        Some(subset) => drop(partial::restore(cx, None, restore, subset).await?),
+        None => drop(act(cx, restore).await?),
+    }
     s.closes_at = Some(cx.world.now().plus_seconds(s.seconds as i64));
     Ok(())
 }

@@ -54,6 +54,11 @@ pub(super) async fn supported(app: &App, engine: &str) -> Result<()> {
     Err(Error::conflict(ErrorCode::NoExtract, why))
 }
 
+/// If so, only the agent can find out how much space is needed.
+pub(super) async fn restores_in_part(app: &App, engine: &str) -> Result<bool> {
+    Ok(engines::get(app, engine).await?.capabilities.iter().any(|c| c == "partial_restore"))
+}
+
 pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> Result<Extraction> {
     let to = request.source.to.as_deref().ok_or_else(|| Error::invalid("to", "choose the cluster that gets the copy"))?;
     let target = requests::clusters::resolve(app, project, to).await.map_err(|e| e.with_field("to"))?;
@@ -64,7 +69,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
     supported(app, &backup.engine).await?;
     let copy = source::choose_copy(app, project, &backup, request.source.storage.as_deref()).await?;
     let host = hosts::of_primary(app, &target.id).await?;
-    if copy.kind != SNAPSHOT {
+    if copy.kind != SNAPSHOT && !restores_in_part(app, &backup.engine).await? {
         refuse_without_space(app, host.as_ref(), backup.data_bytes.unwrap_or(0) + replay.as_ref().map_or(0, |r| r.bytes)).await?;
     }
     let node = NodeId::new();
@@ -94,6 +99,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
             target: target.id.clone(),
             part,
             copied: None,
+            restored: None,
         },
         target,
     })

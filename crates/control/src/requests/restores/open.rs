@@ -4,13 +4,14 @@ use crate::{
     Actor, App,
     ops::{restores::open_backup, submit},
     requests::restores::{
-        extract::supported,
+        extract::{restores_in_part, supported},
         planning::refuse_without_space,
         source::{self, RestoreRequest, Source},
     },
     state::clusters::topology::Topology,
 };
 use futures::StreamExt;
+pub use mainstay_drivers::partial::Subset;
 use mainstay_drivers::{engine::NodePlan, storage::SNAPSHOT};
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Kind, OperationId, OptionalExtension, ProjectId, Result,
@@ -31,7 +32,14 @@ pub const OPEN_SECONDS: u64 = 30 * 60;
 /// How long a request waits for an instance that is starting. Proxies often give up after a minute.
 const STARTS_WITHIN: Duration = Duration::from_secs(50);
 
-pub async fn open(app: &App, by: &Actor, project: &ProjectId, request: &RestoreRequest, seconds: u64) -> Result<(Cluster, OperationId)> {
+pub async fn open(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    request: &RestoreRequest,
+    subset: Option<Subset>,
+    seconds: u64,
+) -> Result<(Cluster, OperationId)> {
     let Source { backup, replay } = source::find(app, project, request).await?;
     supported(app, &backup.engine).await?;
     let missing = || {
@@ -39,7 +47,8 @@ pub async fn open(app: &App, by: &Actor, project: &ProjectId, request: &RestoreR
     };
     let cluster = store::clusters::get(&mut *app.store.read().await?, &backup.cluster).await.optional()?.ok_or_else(missing)?;
     let copy = source::choose_copy(app, project, &backup, request.storage.as_deref()).await?;
-    if copy.kind != SNAPSHOT {
+    let is_partial = subset.is_some() && restores_in_part(app, &backup.engine).await?;
+    if copy.kind != SNAPSHOT && !is_partial {
         refuse_without_space(app, None, backup.data_bytes.unwrap_or(0) + replay.as_ref().map_or(0, |r| r.bytes)).await?;
     }
     let until = replay.map(|r| r.until);
@@ -49,6 +58,7 @@ pub async fn open(app: &App, by: &Actor, project: &ProjectId, request: &RestoreR
         cluster: cluster.id.clone(),
         storage: copy.storage,
         until,
+        subset,
         seconds,
         closes_at: None,
     };

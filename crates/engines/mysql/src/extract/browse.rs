@@ -36,7 +36,7 @@ pub(super) async fn contents(source: &Node) -> Result<BackupContents> {
         BackupItem { name, rows: rows.parse().ok(), query, exportable: true }
     };
     let items = session.rows("listing the tables", &tables).await?.into_iter().filter_map(pair).map(item).collect();
-    Ok(BackupContents { databases, items })
+    Ok(BackupContents { partial: false, databases, items })
 }
 
 /// Readers of the file learn from the error that it is not complete.

@@ -2,7 +2,7 @@
 //! `pg_verifybackup` judges a restored directory without Mainstay.
 
 use super::pieces::{Line, Sum};
-use crate::tools::lsn;
+use crate::tools::{lsn, parse_lsn};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use std::fmt::Write;
@@ -75,6 +75,22 @@ pub(crate) fn parse(list: &[u8]) -> Option<Vec<Line>> {
     serde_json::from_str::<List>(text).ok()?.files.into_iter().map(line).collect()
 }
 
+/// The same list without some files; `None` for one that is not as it was written.
+pub(crate) fn without(list: &[u8], is_omitted: impl Fn(&str) -> bool) -> Option<String> {
+    let mut files = parse(list)?;
+    files.retain(|file| !is_omitted(&file.path));
+    let Ranges { ranges: [range] } = serde_json::from_slice(list).ok()?;
+    let timeline = range["Timeline"].as_u64()?.try_into().ok()?;
+    let position = |name: &str| parse_lsn(range[name].as_str()?);
+    Some(render(&files, &Range { timeline, start: position("Start-LSN")?, stop: position("End-LSN")? }))
+}
+
+#[derive(Deserialize)]
+struct Ranges {
+    #[serde(rename = "WAL-Ranges")]
+    ranges: [serde_json::Value; 1],
+}
+
 fn stamp(seconds: i64) -> String {
     let time = jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::UNIX_EPOCH);
     time.strftime("%Y-%m-%d %H:%M:%S GMT").to_string()
@@ -102,6 +118,8 @@ mod tests {
         let body = &text[..text.rfind("\"Manifest-Checksum\"").unwrap()];
         assert_eq!(json["Manifest-Checksum"], hex::encode(Sha256::digest(body.as_bytes())));
         assert_eq!(parse(text.as_bytes()).unwrap(), lines, "what is written reads back");
+        assert_eq!(without(text.as_bytes(), |_| false).unwrap(), text);
+        assert_eq!(parse(without(text.as_bytes(), |path| path == "b").unwrap().as_bytes()).unwrap(), lines[..1]);
         for bad in [text.replace("\"Size\": 3", "\"Size\": 4"), text[..text.len() / 2].to_string(), String::new()] {
             assert_eq!(parse(bad.as_bytes()), None);
         }

@@ -35,7 +35,7 @@ pub(super) async fn contents(source: &Node) -> Result<BackupContents> {
         let query = format!("SELECT * FROM {name} LIMIT 50");
         Ok(BackupItem { name, rows: row.count(1)?, query, exportable: true })
     };
-    Ok(BackupContents { databases, items: rows.iter().map(item).collect::<Result<_>>()? })
+    Ok(BackupContents { partial: false, databases, items: rows.iter().map(item).collect::<Result<_>>()? })
 }
 
 /// Readers of the file learn from the error that it is not complete.

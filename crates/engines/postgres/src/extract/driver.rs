@@ -7,6 +7,7 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     extract::{Copied, Extract, Part, Placing},
+    partial::PartialRestores,
     progress::Progress,
 };
 use mainstay_model::{
@@ -50,5 +51,9 @@ impl Extract for Postgres {
 
     async fn export(&self, source: &Node, name: &str, format: ExportFormat, output: File) -> Result<()> {
         browse::export(source, name, format, output).await
+    }
+
+    fn partial_restores(&self) -> Option<&dyn PartialRestores> {
+        Some(self)
     }
 }

@@ -5,13 +5,13 @@ use crate::cells::Cells;
 use mainstay_drivers::Result;
 use mainstay_model::{Error, ErrorCode};
 
-pub(super) type Table = mainstay_engine_support::tables::Table<u32>;
+pub(crate) type Table = mainstay_engine_support::tables::Table<u32>;
 
-pub(super) fn find<'a>(typed: &str, all: &'a [Table]) -> Result<&'a Table> {
+pub(crate) fn find<'a>(typed: &str, all: &'a [Table]) -> Result<&'a Table> {
     mainstay_engine_support::tables::find(typed, all, "public")
 }
 
-pub(super) async fn tables(session: &Session) -> Result<Vec<Table>> {
+pub(crate) async fn tables(session: &Session) -> Result<Vec<Table>> {
     const TABLES: &str = "SELECT c.oid, n.nspname::text, c.relname::text, quote_ident(n.nspname::text), quote_ident(c.relname::text)
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
        WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_'
@@ -24,7 +24,7 @@ pub(super) async fn tables(session: &Session) -> Result<Vec<Table>> {
 }
 
 /// The ids of the table `$1` and of all that have rows of it: partitions, and tables that inherit.
-pub(super) const FAMILY: &str =
+pub(crate) const FAMILY: &str =
     "WITH RECURSIVE family (id) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id) TABLE family";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

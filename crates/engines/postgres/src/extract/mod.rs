@@ -8,7 +8,7 @@ mod browse;
 mod catalogue;
 mod copy;
 mod driver;
-mod find;
+pub(crate) mod find;
 mod links;
 mod place;
 mod rows;

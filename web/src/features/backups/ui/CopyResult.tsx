@@ -4,18 +4,25 @@ import { operationQuery } from '~/features/operations';
 import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 
+interface Output {
+  copied: { name: string; left_out: string[] };
+  restored?: { method: 'partial' } | { method: 'full'; reason: string } | null;
+}
+
 /** How the copy of a table goes, and what did not come with it. */
 export function CopyResult({ project, id }: { project: string; id: string }) {
   const { data: operation } = useQuery(operationQuery(project, id));
   if (!operation) return null;
   if (operation.error) return <Sentence tone="bad"><Message text={operation.error.message} /></Sentence>;
   if (operation.status !== 'succeeded') return <Sentence tone="idle">{operation.status === 'cancelled' ? 'The copy was cancelled.' : `Copying: ${operation.sentence}`}</Sentence>;
-  const { name, left_out: leftOut } = (operation.output as { copied: { name: string; left_out: string[] } }).copied;
+  const { copied, restored } = operation.output as Output;
+  const { name, left_out: leftOut } = copied;
   return (
     <Stack gap="xs" role="status">
       <Sentence tone="good">
         Copied {name} to {operation.cluster}.
       </Sentence>
+      {restored && <Sentence tone="idle">{restored.method === 'partial' ? 'Only the files that were needed were restored.' : `The whole backup was restored: ${restored.reason}.`}</Sentence>}
       {leftOut.map((what) => (
         <Sentence key={what} tone="warn">
           Left out: {what}

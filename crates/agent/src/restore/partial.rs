@@ -1,0 +1,210 @@
+//! Restores only the files that one table or database needs, on a temporary node. If that cannot be known to be right, nothing
+//! remains, and the reply says why: the caller then restores the whole backup.
+
+use crate::{
+    agent::{Act, Agent},
+    host::files::blocking,
+    node::{
+        heartbeat::going_on,
+        lifecycle::{Entry, beside_key},
+        locks::cancelled,
+        volumes::Label,
+    },
+    restore::{
+        beside::{Beside, Ran, good},
+        markers::Stage,
+        parts::Parts,
+        sinks::DirectorySink,
+    },
+};
+use mainstay_drivers::{
+    engine::Restore,
+    partial::{Omitted, PartialRestores, Subset},
+    runtime::StopMode,
+    storage::{SnapshotEntryKind, Storage},
+};
+use mainstay_model::{
+    Error, ErrorCode, Result,
+    backup::{Check, Facts, first_failure},
+    output::RestoredFiles,
+};
+use mainstay_rpc::verbs::{RestorePart, RestoredBeside};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Instant,
+};
+
+/// Only a partial restore has this check.
+const NEEDED_FILES: &str = "needed_files";
+/// The second attempt adds the files that the server missed in the first.
+const ATTEMPTS: usize = 2;
+/// So many paths fit well into one request to another host.
+const MOST_SKIPPED: usize = 20_000;
+
+pub(super) fn is_partial(restored: &RestoredBeside) -> bool {
+    restored.checks.iter().any(|check| check.name == NEEDED_FILES)
+}
+
+/// What all attempts have in common.
+struct PartialRestore<'a> {
+    engine: &'a dyn PartialRestores,
+    subset: &'a Subset,
+    storage: Arc<dyn Storage>,
+    facts: Facts,
+    /// All files of the backup.
+    files: Omitted,
+    /// Their paths in the snapshot, the largest file first.
+    captured: Vec<PathBuf>,
+}
+
+enum Attempt {
+    Ended(RestoredFiles),
+    Missed(BTreeSet<PathBuf>),
+}
+
+impl Agent {
+    pub(crate) async fn restore_part(&self, verb: RestorePart, act: &Act) -> Result<RestoredFiles> {
+        let plan = &verb.restore.plan;
+        let label = Label::parse(&verb.restore.label)?;
+        drop(self.enter(plan, act, Entry::Known).await?);
+        let _held = self.locks.hold(beside_key(&plan.id), &act.progress).await?;
+        match self.restored_already(&verb.restore, &label)? {
+            Some(restored) if is_partial(&restored) => return Ok(RestoredFiles::Partial { bytes: restored.bytes }),
+            Some(_) => return Ok(RestoredFiles::full("an interrupted attempt had already restored it")),
+            None => self.make_room(plan, &label).await?,
+        }
+        let outcome = self.restore_subset(&verb, &label, act).await;
+        if matches!(outcome, Ok(RestoredFiles::Partial { .. })) {
+            return outcome;
+        }
+        let cleared = self.clear_beside(plan, &label).await;
+        outcome.and_then(|outcome| cleared.map(|()| outcome))
+    }
+
+    async fn restore_subset(&self, verb: &RestorePart, label: &Label, act: &Act) -> Result<RestoredFiles> {
+        let RestorePart { restore, subset } = verb;
+        let Some(engine) = self.extract(&restore.plan.engine)?.partial_restores() else {
+            return Ok(RestoredFiles::full("this engine needs all files of a backup"));
+        };
+        let storage = self.opened(&restore.repository).await?;
+        let (_, facts) = storage.facts(&restore.snapshot).await?;
+        if facts.engine != restore.plan.engine {
+            return Ok(RestoredFiles::full("another engine made the backup"));
+        }
+        let backups = self.backups(&restore.plan.engine)?;
+        let mut files = Omitted::new();
+        let mut by_size = BTreeSet::new();
+        for entry in storage.entries(&restore.snapshot).await? {
+            if let SnapshotEntryKind::File { size } = entry.kind {
+                files.extend(backups.restored_path(&entry.path).map(|path| (path, size)));
+                by_size.insert((size, entry.path));
+            }
+        }
+        let captured = by_size.into_iter().rev().map(|(_, path)| path).collect();
+        let partial = PartialRestore { engine, subset, storage, facts, files, captured };
+        let mut missed = BTreeSet::new();
+        for _ in 0..ATTEMPTS {
+            let beside = self.beside(restore, label, act).await?;
+            match self.attempt_partial(&partial, &beside, missed).await? {
+                Attempt::Ended(outcome) => return Ok(outcome),
+                Attempt::Missed(files) => missed = files,
+            }
+            tracing::info!(node = %restore.plan.id, files = missed.len(), "a partial restore needs more files");
+            self.clear_beside(&restore.plan, label).await?;
+        }
+        Ok(RestoredFiles::full("the files that are needed could not be determined"))
+    }
+
+    async fn attempt_partial(&self, partial: &PartialRestore<'_>, beside: &Beside<'_>, missed: BTreeSet<PathBuf>) -> Result<Attempt> {
+        let begun = Instant::now();
+        let plan = &beside.verb.plan;
+        self.mark(beside, Stage::Fetching).await?;
+        let root = self.volumes.own_root(plan)?;
+        root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
+        // Only a descriptor from before the first write is told of every write that failed.
+        let directory = root.open(beside.label.as_str())?;
+        let omitted = self.fetch_subset(partial, beside, missed).await?;
+        let recovered = self.recover_partial(partial, beside, &omitted).await;
+        self.end_isolated(&beside.instance, StopMode::Kill).await?;
+        let Ran { mut checks, proof, answers, start_seconds } = match recovered {
+            _ if beside.act.progress.is_cancelled() => return Err(cancelled()),
+            Ok((ran, missing)) if missing.is_empty() => ran,
+            Ok((_, missing)) => return Ok(Attempt::Missed(missing)),
+            // An omitted file may be the cause, so only a full restore can say that the backup is bad.
+            Err(e) => return Ok(Attempt::Ended(RestoredFiles::full(e.message))),
+        };
+        blocking(move || Ok(rustix::fs::syncfs(directory).map_err(std::io::Error::from)?)).await?;
+        self.clear_isolated_files(&plan.id, beside.label).await?;
+        checks.push(Check::new(NEEDED_FILES, true, "the server needs none of the files that were omitted"));
+        let bytes = partial.files.values().sum::<u64>() - omitted.values().sum::<u64>();
+        let seconds = begun.elapsed().as_secs_f64();
+        let reply = RestoredBeside { checks, facts: partial.facts.clone(), bytes, seconds, start_seconds, proof, answers, delta: None };
+        self.mark(beside, Stage::Ready { reply: Box::new(reply) }).await?;
+        Ok(Attempt::Ended(RestoredFiles::Partial { bytes }))
+    }
+
+    /// Fetches the `wanted` files and those that the engine chooses. Returns the others.
+    async fn fetch_subset(&self, partial: &PartialRestore<'_>, beside: &Beside<'_>, mut wanted: BTreeSet<PathBuf>) -> Result<Omitted> {
+        let progress = &beside.act.progress;
+        let log_bytes = beside.verb.replay.as_ref().map_or(0, |replay| replay.bytes);
+        let mut omitted = partial.files.clone();
+        loop {
+            let choosing = partial.engine.choose(&beside.node, &partial.facts, partial.subset, &omitted);
+            wanted.extend(going_on(progress, "reading the catalogues", choosing).await?);
+            if wanted.is_empty() {
+                return Ok(omitted);
+            }
+            let bytes = wanted.iter().filter_map(|path| omitted.remove(path)).sum();
+            // Replaying writes about as much into the placeholders as the WAL has, until they are full.
+            let replayed_bytes = log_bytes.min(omitted.values().sum());
+            self.require_space(bytes, log_bytes.saturating_add(replayed_bytes)).await?;
+            self.fetch_files(partial, beside, std::mem::take(&mut wanted)).await?;
+        }
+    }
+
+    async fn fetch_files(&self, partial: &PartialRestore<'_>, beside: &Beside<'_>, wanted: BTreeSet<PathBuf>) -> Result<()> {
+        let engine = Arc::clone(self.engine(&beside.verb.plan.engine)?);
+        // Directories are in neither set, and are always restored.
+        let skipped: BTreeSet<PathBuf> = partial.files.keys().filter(|path| !wanted.contains(*path)).cloned().collect();
+        let place = move |captured: &Path| engine.abilities().backups?.restored_path(captured).filter(|path| !skipped.contains(path));
+        let largest = partial.captured.iter().filter(|path| place(path).is_none()).take(MOST_SKIPPED).cloned().collect();
+        let directory = self.volumes.own_root(&beside.verb.plan)?.open(beside.label.as_str())?;
+        let sink = Arc::new(DirectorySink::new(directory, beside.owner.clone(), place).through(beside.restore.clone()));
+        let got = partial.storage.get_except(&beside.verb.snapshot, largest, sink.clone(), &beside.act.progress).await;
+        sink.refused().map_or(got, |entry| Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive)))
+    }
+
+    /// Recovers with the checks of every restore. Then it starts the server again, without placeholders, and returns what that misses.
+    async fn recover_partial(
+        &self,
+        partial: &PartialRestore<'_>,
+        beside: &Beside<'_>,
+        omitted: &Omitted,
+    ) -> Result<(Ran, BTreeSet<PathBuf>)> {
+        let Beside { verb, node, act, .. } = beside;
+        let backups = self.backups(&verb.plan.engine)?;
+        let restore = beside.restore.as_deref();
+        act.progress.say("checking the files");
+        partial.engine.unlist(node, omitted).await?;
+        let preparing = restore.map_or_else(|| backups.prepare(node, &partial.facts), |restore| restore.prepare(&partial.facts));
+        let prepared = good(going_on(&act.progress, "checking the files", preparing).await?)?;
+        partial.engine.add_placeholders(node, omitted).await?;
+        if let Some(replay) = &verb.replay {
+            self.fetch_log(beside, replay).await?;
+        }
+        let mut ran = self.check_running(beside, &Parts::of(&partial.facts, None)?).await?;
+        self.end_isolated(&beside.instance, StopMode::Kill).await?;
+        ran.checks.extend(prepared);
+        first_failure(&ran.checks)?;
+        partial.engine.remove_placeholders(node, omitted).await?;
+        going_on(&act.progress, "checking every page", restore.map_or_else(|| backups.settle(node), Restore::settle)).await?;
+
+        act.progress.say("checking that no file is missing");
+        let running = self.start_restored(&verb.plan, beside.label, act).await?;
+        let missing = partial.engine.missing(&running, partial.subset, omitted).await?;
+        self.stop_cleanly(&beside.instance, act).await?;
+        Ok((ran, missing))
+    }
+}

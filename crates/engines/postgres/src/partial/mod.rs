@@ -1,0 +1,76 @@
+//! Restores one table or database from its own files and the catalogues.
+//!
+//! The files are chosen by a [`guess`] from catalogues that are not yet consistent. The result does not depend on that guess:
+//! omitted relations have no file once the [`placeholders`] are gone, and the recovered server says what is [`needed`].
+
+mod guess;
+mod heap;
+mod needed;
+mod placeholders;
+mod relation;
+
+use crate::{Postgres, capture::manifest, connect::own_database};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    files::unblocked,
+    partial::{Omitted, PartialRestores, Subset},
+};
+use mainstay_engine_support::{give_to, private_file, version_key};
+use mainstay_model::{Error, backup::Facts};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
+
+#[async_trait]
+impl PartialRestores for Postgres {
+    async fn choose(&self, node: &Node, facts: &Facts, subset: &Subset, omitted: &Omitted) -> Result<BTreeSet<PathBuf>> {
+        let database = database(node, subset);
+        // The cluster's own database gets its present name only after recovery.
+        let former_name = facts.names.get("database").filter(|_| database == own_database(node));
+        let wanted = guess::Wanted {
+            database: former_name.map_or(database, String::as_str).into(),
+            table: subset.table.clone(),
+            major: version_key(&node.installed.version).first().copied().unwrap_or_default(),
+        };
+        on_files(node, omitted, move |data, omitted| guess::next_files(data, &wanted, omitted)).await
+    }
+
+    async fn unlist(&self, node: &Node, omitted: &Omitted) -> Result<()> {
+        let path = node.paths.data.join("backup_manifest");
+        let list = unblocked::read(&path).await?;
+        let shorter = manifest::without(&list, |file| omitted.contains_key(Path::new(file)));
+        let shorter = shorter.ok_or_else(|| Error::integrity("the backup's list of files is not readable"))?;
+        node.put_files(vec![private_file(path, shorter)]).await
+    }
+
+    async fn add_placeholders(&self, node: &Node, omitted: &Omitted) -> Result<()> {
+        on_files(node, omitted, placeholders::add).await?;
+        give_to(node, &node.paths.data).await
+    }
+
+    async fn remove_placeholders(&self, node: &Node, omitted: &Omitted) -> Result<()> {
+        on_files(node, omitted, placeholders::remove).await
+    }
+
+    async fn missing(&self, node: &Node, subset: &Subset, omitted: &Omitted) -> Result<BTreeSet<PathBuf>> {
+        needed::missing(node, database(node, subset), subset.table.as_deref(), omitted).await
+    }
+}
+
+fn database<'a>(node: &'a Node, subset: &'a Subset) -> &'a str {
+    subset.database.as_deref().unwrap_or(own_database(node))
+}
+
+/// Runs blocking `work` on the data directory.
+async fn on_files<T: Send + 'static>(
+    node: &Node,
+    omitted: &Omitted,
+    work: impl FnOnce(&Path, &Omitted) -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let data = node.paths.data.clone();
+    let omitted = omitted.clone();
+    tokio::task::spawn_blocking(move || work(&data, &omitted)).await.map_err(Error::internal)?
+}
