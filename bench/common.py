@@ -37,12 +37,15 @@ def run(*argv, env=None, stdin=None, user=None, check=True):
 
 
 class Mainstay:
+    def __init__(self, parent=None, flags=()):
+        self.parent, self.flags = parent, flags
+
     def __enter__(self):
-        self.dir = tempfile.mkdtemp(prefix="mainstay-bench-")
+        self.dir = tempfile.mkdtemp(prefix="mainstay-bench-", dir=self.parent)
         os.chmod(self.dir, 0o755)
         self.url = f"http://127.0.0.1:{free_port()}"
         self.log = open(self.dir + "/up.log", "ab")
-        self.proc = subprocess.Popen([BIN, "up", "--data-dir", self.dir + "/data", "--listen", self.url[7:]], stdout=self.log, stderr=self.log)
+        self.proc = subprocess.Popen([BIN, "up", "--data-dir", self.dir + "/data", "--listen", self.url[7:], *self.flags], stdout=self.log, stderr=self.log)
         for _ in range(600):
             try:
                 if urllib.request.urlopen(self.url + "/readyz", timeout=1).status == 200:

@@ -55,12 +55,12 @@ class Postgres:
             f.write("host all all 127.0.0.0/8 trust\nhost replication all 127.0.0.0/8 trust\n")
         self.start()
 
-    def start(self, data=None):
+    def start(self, data: str | None = None) -> None:
         argv = [self.bin("pg_ctl"), "-D", data or self.data, "-w", "-t", "120", "-l", self.data + ".log", "start"]
         if subprocess.run(argv, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, **as_user(USER)).returncode:
             raise SystemExit(f"{argv}: {open(self.data + '.log').read()[-1500:]}")
 
-    def stop(self, data=None):
+    def stop(self, data: str | None = None) -> None:
         run(self.bin("pg_ctl"), "-D", data or self.data, "-m", "fast", "stop", user=USER, check=False)
 
     def psql(self, sql, db="postgres"):
@@ -100,6 +100,11 @@ class PgBackRest:
         less = self._for("--compress", "--start-fast", "--pg1-socket", "--pg1-user")
         options = [f"--pg1-path={target}" if o.startswith("--pg1-path") else o for o in less]
         return pipeline(["pgbackrest", *options, "restore"], user=USER)
+
+    def restore_delta(self):
+        """Returns the stopped server's own files to the end of the last backup."""
+        options = self._for("--compress", "--start-fast", "--pg1-socket", "--pg1-user")
+        return pipeline(["pgbackrest", *options, "--delta", "--type=immediate", "--target-action=promote", "restore"], user=USER)
 
 
 class Restic:
