@@ -71,6 +71,7 @@ it('imports a dump, makes a masked copy of it and refreshes that, on a phone', a
   await mouse.menu('More actions for shop', 'Create staging copy…');
   const copy = new Asking(page, 'Create a staging copy of shop');
   await copy.dialog.getByRole('textbox', { name: 'Masking script' }).fill('UPDATE people SET email = NULL;');
+  await copy.dialog.getByRole('combobox', { name: 'Data to copy' }).selectOption('The present data');
   await page.screenshot({ path: join(SHOTS, 'staging-copy.png') });
   await copy.confirm('Create copy');
   await page.getByRole('heading', { level: 1, name: /staging copy of shop/ }).waitFor();
@@ -84,7 +85,7 @@ it('imports a dump, makes a masked copy of it and refreshes that, on a phone', a
   const refresh = new Asking(page, 'Refresh shop-staging');
   await refresh.type('shop-staging');
   await refresh.confirm('Refresh copy');
-  await page.getByRole('region', { name: /^Operation: Restore in place/ }).getByText(/^Restored shop-staging/).waitFor({ timeout: 180_000 });
+  await page.getByRole('region', { name: /^Operation: Refresh copy/ }).getByText(/^Refreshed shop-staging/).waitFor({ timeout: 180_000 });
   expect(counted()).toBe('40000|0');
   await world.close(page);
 });

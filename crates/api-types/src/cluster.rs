@@ -458,6 +458,10 @@ pub struct UpgradeCluster {
 pub struct CopyCluster {
     /// Name of the new cluster.
     pub name: String,
+    /// Whether to copy the present data instead of the newest backup, now and at each refresh. A backup is made first, and is kept for
+    /// one day. Default: `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub latest: bool,
     /// SQL that changes the copied data, for example to remove personal data. The script runs before clients can connect, and again after
     /// each refresh. If the script fails, the data is not used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -465,8 +469,7 @@ pub struct CopyCluster {
     /// Databases to keep beside the cluster's own. With `script`, all others are left out, as they may have data that it does not change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keep_databases: Vec<String>,
-    /// When the copy is refreshed from the newest backup: `daily`, `weekly`, or days and times such as `mon-fri 06:00`. Default: only on
-    /// request.
+    /// When the copy is refreshed: `daily`, `weekly`, or days and times such as `mon-fri 06:00`. Default: only on request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refresh: Option<String>,
 }

@@ -296,6 +296,9 @@ pub struct Maintenance {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyOf {
     pub source: ClusterId,
+    /// Whether the copy and its refreshes get the present data of the source, and not that of its newest backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub latest: bool,
     /// Changes the restored data before anybody can connect.
     pub script: Option<String>,
     /// Databases that stay beside the cluster's own, although there is a script.

@@ -98,11 +98,14 @@ const ROWS: &[(&str, &str)] = &[
     ("rotateCredentials", "Creates a new password. Open connections are not closed."),
     ("listClusterSchedules", "Oldest first."),
     ("previewSchedule", "Shows when the schedule would run. Nothing is saved."),
-    ("copyCluster", "Creates a cluster from the newest backup. If the SQL in `script` fails, nothing is created."),
+    (
+        "copyCluster",
+        "Creates a cluster from the newest backup, or with `latest` from the present data. If the SQL in `script` fails, nothing is created.",
+    ),
     (
         "refreshCopy",
-        "Replaces the data of a cluster copy with the newest backup of the original cluster. The copy keeps its address, credentials and \
-         allow list.",
+        "Replaces the data of a cluster copy with the newest backup of the original cluster, or with its present data if the copy was \
+         made with `latest`. The copy keeps its address, credentials and allow list.",
     ),
     (
         "upgradeCluster",

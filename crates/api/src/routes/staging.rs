@@ -16,7 +16,11 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::restores::{restore_in_place::RestoreInPlace, restore_new::RestoreNew},
+    ops::restores::{
+        latest::{CopyLatest, RefreshLatest},
+        restore_in_place::RestoreInPlace,
+        restore_new::RestoreNew,
+    },
     requests::clusters::test_copies::{self, NewCopy},
 };
 use mainstay_model::cluster::Cluster;
@@ -29,11 +33,15 @@ pub async fn copy(
     Body(b): Body<dto::CopyCluster>,
 ) -> Answer {
     let source = find(&s, &c, &id).await?;
-    let new = NewCopy { name: b.name, script: b.script, keep_databases: b.keep_databases, refresh: b.refresh };
+    let new = NewCopy { name: b.name, latest: b.latest, script: b.script, keep_databases: b.keep_databases, refresh: b.refresh };
     if q.is_true("dry_run") {
         let (planned, copy) = test_copies::plan(&s.app, &source, &new).await?;
-        let summary = format!("{} is created with the data of {} from {}", new.name, source.name, planned.plan.recovery_point);
-        let would = Would::of::<RestoreNew>(summary).warning(planned.plan.warnings);
+        let created = format!("{} is created with the data of {}", new.name, source.name);
+        let would = match copy.latest {
+            true => Would::of::<CopyLatest>(format!("{created} from a new backup, which is kept for one day")),
+            false => Would::of::<RestoreNew>(format!("{created} from {}", planned.plan.recovery_point)),
+        };
+        let would = would.warning(planned.plan.warnings);
         let masked = "the script runs before anybody can connect; other databases are left out unless they are named, and other \
                       logins are disabled";
         let would = if copy.script.is_some() { would.also(masked) } else { would };
@@ -51,6 +59,11 @@ pub async fn refresh(on: OnCluster) -> Answer {
     let app = &on.shared.app;
     let check = async |cluster: &Cluster| test_copies::source(app, cluster).await.map(drop);
     let act = async |cluster: &Cluster| test_copies::refresh(app, &on.caller.actor, cluster).await;
+    if on.cluster().await?.setup.copy.is_some_and(|copy| copy.latest) {
+        let summary = "its data is replaced by the present data of its source; its address and login stay; it gets the source's version \
+                       if that is newer";
+        return on.run::<RefreshLatest, _, _>(summary, check, act).await;
+    }
     on.run::<RestoreInPlace, _, _>(
         "its data is replaced by that of the newest backup; its address and login stay; it gets the backup's version if that is newer",
         check,

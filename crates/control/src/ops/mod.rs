@@ -68,6 +68,8 @@ pub fn registry() -> Registry<App> {
         .with(restores::restore_in_place::RestoreInPlace)
         .with(restores::restore_delta::DeltaRestore)
         .with(restores::restore_new::RestoreNew)
+        .with(restores::latest::Latest(restores::restore_in_place::RestoreInPlace))
+        .with(restores::latest::Latest(restores::restore_new::RestoreNew))
         .with(nodes::resync::Resync)
         .with(nodes::resync_node::ResyncNode)
         .with(clusters::reindex::Reindex)

@@ -3,6 +3,7 @@
 pub(crate) mod delta;
 pub mod extract;
 pub mod group_barrier;
+pub mod latest;
 pub mod open_backup;
 mod partial;
 pub mod recover_cluster;

@@ -20,7 +20,7 @@ use crate::{
     Actor, App, app,
     ops::{
         self,
-        restores::{restore_delta, restore_in_place, restore_new, undo_restore},
+        restores::{latest, restore_delta, restore_in_place, restore_new, undo_restore},
     },
     plan::{backups::damage, nodes::slot_map},
     requests::{self, backups::schedules},
@@ -34,7 +34,7 @@ use mainstay_model::{
     node::Node,
     restore::{Restore, RestoreStatus},
 };
-use mainstay_operations::{Lock, Submit, Tx};
+use mainstay_operations::{Lock, Operation, Submit, Tx};
 use mainstay_store as store;
 use mainstay_store::{Page, Paging, restores::RestoreFilter};
 
@@ -85,6 +85,16 @@ impl Prepared {
         self
     }
 
+    /// The restore first waits for this operation, which makes its backup.
+    pub fn after_backup(mut self, backup_operation: OperationId) -> Result<Self> {
+        self.submit.kind = match self.target {
+            Target::Existing(_) => latest::RefreshLatest::KIND,
+            Target::New { .. } => latest::CopyLatest::KIND,
+        };
+        self.submit.state = serde_json::to_value(latest::State { backup_operation, then: &self.submit.state }).map_err(Error::internal)?;
+        Ok(self)
+    }
+
     /// Writes to the caller's transaction. The caller wakes the runner after the commit.
     pub async fn write(self, app: &App, tx: &mut Tx) -> Result<OperationId> {
         // Its deletion may have begun since the plan was made.
@@ -112,20 +122,6 @@ pub(crate) async fn prepare(app: &App, by: &Actor, project: &ProjectId, planned:
     }
 }
 
-/// Gives a copy the data of this backup, and the version that the backup needs.
-pub(crate) async fn refresh(app: &App, by: &Actor, copy: &Cluster, backup: &BackupId) -> Result<OperationId> {
-    let (backup, to) = (Some(backup.to_string()), Some(copy.id.to_string()));
-    let request = RestoreRequest { backup, to, follow_version: true, ..RestoreRequest::default() };
-    let planned = plan(app, &copy.project, &request).await?;
-    let target = planned.target.clone().unwrap_or_else(|| copy.clone());
-    let prepared = prepare_into(app, by, planned, target, None, true)?;
-    let mut tx = app.store.begin_write().await?;
-    let operation = prepared.write(app, &mut tx).await?;
-    store::commit(tx).await?;
-    app.runner.wake();
-    Ok(operation)
-}
-
 /// The row of a restore that starts now.
 pub(crate) fn begun(app: &App, backup: &BackupId, target: &Cluster, in_place: bool) -> Restore {
     Restore {
@@ -151,7 +147,14 @@ pub(crate) fn begun(app: &App, backup: &BackupId, target: &Cluster, in_place: bo
 }
 
 /// With `refresh` the replaced data, which is itself a copy, is not kept.
-fn prepare_into(app: &App, by: &Actor, planned: Planned, target: Cluster, group: Option<&str>, refresh: bool) -> Result<Prepared> {
+pub(crate) fn prepare_into(
+    app: &App,
+    by: &Actor,
+    planned: Planned,
+    target: Cluster,
+    group: Option<&str>,
+    refresh: bool,
+) -> Result<Prepared> {
     let row = Restore { until: planned.until, ..begun(app, &planned.backup.id, &target, true) };
     let state = restore_in_place::State {
         returning: vec![],

@@ -156,6 +156,8 @@ loops! {
     restore_in_place_stopped: restores::InPlaceStopped(LEDGERS);
     restore_in_place_pair: restores::InPlace(MEMOS, "shop");
     restore_new: restores::New(LEDGERS);
+    restore_copy_latest: staging::Latest::Copy;
+    restore_refresh_latest: staging::Latest::Refresh;
     restore_refresh_upgraded: staging::RefreshUpgraded(LEDGER);
     restore_undo: restores::Undo(MEMOS);
     reindex: collations::Reindex(LEDGERS);

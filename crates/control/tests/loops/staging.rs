@@ -4,7 +4,10 @@ use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::restores::restore_in_place::RestoreInPlace,
+    ops::restores::{
+        latest::{CopyLatest, RefreshLatest},
+        restore_in_place::RestoreInPlace,
+    },
     plan::clusters::version_notes,
     requests::{
         backups,
@@ -12,10 +15,11 @@ use mainstay_control::{
             test_copies::{self, NewCopy},
             upgrades,
         },
+        restores::{self, RestoreRequest},
     },
     tasks,
 };
-use mainstay_model::{ClusterId, OperationId, Result, cluster::Cluster};
+use mainstay_model::{ClusterId, OperationId, Result, backup::BackupKind, cluster::Cluster};
 use mainstay_operations::Operation;
 use mainstay_store as store;
 use mainstay_testkit::{
@@ -114,5 +118,60 @@ impl Story for RefreshUpgraded {
         let (version, rows) = (cluster(app, "staging").await?.version, rows(world, app, "staging").await);
         let is_new = (version.starts_with('4'), rows.contains(&"b".to_string()));
         if is_new == (succeeded, succeeded) { Ok(()) } else { wrong(format!("version {version} has {rows:?}")) }
+    }
+}
+
+async fn copy_latest(app: &App) -> Result<OperationId> {
+    let new = NewCopy { name: "staging".into(), latest: true, script: Some("masked".into()), ..NewCopy::default() };
+    Ok(test_copies::create(app, &somebody(), &cluster(app, "shop").await?, &new).await?.1)
+}
+
+/// The source has the row `c`, which is in no backup.
+#[derive(Clone, PartialEq)]
+pub enum Latest {
+    Copy,
+    Refresh,
+}
+
+#[async_trait(?Send)]
+impl Story for Latest {
+    fn kind(&self) -> &'static str {
+        match self {
+            Latest::Copy => CopyLatest::KIND,
+            Latest::Refresh => RefreshLatest::KIND,
+        }
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        let (shop, backup) = crate::LEDGER.open(world, desk).await?;
+        if *self == Latest::Refresh {
+            desk.done(&copy_latest(&desk.app).await?).await?;
+            // Writes to the replaced data are recognized by their timeline, so the source needs a new one.
+            let to = Some("shop".to_string());
+            let request = RestoreRequest { backup: Some(backup.id.to_string()), confirm: to.clone(), to, ..RestoreRequest::default() };
+            let hash = restores::plan(&desk.app, &shop.project, &request).await?.hash;
+            desk.done(&restores::run(&desk.app, &somebody(), &shop.project, &request, &hash).await?.1).await?;
+        }
+        world.write(&shop, "c")?;
+        Ok(())
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        match self {
+            Latest::Copy => copy_latest(app).await,
+            Latest::Refresh => test_copies::refresh(app, &somebody(), &cluster(app, "staging").await?).await,
+        }
+    }
+    fn leaves(&self) -> Option<BackupKind> {
+        Some(BackupKind::Scheduled)
+    }
+    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+        *self == Latest::Refresh && !world.is_live(ack)
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        if *self == Latest::Copy && !succeeded {
+            return if cluster(app, "staging").await.is_err() { Ok(()) } else { wrong("a copy that failed is there") };
+        }
+        let rows = rows(world, app, "staging").await;
+        let has = |wanted: &str| rows.iter().any(|row| row == wanted);
+        if has("a") && has("masked") && has("c") == succeeded { Ok(()) } else { wrong(format!("the copy has {rows:?}")) }
     }
 }

@@ -3,9 +3,11 @@
 use clap::Args;
 use std::path::PathBuf;
 
-/// Create a test copy of a cluster from its newest backup
+/// Create a test copy of a cluster from its newest backup or its present data
 #[derive(Debug, Args)]
 #[command(after_help = "\
+On a file system with reflinks (XFS, Btrfs), the copy shares unchanged disk blocks with the cluster.
+
 The SQL script given with --run changes the copied data before clients can connect, for example to remove personal
 data. The script runs as the cluster's user, in one transaction. If the script fails, the copy is not created. If
 the script fails during a refresh, the copy keeps its previous data.
@@ -15,6 +17,7 @@ computed anew, so that they do not show the original values.
 
 Examples:
   mainstay cluster copy shop --new shop-staging
+  mainstay cluster copy shop --new shop-now --latest
   mainstay cluster copy shop --new shop-staging --refresh daily --run mask.sql")]
 pub struct Copy {
     /// Cluster name or ID
@@ -23,6 +26,9 @@ pub struct Copy {
     /// Name of the new cluster
     #[arg(long, value_name = "NAME")]
     pub new: String,
+    /// Copy the present data, now and at each refresh; a backup is made first and kept for one day [default: the newest backup]
+    #[arg(long)]
+    pub latest: bool,
     /// When to refresh the data of the copy: daily, weekly, or days and times such as 'mon-fri 06:00' [default: only manually]
     #[arg(long, value_name = "WHEN")]
     pub refresh: Option<String>,

@@ -11,8 +11,13 @@ use crate::{
 use mainstay_api_types::{CopyCluster, PatchCluster, routes};
 
 pub async fn copy(s: &Session, a: Copy) -> Outcome {
-    let body =
-        CopyCluster { name: a.new.clone(), script: input::optional(a.script)?, keep_databases: a.keep_databases, refresh: a.refresh };
+    let body = CopyCluster {
+        name: a.new.clone(),
+        latest: a.latest,
+        script: input::optional(a.script)?,
+        keep_databases: a.keep_databases,
+        refresh: a.refresh,
+    };
     let Some(done) = s.result(routes::copy_cluster(&a.name, &body)).await? else { return Ok(Exit::Done) };
     s.show(&cluster::get(s, done.cluster.as_str()).await?)?;
     tell_notes(&done.notes);

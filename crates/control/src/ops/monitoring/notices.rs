@@ -9,7 +9,7 @@ use crate::{
             promote::{self, forced},
             resync, resync_node, shards,
         },
-        restores::{extract, recover_cluster, restore_delta, restore_in_place, restore_new, undo_restore},
+        restores::{extract, latest, recover_cluster, restore_delta, restore_in_place, restore_new, undo_restore},
     },
     plan::{self, monitoring::notices::Draft},
     state,
@@ -72,6 +72,8 @@ async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
         restore_in_place::RestoreInPlace::KIND
         | restore_delta::DeltaRestore::KIND
         | restore_new::RestoreNew::KIND
+        | latest::CopyLatest::KIND
+        | latest::RefreshLatest::KIND
         | undo_restore::UndoRestore::KIND => {
             let restore = store::restores::get(tx, &id_in(ended.state, "restore", ended, RestoreId::parse)?).await?;
             plan::monitoring::notices::restore(&restore, kind == undo_restore::UndoRestore::KIND, end)

@@ -1,27 +1,36 @@
-//! Copies of a cluster for tests: made from its newest backup, changed by a script, and refreshed.
+//! Copies of a cluster for tests: made from its newest backup or a new one, changed by a script, and refreshed.
 
 use crate::{
     Actor, App,
+    ops::backups::child_backup,
     plan::backups::schedule,
     requests::{
-        backups::schedules,
-        restores::{self, RestoreRequest},
+        backups::{may_create, schedules},
+        restores::{self, Planned, Prepared, RestoreRequest, planning},
     },
-    state::clusters::running,
+    state::{
+        backups::{self, copies},
+        clusters::running,
+        storages,
+    },
 };
+use mainstay_drivers::storage::SNAPSHOT;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, OperationId, Result, Time,
-    backup::Backup,
+    ClusterId, Error, ErrorCode, OperationId, OptionalExtension, Result, Time,
+    backup::{Backup, BackupKind},
     cluster::{Cluster, CopyOf},
     error::shown,
     schedule::Timing,
 };
 use mainstay_store as store;
+use mainstay_store::storages::StorageRow;
 
 /// The copy to make.
 #[derive(Debug, Clone, Default)]
 pub struct NewCopy {
     pub name: String,
+    /// Whether the copy gets the present data.
+    pub latest: bool,
     pub script: Option<String>,
     pub keep_databases: Vec<String>,
     /// `daily`, `weekly`, or days with times.
@@ -30,6 +39,8 @@ pub struct NewCopy {
 
 /// How `refresh` says that a copy keeps its data.
 const OFF: &str = "off";
+/// How long the backup is kept that gives a copy the present data.
+const BACKUP_DAYS: i64 = 1;
 
 /// `None` if the copy is refreshed only on request.
 fn timing(refresh: Option<&str>) -> Result<Option<Timing>> {
@@ -48,12 +59,55 @@ fn next(timing: Option<&Timing>, now: Time) -> Result<Option<Time>> {
 async fn newest_backup(app: &App, source: &Cluster) -> Result<Backup> {
     let good = store::backups::last_good(&mut *app.store.read().await?, &source.id).await?;
     let name = &source.name;
-    let sentence = format!("cluster {name} has no backup to copy; run `mainstay backup create {name}` first");
+    let sentence = format!("cluster {name} has no backup to copy; run `mainstay backup create {name}` first, or make a copy with --latest");
     good.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, sentence))
 }
 
+/// The storage for a backup of the present data. One that has the last backup needs only what has changed since.
+async fn storage_for_latest(app: &App, source: &Cluster) -> Result<StorageRow> {
+    let last = store::backups::last_good(&mut *app.store.read().await?, &source.id).await?;
+    let mut rows = vec![];
+    for copy in last.map(|backup| backup.copies).unwrap_or_default() {
+        if copy.is_good() {
+            rows.extend(store::storages::get(&mut *app.store.read().await?, &copy.storage).await.optional()?);
+        }
+    }
+    // A reflink snapshot reads all data again.
+    rows.sort_by_key(|row| row.kind == SNAPSHOT);
+    rows.extend(copies::first_places(app, &source.id).await?);
+    let usable = rows.into_iter().find(|row| storages::takes_backups(row).is_ok());
+    usable
+        .ok_or_else(|| Error::conflict(ErrorCode::NoStorage, "no storage is available for the backup; add one with `mainstay storage add`"))
+}
+
+/// Plans to restore the newest backup of the source to the copy `name`, or with `latest` a backup that [`submit`] starts.
+async fn plan_restore(app: &App, source: &Cluster, name: &str, latest: bool, request: RestoreRequest) -> Result<Planned> {
+    if !latest {
+        let backup = Some(newest_backup(app, source).await?.id.to_string());
+        return restores::plan(app, &source.project, &RestoreRequest { backup, ..request }).await;
+    }
+    may_create(app, source).await?;
+    let copies = vec![backups::copy(&storage_for_latest(app, source).await?)];
+    let backup = backups::row(app, source, BackupKind::Scheduled, format!("for the copy {name}"), Some(BACKUP_DAYS), copies);
+    let shards = Some(source.setup.shards.len() as u32);
+    planning::plan_ahead(app, backup, &RestoreRequest { shards, ..request }).await
+}
+
+/// Starts the restore, together with the new backup that it needs.
+async fn submit(app: &App, by: &Actor, source: &Cluster, new_backup: Option<Backup>, prepared: Prepared) -> Result<OperationId> {
+    let mut tx = app.store.begin_write().await?;
+    let prepared = match new_backup {
+        Some(backup) => prepared.after_backup(child_backup::begin(app, &mut tx, source, &backup, &by.name).await?)?,
+        None => prepared,
+    };
+    let operation = prepared.write(app, &mut tx).await?;
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok(operation)
+}
+
 /// What the copy would be, and a plan of its restore.
-pub async fn plan(app: &App, source: &Cluster, new: &NewCopy) -> Result<(restores::Planned, CopyOf)> {
+pub async fn plan(app: &App, source: &Cluster, new: &NewCopy) -> Result<(Planned, CopyOf)> {
     let engine = crate::state::hosts::engines::get(app, &source.engine).await?;
     if new.script.is_some() && !engine.capabilities.iter().any(|c| c == "scripts") {
         return Err(Error::conflict(
@@ -68,26 +122,23 @@ pub async fn plan(app: &App, source: &Cluster, new: &NewCopy) -> Result<(restore
     let next_at = next(refresh.as_ref(), app.now())?;
     let copy = CopyOf {
         source: source.id.clone(),
+        latest: new.latest,
         script: new.script.clone(),
         keep_databases: new.keep_databases.clone(),
         refresh,
         next_at,
         problem: None,
     };
-    let backup = newest_backup(app, source).await?;
-    let request = RestoreRequest { backup: Some(backup.id.to_string()), new: Some(new.name.clone()), ..RestoreRequest::default() };
-    Ok((restores::plan(app, &source.project, &request).await?, copy))
+    let request = RestoreRequest { new: Some(new.name.clone()), ..RestoreRequest::default() };
+    Ok((plan_restore(app, source, &new.name, new.latest, request).await?, copy))
 }
 
 pub async fn create(app: &App, by: &Actor, source: &Cluster, new: &NewCopy) -> Result<(ClusterId, OperationId)> {
     let (planned, copy) = plan(app, source, new).await?;
+    let new_backup = new.latest.then(|| planned.backup.clone());
     let prepared = restores::prepare(app, by, &source.project, planned, None).await?.into_copy(copy);
     let target = prepared.row.target.clone();
-    let mut tx = app.store.begin_write().await?;
-    let operation = prepared.write(app, &mut tx).await?;
-    store::commit(tx).await?;
-    app.runner.wake();
-    Ok((target, operation))
+    Ok((target, submit(app, by, source, new_backup, prepared).await?))
 }
 
 /// The cluster that this one is a copy of.
@@ -98,11 +149,17 @@ pub async fn source(app: &App, cluster: &Cluster) -> Result<Cluster> {
     store::clusters::get(&mut *app.store.read().await?, &copy.source).await
 }
 
-/// Replaces the data of the copy by that of the newest backup.
+/// Gives the copy the newest data of its source, and the version that this data needs.
 pub async fn refresh(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     running(cluster)?;
-    let backup = newest_backup(app, &source(app, cluster).await?).await?;
-    let operation = restores::refresh(app, by, cluster, &backup.id).await?;
+    let source = source(app, cluster).await?;
+    let latest = cluster.setup.copy.as_ref().is_some_and(|copy| copy.latest);
+    let request = RestoreRequest { to: Some(cluster.id.to_string()), follow_version: true, ..RestoreRequest::default() };
+    let planned = plan_restore(app, &source, cluster.name.as_str(), latest, request).await?;
+    let new_backup = latest.then(|| planned.backup.clone());
+    let target = planned.target.clone().unwrap_or_else(|| cluster.clone());
+    let prepared = restores::prepare_into(app, by, planned, target, None, true)?;
+    let operation = submit(app, by, &source, new_backup, prepared).await?;
     tell(app, cluster, None).await?;
     Ok(operation)
 }

@@ -84,11 +84,12 @@ pub async fn latest(app: &App, cluster: &Cluster) -> Result<Vec<Event>> {
 
 /// What a graph marks, oldest first: when it happened, and its kind.
 pub async fn marks(app: &App, cluster: &Cluster, period: std::ops::RangeInclusive<Time>) -> Result<Vec<(Time, &'static str)>> {
-    const MARKED: [(&str, &str); 9] = [
+    const MARKED: [(&str, &str); 10] = [
         ("back_up", "backup"),
         ("promote", "promotion"),
         ("force_promote", "promotion"),
         ("promote_in_shard", "promotion"),
+        ("refresh_latest", "restore"),
         ("restart_node", "restart"),
         ("start_cluster", "restart"),
         ("restore_in_place", "restore"),

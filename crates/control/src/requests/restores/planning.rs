@@ -41,10 +41,10 @@ use std::collections::BTreeMap;
 pub struct Planned {
     pub plan: RestorePlan,
     pub hash: String,
-    pub(super) backup: Backup,
+    pub(crate) backup: Backup,
     copy_kind: String,
     pub(super) until: Option<Time>,
-    pub(super) target: Option<Cluster>,
+    pub(crate) target: Option<Cluster>,
     /// The cluster that was backed up, if this installation has it. A new cluster gets its settings.
     pub(super) origin: Option<Cluster>,
     pub(super) accept_differences: bool,
@@ -238,6 +238,18 @@ async fn refuse_lost_extensions(app: &App, backup: &Backup, target: &Cluster, up
     let name = &target.name;
     let why = format!("the backup may need {lost}, which {name} lacks; run `mainstay cluster upgrade {name} --with {lost}` first");
     Err(Error::invalid("to", why).with_hint("or restore it to a new cluster").with_code(ErrorCode::WrongVersion))
+}
+
+/// Plans the restore of a backup that has yet to be made. Whatever depends on its content is checked by the restore itself.
+pub(crate) async fn plan_ahead(app: &App, backup: Backup, request: &RestoreRequest) -> Result<Planned> {
+    engines::refuse_attached(app, &backup).await?;
+    let project = backup.project.clone();
+    let copy = backup.copies.first().cloned().ok_or_else(|| Error::internal("a backup has no storage"))?;
+    let source = Source { backup, replay: None };
+    match &request.to {
+        Some(to) => plan_into(app, &project, source, copy, to, request).await,
+        None => plan_new(app, &project, source, copy, request.new.as_deref().unwrap_or_default(), request).await,
+    }
 }
 
 /// The version and the settings that the cluster needs for the data of a backup, if it has an older major version.

@@ -1,14 +1,14 @@
 //! Refreshes copies of clusters when it is time.
 
 use crate::{Actor, App, requests::clusters::test_copies, state::clusters::topology::census};
-use mainstay_model::Result;
+use mainstay_model::{Result, cluster::Cluster};
+use mainstay_operations::Lock;
 
 pub async fn all(app: &App) -> Result<()> {
     for topology in census(app).await?.serving() {
         let cluster = &topology.cluster;
         let is_due = cluster.setup.copy.as_ref().and_then(|copy| copy.next_at).is_some_and(|at| at <= app.now());
-        // While another operation works on the copy, it waits.
-        if !is_due || app.runner.holder(cluster.id.as_str()).await?.is_some() {
+        if !is_due || must_wait(app, cluster).await? {
             continue;
         }
         test_copies::pass(app, cluster).await?;
@@ -18,4 +18,14 @@ pub async fn all(app: &App) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Whether another operation works on the copy, or keeps its source from the backup that the copy needs.
+async fn must_wait(app: &App, cluster: &Cluster) -> Result<bool> {
+    if let Some(copy) = cluster.setup.copy.as_ref().filter(|copy| copy.latest)
+        && app.runner.blocker(copy.source.as_str(), Lock::Shared).await?.is_some()
+    {
+        return Ok(true);
+    }
+    Ok(app.runner.holder(cluster.id.as_str()).await?.is_some())
 }

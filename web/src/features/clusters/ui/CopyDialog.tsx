@@ -11,15 +11,20 @@ import { nameFault } from '../create';
 import { clustersQuery, useCopyCluster } from '../queries';
 import { useEngine } from './useEngine';
 
+const DATA = [
+  { value: 'backup', label: 'The newest backup' },
+  { value: 'present', label: 'The present data' },
+];
+
 const REFRESH = [
   { value: 'off', label: 'Only on request' },
   { value: 'daily', label: 'Every day' },
   { value: 'weekly', label: 'Every week' },
 ];
 
-/** A new cluster from the latest backup, masked by a script where the engine runs one. */
+/** A new cluster from the newest backup or the present data, masked by a script where the engine runs one. */
 export function CopyDialog({ project, cluster: c, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
-  const [draft, setDraft] = useState({ name: `${c.name.slice(0, 32)}-staging`, script: '', databases: '', refresh: 'off' });
+  const [draft, setDraft] = useState({ name: `${c.name.slice(0, 32)}-staging`, data: c.recoverability.to ? 'backup' : 'present', script: '', databases: '', refresh: 'off' });
   const [key, setKey] = useState(newKey);
   const [tried, setTried] = useState(false);
   const { data: clusters } = useQuery(clustersQuery(project));
@@ -34,6 +39,7 @@ export function CopyDialog({ project, cluster: c, onClose }: { project: string; 
     },
   });
   const { name, script, refresh } = draft;
+  const latest = draft.data === 'present';
   const masked = script.trim() !== '';
   // The new cluster is in the list before the dialog closes.
   const fault = act.isPending ? undefined : nameFault(name, clusters?.items.map((other) => other.name) ?? [], project);
@@ -46,13 +52,14 @@ export function CopyDialog({ project, cluster: c, onClose }: { project: string; 
       onClose();
       void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: name } });
     };
-    act.mutate({ key, body: { name, refresh, ...(masked ? { script, keep_databases: databases } : {}) } }, { onSuccess });
+    act.mutate({ key, body: { name, latest, refresh, ...(masked ? { script, keep_databases: databases } : {}) } }, { onSuccess });
   };
-  const none = c.recoverability.to ? undefined : `${c.name} has no backup to copy yet. Back it up first.`;
+  const none = latest || c.recoverability.to ? undefined : `${c.name} has no backup to copy yet. Back it up first, or copy the present data.`;
   return (
     <ConfirmDialog opened onClose={onClose} title={`Create a staging copy of ${c.name}`} action="Create copy" size={600} busy={act.isPending} error={refused ? undefined : act.error} blocked={none} onConfirm={confirm}>
-      <Sentence tone={none ? 'warn' : 'idle'}>{none ?? `The copy is a new cluster with the data of the latest backup. ${c.name} is not changed.`}</Sentence>
+      <Sentence tone={none ? 'warn' : 'idle'}>{none ?? `The copy is a new cluster. ${c.name} is not changed.`}</Sentence>
       <TextInput label="Name" {...field('name')} error={(tried && fault) || refused} autoComplete="off" spellCheck={false} />
+      <NativeSelect label="Data to copy" description={latest ? 'A backup is made first, also at each refresh. It is kept for one day.' : undefined} data={DATA} {...field('data')} />
       {runsScripts ? (
         <Textarea label="Masking script" description="Optional SQL that runs before anybody can connect, and again after each refresh. If it fails, the data is not used." placeholder="UPDATE users SET email = NULL;" {...field('script')} autosize minRows={3} maxRows={10} spellCheck={false} />
       ) : null}
@@ -61,7 +68,7 @@ export function CopyDialog({ project, cluster: c, onClose }: { project: string; 
       ) : (
         <Sentence tone="warn">The copy is not masked: it has all data of {c.name}, including personal data.</Sentence>
       )}
-      <NativeSelect label="Refresh from the latest backup" description="A refresh discards changes that were made in the copy." data={REFRESH} {...field('refresh')} />
+      <NativeSelect label="Refresh" description="A refresh discards changes that were made in the copy." data={REFRESH} {...field('refresh')} />
     </ConfirmDialog>
   );
 }

@@ -20,7 +20,7 @@ const words: Record<Exclude<Verb, 'restart'>, { title: string; action: string; s
   refresh: {
     title: 'Refresh',
     action: 'Refresh copy',
-    says: (n) => `The data of ${n} is replaced by the latest backup of the original cluster, so changes made in ${n} are lost. Its address and credentials stay, and its script runs again.`,
+    says: (n) => `The data of ${n} is replaced by newer data of the original cluster, so changes made in ${n} are lost. Its address and credentials stay, and its script runs again.`,
   },
   reindex: { title: 'Rebuild the indexes of', action: 'Rebuild indexes', says: (n) => `The affected indexes of ${n} are rebuilt with the current rules for sorting text.` },
 };

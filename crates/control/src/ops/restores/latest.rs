@@ -1,0 +1,132 @@
+//! Give a copy the present data of its source: wait for a new backup, and then take the steps of a restore.
+//!
+//! The backup is an operation of its own, as it needs the lock of the source. Both are submitted in one transaction.
+
+use crate::{
+    App,
+    ops::restores::{group_barrier, restore_in_place::RestoreInPlace, restore_new::RestoreNew},
+    plan::backups::damage,
+    state::backups,
+};
+use mainstay_model::{BackupId, Error, ErrorCode, OperationId, Result};
+use mainstay_operations::{Chain, Cx, DbOf, EffectOf, End, GivesWay, Operation, Status, Tx, UndoDbOf, UndoEffectOf, View, steps};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State<S> {
+    pub backup_operation: OperationId,
+    #[serde(flatten)]
+    pub then: S,
+}
+
+steps! {
+    BackUp = effect("back_up_source", "Back up the present data of the source", undo),
+}
+
+pub struct Latest<O>(pub O);
+
+pub type CopyLatest = Latest<RestoreNew>;
+pub type RefreshLatest = Latest<RestoreInPlace>;
+
+/// An operation that restores a backup.
+pub trait Restoring: Operation<World = App> {
+    const KIND_WITH_BACKUP: &'static str;
+
+    fn backup(state: &Self::State) -> &BackupId;
+}
+
+impl Restoring for RestoreNew {
+    const KIND_WITH_BACKUP: &'static str = "copy_latest";
+
+    fn backup(state: &Self::State) -> &BackupId {
+        &state.backup
+    }
+}
+
+impl Restoring for RestoreInPlace {
+    const KIND_WITH_BACKUP: &'static str = "refresh_latest";
+
+    fn backup(state: &Self::State) -> &BackupId {
+        &state.backup
+    }
+}
+
+impl<O: Restoring> Operation for Latest<O> {
+    type World = App;
+    type State = State<O::State>;
+    type Steps = Chain<Steps, O::Steps>;
+    const KIND: &'static str = O::KIND_WITH_BACKUP;
+    const VERSION: i64 = O::VERSION;
+    const GIVES_WAY: GivesWay = O::GIVES_WAY;
+
+    async fn effect(&self, step: Chain<Effect, EffectOf<O>>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
+        match step {
+            Chain::Own(Effect::BackUp) => require_backup(cx, &s.backup_operation, O::backup(&s.then)).await,
+            Chain::Then(step) => self.0.effect(step, cx, &mut s.then).await,
+        }
+    }
+
+    async fn db(&self, step: Chain<Db, DbOf<O>>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+        let Chain::Then(step) = step;
+        self.0.db(step, cx, tx, &mut s.then).await
+    }
+
+    async fn undo(&self, step: Chain<UndoEffect, UndoEffectOf<O>>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
+        match step {
+            Chain::Own(UndoEffect::BackUp) => group_barrier::end(cx, &s.backup_operation).await.map(drop),
+            Chain::Then(step) => self.0.undo(step, cx, &mut s.then).await,
+        }
+    }
+
+    async fn undo_db(&self, step: Chain<UndoDb, UndoDbOf<O>>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+        let Chain::Then(step) = step;
+        self.0.undo_db(step, cx, tx, &mut s.then).await
+    }
+
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+        self.0.finished(end, cx, tx, &mut s.then).await
+    }
+
+    fn needs(&self, step: Chain<Steps, O::Steps>, s: &Self::State) -> bool {
+        match step {
+            Chain::Own(_) => true,
+            Chain::Then(step) => self.0.needs(step, &s.then),
+        }
+    }
+
+    fn output(&self, s: &Self::State) -> impl Serialize {
+        self.0.output(&s.then)
+    }
+}
+
+/// Fails unless the backup completes and finds no damage.
+async fn require_backup(cx: &Cx<App>, operation: &OperationId, backup: &BackupId) -> Result<()> {
+    let ended = follow(cx, operation).await?;
+    let backup = backups::get(&cx.world, backup).await?;
+    let problem = match ended.status {
+        Status::Succeeded => backup.facts.as_ref().and_then(damage::damaged),
+        _ => Some(format!("its backup did not complete: {}", backup.error.as_ref().unwrap_or(&ended.sentence))),
+    };
+    let Some(problem) = problem else { return Ok(()) };
+    let sentence = format!("the present data of {} cannot be copied: {problem}", backup.cluster_name);
+    Err(Error::failed(ErrorCode::BackupFailed, sentence).with_hint("a copy without --latest gets the newest good backup"))
+}
+
+/// Shows the progress of the other operation until that has ended or is stuck.
+async fn follow(cx: &Cx<App>, operation: &OperationId) -> Result<View> {
+    // The backup may need this operation's place among those that run at once.
+    let _aside = cx.aside();
+    let mut seconds = 0;
+    loop {
+        tokio::select! {
+            ended = cx.world.runner.wait(operation) => return ended,
+            () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
+            () = tokio::time::sleep(REPORT_EVERY) => seconds += REPORT_EVERY.as_secs(),
+        }
+        let view = cx.world.runner.get(operation).await?;
+        cx.progress(Some(f64::from(view.percent) / 100.0), &format!("backing up the source ({seconds} s): {}", view.sentence));
+    }
+}
