@@ -131,6 +131,7 @@ results! {
         restore: RestoreId, cluster: ClusterId;
         emptied: Option<String>,
         notes: Vec<String>,
+        #[serde(skip_serializing_if = "Option::is_none")] delta: Option<DeltaBytes>,
         #[serde(skip_serializing_if = "Vec::is_empty")] passed_over: Vec<SkippedBackup>
     }
     SkippedBackup { backup: BackupId, doubt: String }

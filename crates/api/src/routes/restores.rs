@@ -65,6 +65,7 @@ fn request(b: dto::RestoreRequest) -> RestoreRequest {
         confirm,
         accept_differences,
         follow_version: false,
+        is_copy: false,
         use_installed,
         shards,
         delta,

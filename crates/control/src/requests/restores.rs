@@ -214,7 +214,11 @@ async fn prepare_new(app: &App, by: &Actor, project: &ProjectId, planned: Planne
         cluster.allow_list = origin.allow_list;
         cluster.setup = origin.setup.for_new_nodes();
     }
-    let nodes = state::clusters::node_rows(app, &mut cluster, deployment.shards, 1, &[]).await?;
+    let host = match &planned.shares_with {
+        Some(node) => state::hosts::placement::name_if_free(app, &cluster, &node.host).await?,
+        None => None,
+    };
+    let nodes = state::clusters::node_rows(app, &mut cluster, deployment.shards, 1, host.as_slice()).await?;
     let accounts = state::clusters::new_accounts(app, &cluster).await?;
     let row = Restore { until: planned.until, ..begun(app, &planned.backup.id, &cluster, false) };
     let node = nodes[0].id.clone();

@@ -1,5 +1,6 @@
 //! What is shared about restores and recovery.
 
+pub(crate) mod copy_basis;
 pub mod db_users;
 pub(crate) mod delta;
 pub mod recovery_keys;

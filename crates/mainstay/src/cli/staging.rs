@@ -5,10 +5,11 @@ use crate::{
     args::copy::{Copy, Refresh},
     exit::{Exit, Outcome},
     input,
-    output::note,
+    output::{bytes, note},
     session::Session,
 };
 use mainstay_api_types::{CopyCluster, PatchCluster, routes};
+use mainstay_model::restore::DeltaBytes;
 
 pub async fn copy(s: &Session, a: Copy) -> Outcome {
     let body = CopyCluster {
@@ -20,6 +21,7 @@ pub async fn copy(s: &Session, a: Copy) -> Outcome {
     };
     let Some(done) = s.result(routes::copy_cluster(&a.name, &body)).await? else { return Ok(Exit::Done) };
     s.show(&cluster::get(s, done.cluster.as_str()).await?)?;
+    tell_shared(done.delta);
     tell_notes(&done.notes);
     note(format!("next: mainstay cluster credentials {}", a.new));
     Ok(Exit::Done)
@@ -39,7 +41,14 @@ pub async fn refresh(s: &Session, a: Refresh) -> Outcome {
     s.confirm(&ask, &found.name).await?;
     if let Some(done) = s.result(ask).await? {
         s.show(&cluster::get(s, &found.id).await?)?;
+        tell_shared(done.delta);
         tell_notes(&done.notes);
     }
     Ok(Exit::Done)
+}
+
+fn tell_shared(delta: Option<DeltaBytes>) {
+    if let Some(DeltaBytes { fetched_bytes, kept_bytes }) = delta {
+        note(format!("{} share their disk blocks; {} were fetched from the backup", bytes(kept_bytes), bytes(fetched_bytes)));
+    }
 }

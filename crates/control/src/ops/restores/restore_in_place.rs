@@ -27,7 +27,7 @@ use crate::{
         },
         monitoring::probe,
         nodes::shards,
-        restores::db_users,
+        restores::{copy_basis, db_users},
     },
 };
 use mainstay_drivers::engine::NodePlan;
@@ -288,6 +288,7 @@ pub(super) async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology, ol
     let restored = if old == OldData::Overwrite { OVERWRITTEN.into() } else { label("restored", &cx.operation) };
     let accept_differences = s.accepted.is_some();
     let mut checks = vec![];
+    let source_node = copy_basis::beside(&cx.world, topology, &backup).await?;
     let verb =
         RestoreBeside { plan: plan.clone(), repository, snapshot, label: restored, drill: None, replay, accept_differences, slots: None };
     for (node, slots) in shard_steps::receivers(&s.node, &s.shards) {
@@ -298,7 +299,7 @@ pub(super) async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology, ol
             OldData::Overwrite => act(cx, RestoreDelta { restore, basis: Basis::Overwrite }).await,
             // A success clears the doubt about this copy of the backup, so all of it has to be read.
             OldData::Keep if backup.may_have_sound_copy() => act(cx, restore).await,
-            OldData::Keep => delta::restore_beside(cx, restore, &node).await,
+            OldData::Keep => delta::restore_beside(cx, restore, source_node.as_ref().unwrap_or(&node)).await,
         };
         s.refused = Refused::by(&done, &s.storage, s.until);
         let done = done?;
@@ -308,7 +309,7 @@ pub(super) async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology, ol
     s.notes = restore_new::findings(checks, &mut s.accepted);
     s.returning = db_users::returning(&cx.world, &backup, s.until, &topology.accounts).await?;
     s.notes.extend(plan::restores::db_users::returning(topology.cluster.name.as_str(), &s.returning));
-    s.notes.extend(s.refresh.then(|| format!("the data is that of the newest good backup, from {}", backup.data_as_of())));
+    s.notes.extend(s.refresh.then(|| format!("the data is that of backup {}, from {}", backup.id, backup.data_as_of())));
     s.notes.extend(restore_new::run_script(cx, topology, &backup, plan, verb.label).await?);
     Ok(())
 }

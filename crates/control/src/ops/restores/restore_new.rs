@@ -7,13 +7,16 @@ use crate::{
         backups::restore_test::{self, Refused},
         clusters::{addresses::Placing, create_cluster},
         nodes::{node_steps, shard_steps},
-        restores::group_barrier::{self, MEET},
+        restores::{
+            delta,
+            group_barrier::{self, MEET},
+        },
     },
     plan::{backups::damage, nodes::slot_map},
     state::{
         backups::{self, wal_archive},
         clusters::{routes, topology::Topology},
-        restores::db_users,
+        restores::{copy_basis, db_users},
     },
 };
 use mainstay_drivers::engine::NodePlan;
@@ -21,7 +24,7 @@ use mainstay_model::{
     BackupId, ClusterId, NodeId, RestoreId, Result, StorageId, Time,
     backup::{Backup, COLLATIONS, Check},
     output,
-    restore::RestoreStatus,
+    restore::{DeltaBytes, RestoreStatus},
     shard::HashSlots,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
@@ -57,6 +60,9 @@ pub struct State {
     /// The primaries of a sharded cluster, with the slots that they got.
     #[serde(default)]
     pub shards: Vec<(NodeId, HashSlots)>,
+    /// `None` unless a copy began with the files of its source.
+    #[serde(default)]
+    pub delta: Option<DeltaBytes>,
 }
 
 const GOES: &str = "removed with the node";
@@ -170,6 +176,7 @@ impl State {
             accepted: None,
             notes: vec![],
             shards: vec![],
+            delta: None,
         }
     }
 
@@ -179,6 +186,7 @@ impl State {
             cluster: self.create.cluster.clone(),
             emptied: self.emptied.clone(),
             notes: self.notes.clone(),
+            delta: self.delta,
             passed_over: vec![],
         }
     }
@@ -208,10 +216,17 @@ pub(crate) async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     s.shards = slot_map::for_restore(&topology.cluster, backup.facts.as_ref());
     let (plan, accept_differences, mut checks) = (topology.primary_plan()?, s.accepted.is_some(), vec![]);
     let verb = RestoreBeside { plan, repository, snapshot, label: LABEL.into(), drill: None, replay, accept_differences, slots: None };
+    let source_node = copy_basis::beside(&cx.world, &topology, &backup).await?;
     for (node, slots) in shard_steps::receivers(&s.node, &s.shards) {
-        let done = act(cx, RestoreBeside { plan: topology.plan_of(&node)?, slots, ..verb.clone() }).await;
+        let restore = RestoreBeside { plan: topology.plan_of(&node)?, slots, ..verb.clone() };
+        let done = match &source_node {
+            Some(basis) => delta::restore_beside(cx, restore, basis).await,
+            None => act(cx, restore).await,
+        };
         s.refused = Refused::by(&done, &s.storage, s.until);
-        checks.extend(done?.checks);
+        let done = done?;
+        s.delta = done.delta;
+        checks.extend(done.checks);
     }
     s.notes = findings(checks, &mut s.accepted);
     s.notes.extend(run_script(cx, &topology, &backup, verb.plan, LABEL.into()).await?);

@@ -129,7 +129,7 @@ pub async fn plan(app: &App, source: &Cluster, new: &NewCopy) -> Result<(Planned
         next_at,
         problem: None,
     };
-    let request = RestoreRequest { new: Some(new.name.clone()), ..RestoreRequest::default() };
+    let request = RestoreRequest { new: Some(new.name.clone()), is_copy: true, ..RestoreRequest::default() };
     Ok((plan_restore(app, source, &new.name, new.latest, request).await?, copy))
 }
 

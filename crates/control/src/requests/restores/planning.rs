@@ -30,6 +30,7 @@ use mainstay_model::{
     backup::{Backup, Copy},
     build::plain,
     cluster::{Cluster, Mode, Release, Wanted},
+    node::Node,
 };
 use mainstay_operations::Operation;
 use mainstay_rpc::verbs::{AccountNames, CheckTarget, Describe, NameAccounts, PlanUpgrade};
@@ -52,6 +53,8 @@ pub struct Planned {
     pub(super) upgrade: Option<Release>,
     /// Of a new cluster.
     pub(super) shards: Option<u32>,
+    /// The node with which a new copy shares its blocks. The agent checks the space for the rest.
+    pub(super) shares_with: Option<Node>,
     /// `None` unless it is a delta restore.
     pub(super) overwrite: Option<Overwrite>,
 }
@@ -83,7 +86,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
         planned.plan.warnings.push("counts that differ from those of the backup are accepted and listed; other checks must pass".into());
     }
     // Data restored from a snapshot on this host shares its disk blocks.
-    if planned.copy_kind != SNAPSHOT && !request.delta {
+    if planned.copy_kind != SNAPSHOT && !request.delta && planned.shares_with.is_none() {
         check_space(app, &mut planned).await?;
     }
     Ok(planned)
@@ -212,7 +215,20 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     let until = source.replay.map(|r| r.until);
     let (hash, backup, target) = (plan.hash(&basis), source.backup, Some(target));
     let copy_kind = copy.kind;
-    Ok(Planned { hash, plan, until, copy_kind, backup, target, origin: None, accept_differences: false, upgrade, shards: None, overwrite })
+    Ok(Planned {
+        hash,
+        plan,
+        until,
+        copy_kind,
+        backup,
+        target,
+        origin: None,
+        accept_differences: false,
+        upgrade,
+        shards: None,
+        shares_with: None,
+        overwrite,
+    })
 }
 
 /// What remains of the current data after a restore next to it.
@@ -299,6 +315,11 @@ async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, ne
         plan.warnings.push(format!("{} gets {}, each with one node", plan.target, mainstay_model::text::count(shards, "shard")));
         plan.warnings.extend(crate::plan::nodes::shards::warnings(shards as usize, 0));
     }
+    let shares_with = if request.is_copy { state::restores::copy_basis::for_new_copy(app, &source.backup).await? } else { None };
+    if let Some(node) = &shares_with {
+        plan.warnings
+            .push(format!("the copy runs on the host of {} if that has room, and shares unchanged disk blocks with it", node.name));
+    }
     let basis = origin.as_ref().map(|c| format!("{:?}/{:?}", c.settings, c.allow_list));
     let (hash, until) =
         (plan.hash(&(basis.unwrap_or_default() + &shards.map(|n| format!("/{n}")).unwrap_or_default())), source.replay.map(|r| r.until));
@@ -313,6 +334,7 @@ async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, ne
         accept_differences: false,
         upgrade: None,
         overwrite: None,
+        shares_with,
         shards,
     })
 }

@@ -101,6 +101,7 @@ pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&
     };
     let data = restore_new::State {
         accepted: None,
+        delta: None,
         notes: vec![],
         shards: vec![],
         until: None,

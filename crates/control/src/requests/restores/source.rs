@@ -36,6 +36,8 @@ pub struct RestoreRequest {
     pub accept_differences: bool,
     /// Whether the cluster `to` gets the version of the backup, if that is a newer one. Its data is then not kept.
     pub follow_version: bool,
+    /// Whether the cluster `new` is a copy for tests, which may share blocks with the cluster that was backed up.
+    pub is_copy: bool,
     /// Whether a new cluster may get another build than the one that made the backup.
     pub use_installed: bool,
     /// Of a new cluster. Default: as many as the backup has. 0 is a cluster without shards.

@@ -44,6 +44,12 @@ pub(crate) async fn choose_shards(app: &App, cluster: &Cluster, shards: usize, n
     placement::place_shards(&rooms, named, &primaries, shards, nodes)
 }
 
+/// The name of the host, if it can take a node of the cluster and has the memory for that.
+pub(crate) async fn name_if_free(app: &App, cluster: &Cluster, host: &Option<HostId>) -> Result<Option<String>> {
+    let (rooms, _) = rooms(app, cluster, &BTreeSet::new()).await?;
+    Ok(rooms.into_iter().find(|room| room.key == *host && room.unfit.is_none() && room.room_for > 0).map(|room| room.name))
+}
+
 /// An error unless the host can take a node of the cluster.
 pub(crate) async fn check(app: &App, cluster: &Cluster, host: &Host) -> Result<()> {
     let unfit = |why| Error::conflict(ErrorCode::NoHost, format!("host {} cannot take the nodes of {}: {why}", host.name, cluster.name));
