@@ -1,25 +1,35 @@
 //! Reading snapshots: every byte is held against its hash, wherever it goes.
 
 use super::directory::{FILES, SnapshotDirectory, Tree};
-use crate::{record::Listed, source::cancelled};
+use crate::{
+    record::Listed,
+    source::cancelled,
+    workers::{Workers, processors},
+};
+use aws_lc_rs::digest::{Context, SHA256};
 use mainstay_drivers::{
     progress::Progress,
     storage::{Depth, Sink, SnapshotEntryKind},
 };
 use mainstay_model::Result;
-use sha2::{Digest, Sha256};
 use std::{
     fs::File,
     io::{self, Read, Seek},
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
+
+/// So many shared files may wait for their check. Each is open meanwhile.
+const OPEN_FILES: usize = 64;
 
 /// Reads to the end, into `to`; size and hash.
 pub fn drain(file: &mut dyn Read, mut to: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<(u64, String)> {
-    let (mut size, mut hash, mut block) = (0, Sha256::new(), vec![0; 256 << 10]);
+    let (mut size, mut hash, mut block) = (0, Context::new(&SHA256), vec![0; 256 << 10]);
     loop {
         let read = match file.read(&mut block) {
-            Ok(0) => return Ok((size, hex::encode(hash.finalize()))),
+            Ok(0) => return Ok((size, hex::encode(hash.finish()))),
             Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
             other => other?,
         };
@@ -30,13 +40,13 @@ pub fn drain(file: &mut dyn Read, mut to: impl FnMut(&[u8]) -> io::Result<()>) -
 }
 
 /// A running read of a snapshot.
-struct Reading<'a> {
+struct Reading {
     tree: Tree,
-    progress: &'a Progress,
-    abandoned: &'a AtomicBool,
+    progress: Progress,
+    abandoned: Arc<AtomicBool>,
 }
 
-impl Reading<'_> {
+impl Reading {
     fn going_on(&self) -> Result<()> {
         match self.progress.is_cancelled() || self.abandoned.load(Ordering::Acquire) {
             true => Err(cancelled()),
@@ -45,11 +55,11 @@ impl Reading<'_> {
     }
 
     /// Reads `file`, which is the listed one or shares its blocks, and holds it against the list.
-    fn hold(&self, listed: &Listed, file: &mut File, mut to: impl FnMut(&[u8]) -> io::Result<()>) -> Result<u64> {
+    fn hold(&self, listed: &Listed, mut file: &File, mut to: impl FnMut(&[u8]) -> io::Result<()>) -> Result<u64> {
         let path = &listed.entry.path;
         let mut failed = None;
         let over = || io::Error::other("cancelled");
-        let read = drain(file, |bytes| {
+        let read = drain(&mut file, |bytes| {
             self.going_on().map_err(|_| over())?;
             self.progress.add(bytes.len() as u64);
             to(bytes).inspect_err(|e| failed = Some(io::Error::new(e.kind(), e.to_string())))
@@ -66,41 +76,46 @@ impl Reading<'_> {
     }
 }
 
-pub fn get(shelf: &SnapshotDirectory, snapshot: &str, sink: &dyn Sink, progress: &Progress, abandoned: &AtomicBool) -> Result<()> {
+pub fn get(shelf: &SnapshotDirectory, snapshot: &str, sink: &dyn Sink, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<()> {
     progress.say("restoring");
     let whole = shelf.whole(snapshot)?;
-    let reading = Reading { tree: Tree::open(shelf.snapshot(snapshot).join(FILES))?, progress, abandoned };
-    for listed in whole.files.iter().filter(|f| sink.wants(&f.entry)) {
+    let reading = Arc::new(Reading { tree: Tree::open(shelf.snapshot(snapshot).join(FILES))?, progress: progress.clone(), abandoned });
+    let checker = reading.clone();
+    let mut checks =
+        Workers::new(processors(), OPEN_FILES, move |(listed, shared): &(Listed, File)| checker.hold(listed, shared, |_| Ok(())))?;
+    for listed in whole.files.into_iter().filter(|f| sink.wants(&f.entry)) {
         reading.going_on()?;
         match &listed.entry.kind {
             SnapshotEntryKind::Dir => sink.dir(&listed.entry)?,
             SnapshotEntryKind::Symlink { target } => sink.symlink(&listed.entry, target)?,
-            SnapshotEntryKind::File { .. } => give(&reading, listed, sink)?,
+            SnapshotEntryKind::File { .. } => {
+                if let Some(shared) = give(&reading, &listed, sink)? {
+                    checks.push((listed, shared))?;
+                }
+            }
         }
     }
+    while checks.pop()?.is_some() {}
     Ok(())
 }
 
-/// Shared where the sink's place can; then what is there is read, which is what will be used.
-fn give(reading: &Reading, listed: &Listed, sink: &dyn Sink) -> Result<()> {
-    let mut file = reading.tree.file(&listed.entry.path)?;
+/// Returns the sink's file if that shares the blocks. The caller checks that file, as it is the one that will be used.
+fn give(reading: &Reading, listed: &Listed, sink: &dyn Sink) -> Result<Option<File>> {
+    let file = reading.tree.file(&listed.entry.path)?;
     let mut out = sink.file(&listed.entry)?;
-    match out.share(&file)? {
-        Some(mut shared) => {
-            shared.rewind()?;
-            reading.hold(listed, &mut shared, |_| Ok(()))?;
-        }
-        None => {
-            reading.hold(listed, &mut file, |bytes| out.write(bytes))?;
-        }
+    let mut shared = out.share(&file)?;
+    match &mut shared {
+        Some(shared) => shared.rewind()?,
+        None => _ = reading.hold(listed, &file, |bytes| out.write(bytes))?,
     }
-    Ok(out.finish()?)
+    out.finish()?;
+    Ok(shared)
 }
 
-pub fn verify(shelf: &SnapshotDirectory, snapshot: &str, depth: Depth, progress: &Progress, abandoned: &AtomicBool) -> Result<u64> {
+pub fn verify(shelf: &SnapshotDirectory, snapshot: &str, depth: Depth, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<u64> {
     progress.say("verifying");
     let whole = shelf.whole(snapshot)?;
-    let reading = Reading { tree: Tree::open(shelf.snapshot(snapshot).join(FILES))?, progress, abandoned };
+    let reading = Reading { tree: Tree::open(shelf.snapshot(snapshot).join(FILES))?, progress: progress.clone(), abandoned };
     progress.total(whole.record.data_bytes);
     let mut read = 0;
     for listed in &whole.files {
@@ -111,7 +126,7 @@ pub fn verify(shelf: &SnapshotDirectory, snapshot: &str, depth: Depth, progress:
             return Err(reading.tree.damaged(path, "its size has changed"));
         }
         if depth != Depth::Structure {
-            read += reading.hold(listed, &mut reading.tree.file(path)?, |_| Ok(()))?;
+            read += reading.hold(listed, &reading.tree.file(path)?, |_| Ok(()))?;
         }
     }
     Ok(read)
