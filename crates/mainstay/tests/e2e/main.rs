@@ -74,6 +74,7 @@ mod shutdowns;
 mod snapshots;
 mod soak;
 mod ssh_hosts;
+mod staging;
 mod standby;
 mod support;
 mod takeovers;

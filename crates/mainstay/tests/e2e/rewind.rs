@@ -18,7 +18,7 @@ use std::{
     process::Command,
 };
 
-const DEBIAN_BIN: &str = "/usr/lib/postgresql/15/bin";
+pub const DEBIAN_BIN: &str = "/usr/lib/postgresql/15/bin";
 const RESYNC: [&str; 5] = ["cluster", "resync", "shop", "--rewind", "--yes"];
 
 fn create(m: &Mainstay, flags: &[&str]) {
@@ -65,7 +65,7 @@ fn resync(m: &Mainstay, method: &str) -> Value {
 }
 
 /// The file keeps its size and its time.
-fn damage(path: &Path, offset: u64, bytes: &[u8]) {
+pub fn damage(path: &Path, offset: u64, bytes: &[u8]) {
     let file = File::options().write(true).open(path).unwrap();
     let before = file.metadata().unwrap();
     assert!(offset + bytes.len() as u64 <= before.len(), "{path:?} is too short");
@@ -74,14 +74,14 @@ fn damage(path: &Path, offset: u64, bytes: &[u8]) {
 }
 
 /// PostgreSQL on a data directory, without Mainstay.
-struct Server<'a> {
+pub struct Server<'a> {
     bin: &'a Path,
     data: PathBuf,
     scratch: tempfile::TempDir,
 }
 
 impl<'a> Server<'a> {
-    fn start(bin: &'a Path, data: PathBuf) -> Self {
+    pub fn start(bin: &'a Path, data: PathBuf) -> Self {
         let server = Server { bin, data, scratch: tempfile::tempdir_in("/tmp").unwrap() };
         let dir = server.scratch.path().to_str().unwrap();
         std::os::unix::fs::chown(dir, Some(fs::metadata(&server.data).unwrap().uid()), None).unwrap();
@@ -101,7 +101,7 @@ impl<'a> Server<'a> {
         said(command.output().unwrap())
     }
 
-    fn output(&self, tool: &str, args: &[&str]) -> String {
+    pub fn output(&self, tool: &str, args: &[&str]) -> String {
         let said = self.run(tool, args);
         assert_eq!(said.code, 0, "{tool}: {said:?}");
         said.out.trim().into()

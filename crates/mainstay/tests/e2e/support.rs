@@ -90,7 +90,7 @@ impl Mainstay {
         Self::begin_through(&std::env::temp_dir(), through, program, flags)
     }
 
-    fn begin(parent: &Path, flags: &[&str]) -> Self {
+    pub fn begin(parent: &Path, flags: &[&str]) -> Self {
         Self::begin_through(parent, &[], binary(), flags)
     }
 
