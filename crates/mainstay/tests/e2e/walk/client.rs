@@ -84,7 +84,18 @@ impl Client {
     }
 
     pub fn rows(&self) -> Result<BTreeSet<u64>, String> {
-        let rows = self.ask(if self.engine == Engine::Valkey { "KEYS *" } else { "select n from w" })?;
+        self.numbers(if self.engine == Engine::Valkey { "KEYS *" } else { "select n from w" })
+    }
+
+    /// Drops a table like `w`, and returns the rows that it had.
+    pub fn take_table(&self, table: &str) -> BTreeSet<u64> {
+        let rows = self.numbers(&format!("select n from {table}")).unwrap();
+        self.ask(&format!("drop table {table}")).unwrap();
+        rows
+    }
+
+    fn numbers(&self, query: &str) -> Result<BTreeSet<u64>, String> {
+        let rows = self.ask(query)?;
         rows.split_whitespace().map(|row| row.parse().map_err(|_| format!("nobody wrote the row {row}"))).collect()
     }
 

@@ -23,10 +23,12 @@ use serde_json::Value;
 use settings::Settings;
 use std::{collections::BTreeMap, time::Instant};
 
-const LONG_STEPS: usize = 100;
+const LONG_STEPS: usize = 112;
 /// Every short walk has these steps, and [`SHORT_DRAWS`] others.
 const SHORT_STEPS: [&str; 7] = ["resize", "set", "reset", "set, restart and reset", "promote", "undo", "rotate user"];
 const SHORT_DRAWS: usize = 4;
+/// These steps get data back without copying all of it. Their walk has those that the engine supports.
+const RECOVERY_STEPS: [&str; 5] = ["rewind", "undo delta restore", "restore a table", "restore a database", "copy latest"];
 /// The exit codes for wrong usage, not found and conflict. An operation that has begun and does not succeed has another one.
 const REFUSALS: [i32; 3] = [2, 3, 4];
 
@@ -53,6 +55,7 @@ macro_rules! for_each_engine {
 }
 
 for_each_engine!(short, short_walk);
+for_each_engine!(recovery, recovery_walk);
 for_each_engine!(long, long_walk, #[ignore = "it takes minutes; make soak runs it"]);
 for_each_engine!(hosts, long_walk_on_three_hosts, #[ignore = "it takes minutes; make soak runs it"]);
 
@@ -62,11 +65,14 @@ fn short_walk(engine: Engine) {
     let mut steps = Vec::from(SHORT_STEPS.map(commands::named));
     let mut deck = Deck::new(walk.commands());
     steps.extend((0..SHORT_DRAWS).map(|_| deck.draw(&mut walk.rng)));
-    steps.shuffle(&mut walk.rng);
-    // A command is refused while a backup runs that an earlier step has caused, so it gets further attempts.
-    for command in steps {
-        assert!((0..3).any(|_| walk.step(command).is_some()), "{} is always refused", command.name);
-    }
+    walk.take_shuffled(steps);
+}
+
+fn recovery_walk(engine: Engine) {
+    let Some(m) = one_host(engine) else { return };
+    let mut walk = Walk::start(&m, None, engine);
+    let steps = walk.commands().into_iter().filter(|command| RECOVERY_STEPS.contains(&command.name)).collect();
+    walk.take_shuffled(steps);
 }
 
 fn long_walk(engine: Engine) {
@@ -163,6 +169,14 @@ impl<'a> Walk<'a> {
             Needs::Hosts => self.fleet.is_some(),
         };
         COMMANDS.iter().filter(applies).flat_map(|command| std::iter::repeat_n(command, command.weight)).collect()
+    }
+
+    fn take_shuffled(&mut self, mut steps: Vec<&'static Command>) {
+        steps.shuffle(&mut self.rng);
+        // A command is refused while a backup runs that an earlier step has caused, so it gets further attempts.
+        for command in steps {
+            assert!((0..3).any(|_| self.step(command).is_some()), "{} is always refused", command.name);
+        }
     }
 
     fn cover_everything(&mut self) {

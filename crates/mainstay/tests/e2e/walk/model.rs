@@ -58,6 +58,7 @@ pub struct User {
 /// The last restore in place.
 pub struct Undo {
     pub restore: String,
-    pub primary: String,
+    /// The node that keeps the replaced data. After a delta restore, a backup has it instead.
+    pub node: Option<String>,
     pub replaced: Data,
 }

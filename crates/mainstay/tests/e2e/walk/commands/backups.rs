@@ -11,14 +11,21 @@ use crate::walk::{
 use jiff::{SignedDuration, Timestamp};
 use mainstay_testkit::until;
 use rand::{RngExt, seq::IndexedRandom};
+use serde_json::Value;
 
 pub fn back_up(walk: &mut Walk) -> Option<()> {
-    let mut data = walk.model.data.clone();
-    let first_row = walk.writer.next_row;
-    let backup = walk.run("backup create shop")?;
-    data.uncertain_rows.extend(first_row..walk.writer.next_row);
+    let (backup, data) = capture(walk, "backup create shop")?;
     walk.model.backups.push((text(&backup["id"]), data));
     Some(())
+}
+
+/// Runs a command that takes the present data. Returns its output, and the data that it must have taken.
+fn capture(walk: &mut Walk, line: &str) -> Option<(Value, Data)> {
+    let mut data = walk.model.data.clone();
+    let first_row = walk.writer.next_row;
+    let output = walk.run(line)?;
+    data.uncertain_rows.extend(first_row..walk.writer.next_row);
+    Some((output, data))
 }
 
 pub fn verify_backup(walk: &mut Walk) -> Option<()> {
@@ -43,17 +50,37 @@ pub fn restore(walk: &mut Walk) -> Option<()> {
     replace_data(walk, &format!("restore run {id} --to shop"), data)
 }
 
+pub fn restore_delta(walk: &mut Walk) -> Option<()> {
+    let (id, data) = any_backup(walk)?;
+    overwrite_data(walk, &format!("restore run {id} --to shop --delta"), data)
+}
+
+pub fn undo_delta(walk: &mut Walk) -> Option<()> {
+    if walk.model.undo.as_ref().is_none_or(|undo| undo.node.is_some()) {
+        walk.first("delta restore")?;
+    }
+    undo(walk)
+}
+
+fn overwrite_data(walk: &mut Walk, line: &str, data: Data) -> Option<()> {
+    replace_data(walk, line, data)?;
+    walk.model.undo.as_mut()?.node = None;
+    Some(())
+}
+
 pub fn undo(walk: &mut Walk) -> Option<()> {
     if walk.model.undo.is_none() {
         walk.first("restore")?;
     }
-    let Undo { restore, primary, replaced } = walk.model.undo.take()?;
+    let Undo { restore, node, replaced } = walk.model.undo.take()?;
+    let line = format!("restore undo {restore}");
+    let Some(primary) = node else { return overwrite_data(walk, &line, replaced) };
     if walk.primary() != primary {
-        walk.expect_refusal(&format!("restore undo {restore}"));
+        walk.expect_refusal(&line);
         walk.run(&format!("node promote shop {primary}"))?;
         walk.check();
     }
-    replace_data(walk, &format!("restore undo {restore}"), replaced)
+    replace_data(walk, &line, replaced)
 }
 
 /// Runs a restore in place or its undo. The rows that are written meanwhile go to the replaced data up to some row, and from there on to
@@ -65,7 +92,7 @@ fn replace_data(walk: &mut Walk, line: &str, mut data: Data) -> Option<()> {
     data.rows.extend(walk.model.data.rows.split_off(&switch_row));
     data.uncertain_rows.extend(walk.model.data.uncertain_rows.range(first_row..));
     let replaced = std::mem::replace(&mut walk.model.data, data);
-    walk.model.undo = Some(Undo { restore: text(&restore["id"]), primary: walk.primary(), replaced });
+    walk.model.undo = Some(Undo { restore: text(&restore["id"]), node: Some(walk.primary()), replaced });
     walk.model.stopped = false;
     note_returning_users(walk);
     Some(())
@@ -85,6 +112,21 @@ fn note_returning_users(walk: &mut Walk) {
     }
 }
 
+pub fn restore_table(walk: &mut Walk) -> Option<()> {
+    let (id, data) = any_backup(walk)?;
+    walk.run(&format!("restore extract {id} --table w --as earlier --to shop"))?;
+    data.compare(&walk.client.take_table("earlier")).unwrap();
+    Some(())
+}
+
+pub fn restore_database(walk: &mut Walk) -> Option<()> {
+    let (id, data) = any_backup(walk)?;
+    walk.run(&format!("restore extract {id} --database {} --as earlier --to shop", walk.client.login.database))?;
+    data.compare(&walk.client.in_database("earlier").rows().unwrap()).unwrap();
+    walk.insist("database delete shop earlier --skip-backup");
+    Some(())
+}
+
 pub fn restore_anew(walk: &mut Walk) -> Option<()> {
     let (id, data) = any_backup(walk)?;
     check_new_cluster(walk, &format!("restore run {id}"), &data)
@@ -98,11 +140,21 @@ pub fn copy(walk: &mut Walk) -> Option<()> {
     check_new_cluster(walk, "cluster copy shop", &data)
 }
 
+pub fn copy_latest(walk: &mut Walk) -> Option<()> {
+    let (_, data) = capture(walk, "cluster copy shop --latest --new other")?;
+    check_and_delete_other(walk, &data);
+    Some(())
+}
+
 fn check_new_cluster(walk: &mut Walk, line: &str, data: &Data) -> Option<()> {
     walk.run(&format!("{line} --new other"))?;
+    check_and_delete_other(walk, data);
+    Some(())
+}
+
+fn check_and_delete_other(walk: &mut Walk, data: &Data) {
     check_data(&Client { login: walk.m.credentials("other"), ..walk.client }, data);
     walk.insist("cluster delete other --skip-final-backup");
-    Some(())
 }
 
 /// Also notes a moment for a later restore. MariaDB knows only whole seconds, so the writer pauses across the start of one.

@@ -1,6 +1,12 @@
 //! Commands for the size and the nodes of the cluster.
 
-use crate::walk::{Walk, text};
+use crate::{
+    nodes::{family, signal},
+    rewind::last_rebuild,
+    walk::{Walk, text},
+};
+use mainstay_testkit::{saw, until};
+use rustix::process::Signal;
 
 const MAX_NODES: usize = 3;
 
@@ -91,6 +97,30 @@ pub fn resync(walk: &mut Walk) -> Option<()> {
     let node = any_replica(walk)?;
     let which = walk.pick(&[String::new(), format!("--node {node}")]);
     walk.run(&format!("cluster resync shop {which}")).map(drop)
+}
+
+/// Only a former primary is rewound. On several hosts that happens by itself, so there the command just copies the replicas.
+pub fn rewind(walk: &mut Walk) -> Option<()> {
+    const REWIND: &str = "cluster resync shop --rewind";
+    let replica = any_replica(walk)?;
+    if walk.fleet.is_some() || walk.model.stopped {
+        return walk.run(REWIND).map(drop);
+    }
+    if walk.model.auto_failover {
+        walk.first("failover")?;
+    }
+    replace_frozen_primary(walk, &replica);
+    walk.insist(REWIND);
+    walk.note(format!("  rebuilt: {}", last_rebuild(walk.m)));
+    Some(())
+}
+
+/// The writer pauses meanwhile and the replica has all rows, so none may be lost.
+fn replace_frozen_primary(walk: &mut Walk, replica: &str) {
+    walk.note(format!("the primary freezes, and {replica} is promoted with --allow-data-loss"));
+    let primary = walk.m.nodes("shop").into_iter().find(|node| node["role"] == "primary").unwrap();
+    signal(&family(walk.m, &primary), Signal::STOP);
+    until("the replica is promoted", || saw(walk.m.say(&["node", "promote", "shop", replica, "--allow-data-loss", "--yes"])).code == 0);
 }
 
 fn any_replica(walk: &mut Walk) -> Option<String> {
