@@ -42,6 +42,7 @@ mod main_job;
 mod many;
 mod migrations;
 mod minio;
+mod new_chunks;
 mod node_certificates;
 mod nodes;
 mod notices;

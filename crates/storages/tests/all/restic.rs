@@ -1,6 +1,7 @@
 //! The local repository against restic itself, against damage, and against interruption.
 
 mod archive;
+mod chunks;
 mod damage;
 mod format;
 mod locks;
