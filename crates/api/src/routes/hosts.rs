@@ -197,6 +197,9 @@ pub async fn remove(
         let mut summary = vec![format!("host {} is removed, and its certificate is no longer accepted", host.name)];
         summary.extend(host.ssh.as_ref().map(|login| format!("Mainstay's SSH key is removed from the authorized_keys of {login}")));
         summary.extend(destroyed.map(|machine| format!("its machine and its disk are destroyed, which saves {}", machine.cost())));
+        if b.destroy && host.standby {
+            warnings.push("it is a standby: backups that it stored in its own directories as the first host are destroyed too".into());
+        }
         warnings.extend(remove::ends_failover(&s.app, &host).await?.into_iter().chain(kept));
         return Ok(
             Json(dto::Plan { kind: "immediate".into(), summary, steps: vec![], warnings, numbers: Default::default() }).into_response()

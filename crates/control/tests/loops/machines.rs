@@ -231,6 +231,27 @@ async fn a_machine_that_gets_a_duty_after_the_request_stays() {
     has(&world, app, &[1]).await.unwrap();
 }
 
+#[tokio::test]
+async fn a_machine_with_a_backup_storage_is_not_destroyed() {
+    let (_world, desk) = opened().await;
+    let app = &*desk.app;
+    desk.done(&add_host(app).await.unwrap()).await.unwrap();
+    let machine = state::hosts::providers::machines(app).await.unwrap().remove(0);
+    machines::check_destroy(app, &machine).await.unwrap();
+
+    // No task runs in this world, so nothing connects to the address.
+    let mut tx = app.store.begin_write().await.unwrap();
+    let mut storage = mainstay_store::storages::all(&mut tx).await.unwrap().remove(0);
+    storage.place = serde_json::json!({ "kind": "borg", "repository": format!("ssh://borg@{}/vault", machine.address.unwrap()) });
+    mainstay_store::storages::update(&mut tx, &storage).await.unwrap();
+    mainstay_store::commit(tx).await.unwrap();
+    let as_host = machines::check_destroy(app, &machine).await.unwrap_err();
+    assert!(as_host.message.contains(&format!("the backup storage {} is on it", storage.name)), "{as_host}");
+
+    remove::remove(app, &hosts::resolve(app, "cloud-here-1").await.unwrap(), false, Some("cloud-here-1")).await.unwrap();
+    assert_eq!(machines::plan_destroy(app, &machine).await.unwrap_err().message, as_host.message);
+}
+
 async fn opened() -> (World, Desk) {
     let world = World::new().await.unwrap();
     let desk = world.desk().await.unwrap();

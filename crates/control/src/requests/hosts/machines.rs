@@ -10,11 +10,14 @@ use crate::{
         },
         submit::{subject_of, submission},
     },
-    plan::{self, hosts::spread},
+    plan::{
+        self,
+        hosts::{destruction::obstacle, spread},
+    },
     requests::{self, hosts::add},
     state::{
         clusters::topology::nodes_on,
-        hosts::{self, firewalls, providers},
+        hosts::{self, duties::storages_at, firewalls, providers},
     },
 };
 use futures::future::join_all;
@@ -243,11 +246,21 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<Machine> {
     providers::machines(app).await?.into_iter().find(is_meant).ok_or_else(|| Error::not_found("machine", id_or_name).with_hint(hint))
 }
 
-/// An error if the provider cannot be asked, or the machine has lost its labels.
+/// An error if the provider cannot be asked, or the machine has lost its labels or may hold backups.
 pub async fn check_destroy(app: &App, machine: &Machine) -> Result<()> {
     let Some(remote_id) = &machine.remote_id else { return Ok(()) };
-    let found = providers::open(app, &machine.provider).await?.get(&machine.region, remote_id).await?;
-    found.map_or(Ok(()), |found| check_labels(machine, &found))
+    let Some(found) = providers::open(app, &machine.provider).await?.get(&machine.region, remote_id).await? else { return Ok(()) };
+    check_labels(machine, &found)?;
+    let host = hosts::all(app).await?.into_iter().find(|host| host.id == machine.host);
+    let mut addresses = vec![found.address, machine.address];
+    addresses.extend(host.iter().flat_map(|host| [host.address, host.listen_address]));
+    let Some(why) = obstacle(&storages_at(app, &addresses).await?) else { return Ok(()) };
+    let sentence = format!(
+        "machine {} is not destroyed, because {why}; copy the backups that you need to another storage and remove this one, or \
+         destroy the machine at its provider",
+        machine.name
+    );
+    Err(Error::conflict(ErrorCode::MachineInUse, sentence))
 }
 
 /// For a machine that is no host.

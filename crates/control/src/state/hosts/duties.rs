@@ -11,7 +11,7 @@ use crate::{
 };
 use mainstay_model::{NodeId, Result, cluster::Cluster, fleet::Host};
 use mainstay_store as store;
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -35,13 +35,13 @@ pub(crate) async fn duties(app: &App, host: &Host, leaving: &[NodeId], votes: Vo
     let other_nodes = nodes.iter().filter(|node| node.host == host.key()).count();
     // A standby may have been the first host, and have storages in its directories.
     let is_standby = host.standby;
-    let mut found = Duties { is_first_host: host.member.is_none(), is_standby, other_nodes, has_needed_vote, ..Duties::default() };
-    add_storages(app, host, &mut found).await?;
-    Ok(found)
+    let storages = storages_at(app, &[host.address, host.listen_address]).await?;
+    Ok(Duties { is_first_host: host.member.is_none(), is_standby, other_nodes, has_needed_vote, ..storages })
 }
 
-/// Looks for a storage of any project that is reached at the host's address. Storages in directories are on the first host.
-async fn add_storages(app: &App, host: &Host, duties: &mut Duties) -> Result<()> {
+/// Looks for a storage of any project that is reached at one of these addresses. Storages in directories are on the first host.
+pub(crate) async fn storages_at(app: &App, addresses: &[Option<IpAddr>]) -> Result<Duties> {
+    let mut duties = Duties::default();
     let storages = store::storages::all(&mut *app.store.read().await?).await?;
     for storage in storages {
         let Some(server) = address(&place_of(&storage)?) else { continue };
@@ -49,10 +49,10 @@ async fn add_storages(app: &App, host: &Host, duties: &mut Duties) -> Result<()>
             duties.unresolved_storage = Some(storage.name.as_str().to_string());
             continue;
         };
-        if found.any(|at| [host.address, host.listen_address].contains(&Some(at.ip()))) {
+        if found.any(|at| addresses.contains(&Some(at.ip()))) {
             duties.storage = Some(storage.name.as_str().to_string());
             break;
         }
     }
-    Ok(())
+    Ok(duties)
 }
