@@ -48,6 +48,14 @@ stored_values() {
   esac
 }
 
+# The steps of the last two promotions show where a pause comes from.
+show_promotions() {
+  local id
+  for id in $(on db1 mainstay operation list | awk '/ promote / && ++seen <= 2 { print $1 }'); do
+    on db1 mainstay operation show "$id" --output json | awk -F '"' '$2 ~ /^(name|started_at)$/ { printf " %s", $4 } END { print "" }'
+  done
+}
+
 # Of one writer, which was stopped at the given time.
 judge_writer() {
   local name=$1 engine=$2 ended=$3 file=$work/$1/root/srv/$2.acknowledged pause lost
@@ -84,6 +92,7 @@ reboot_under_writers() {
   for name in "${others[@]}"; do
     for engine in postgres valkey; do judge_writer "$name" "$engine" "$ended" || is_good=false; done
   done
+  $is_good || show_promotions
   $is_good || fail_with_journals "the reboot of $target lost writes, or paused them for 2 s or more"
   says "$target has stopped its databases" "2 databases and all endpoints stopped" on "$target" journalctl -u mainstay-shutdown
 }

@@ -120,6 +120,7 @@ table! {
     SetNodeCertificate => set_node_certificate,
     EnsureAccounts => ensure_accounts,
     RefuseClients => refuse_clients,
+    PrepareStop => prepare_stop,
     StopWrites => stop_writes,
     ResumeWrites => resume_writes,
     WaitFor => wait_for,

@@ -15,6 +15,10 @@ use std::{path::Path, time::Duration};
 #[async_trait]
 pub trait Failover: Send + Sync {
     async fn position(&self, node: &Node) -> Result<Position>;
+    /// Shortens a `stop_writes` that may follow. Clients work meanwhile, and nothing has to be undone.
+    async fn prepare_stop(&self, _node: &Node) -> Result<()> {
+        Ok(())
+    }
     /// After this returns no write is acknowledged by `node` until `resume_writes`, a restart or
     /// `follow`. For PostgreSQL a fast stop, after which `position` reads the shutdown checkpoint;
     /// `stopped` says whether the process is gone now. Sessions of clients end here at the latest.

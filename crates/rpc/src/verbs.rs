@@ -130,7 +130,7 @@ pub fn since(verb: &str) -> u32 {
         ListPrepared::NAME | ReplicasData::NAME | TrySettings::NAME => 3,
         CheckUserChange::NAME | DisconnectUser::NAME | ListConnections::NAME | NameSecondLogin::NAME | SetNodeCertificate::NAME => 4,
         DescribeGateway::NAME | EndOldConnections::NAME | ReplaceGateway::NAME => 4,
-        ListExtensionsIn::NAME | RestorePart::NAME | SetExtensionIn::NAME => 4,
+        ListExtensionsIn::NAME | RestorePart::NAME | PrepareStop::NAME | SetExtensionIn::NAME => 4,
         verb if [builds::NAMES, inspect::NAMES, shards::NAMES, users::NAMES].iter().any(|names| names.contains(&verb)) => 2,
         verb if delta::NAMES.contains(&verb) => 4,
         verb if disk::NAMES.contains(&verb) => 3,

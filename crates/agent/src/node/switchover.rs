@@ -12,10 +12,17 @@ use crate::{
 };
 use mainstay_drivers::engine::{Failover, LogTaken, Node, WritesStopped};
 use mainstay_model::{Error, ErrorCode, Result, node::NodeRole};
-use mainstay_rpc::verbs::{Done, Follow, Promote, ResumeWrites, StopWrites, TakeLog, WaitFor};
+use mainstay_rpc::verbs::{Done, Follow, PrepareStop, Promote, ResumeWrites, StopWrites, TakeLog, WaitFor};
 use std::time::Duration;
 
 impl Agent {
+    /// Changes no data, so it takes no lock.
+    pub(crate) async fn prepare_stop(&self, verb: PrepareStop, _: &Act) -> Result<Done> {
+        let node = self.node(&verb.plan).await?;
+        self.failover(&node)?.prepare_stop(&node).await?;
+        Ok(Done {})
+    }
+
     pub(crate) async fn stop_writes(&self, verb: StopWrites, act: &Act) -> Result<WritesStopped> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;

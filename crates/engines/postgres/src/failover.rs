@@ -42,6 +42,10 @@ impl Failover for Postgres {
         }
     }
 
+    async fn prepare_stop(&self, node: &Node) -> Result<()> {
+        self.stopping(node).await
+    }
+
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
         if is_running(node).await? {
             self.stopping(node).await?;

@@ -21,6 +21,10 @@ impl Failover for Keycloak {
         POSTGRES.position(&database(node)).await
     }
 
+    async fn prepare_stop(&self, node: &Node) -> Result<()> {
+        POSTGRES.prepare_stop(&database(node)).await
+    }
+
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
         POSTGRES.stop_writes(&database(node)).await
     }

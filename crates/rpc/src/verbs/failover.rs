@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 verbs! {
+    /// Does ahead of `StopWrites` what clients would otherwise wait for.
+    PrepareStop { plan: NodePlan } -> Done where on plan.id;
     StopWrites { plan: NodePlan } -> WritesStopped where on plan.id;
     /// Undoes `StopWrites`, starting the node again where that stopped it.
     ResumeWrites { plan: NodePlan } -> Done where on plan.id;

@@ -32,9 +32,12 @@ use mainstay_model::{
     route::MovedSessions,
 };
 use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
-use mainstay_rpc::verbs::{Promote as PromoteVerb, ResumeWrites, StopNode, StopWrites, WaitFor};
+use mainstay_rpc::verbs::{PrepareStop, Promote as PromoteVerb, ResumeWrites, StopNode, StopWrites, WaitFor};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
@@ -161,10 +164,18 @@ impl Operation for Promote {
 async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     is_ready_for(&cx.world, &topology, &s.node).await?;
+    prepare_stop(cx, PrepareStop { plan: topology.plan_of(&s.old)? }).await;
     s.emptied = damage::emptied(&unlogged::unlogged(&cx.world, &topology).await);
     slots::wait_for_copies(&cx.world, &topology, &s.node).await?;
     s.lost_slots = slots::lost_by_promotion(&cx.world, &topology).await;
     Ok(())
+}
+
+/// A failure only makes clients wait longer, as with the agent of an older version.
+async fn prepare_stop(cx: &Cx<App>, verb: PrepareStop) {
+    if let Ok(Err(e)) = tokio::time::timeout(PREPARE_TIMEOUT, cx.world.agent.look(&verb)).await {
+        tracing::warn!(node = %verb.plan.name, "clients may pause for longer during the promotion: {e}");
+    }
 }
 
 /// As [`may_promote`], for a step: it is tried again while the agent of another host does not answer, as when it restarts.
