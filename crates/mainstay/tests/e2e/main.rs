@@ -22,6 +22,7 @@ mod daily;
 mod damage;
 mod deleted_backups;
 mod deletes;
+mod delta;
 mod doctor;
 mod drills;
 mod experimental;

@@ -36,6 +36,7 @@ const words: Record<string, [doing: string, done: string, object?: string]> = {
   resize: ['Resizing', 'Resized'],
   restart_cluster: ['Restarting', 'Restarted'],
   restart_node: ['Restarting', 'Restarted', 'a node of'],
+  restore_delta: ['Restoring', 'Restored'],
   restore_in_place: ['Restoring', 'Restored'],
   restore_new: ['Restoring', 'Restored', 'to the new cluster'],
   resync: ['Resyncing', 'Resynced'],

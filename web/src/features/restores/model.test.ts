@@ -60,3 +60,10 @@ it('asks for a plan only when nothing is missing', () => {
   expect(requestOf({ ...base, where: 'this', until: '2026-11-20T13:05:30Z' })).toEqual({ until: '2026-11-20T13:05:30Z', from_cluster: 'shop', to: 'shop' });
   expect(requestOf({ ...base, backup: undefined, where: 'new', until: '2026-11-20T13:05:30Z' })).toEqual({ until: '2026-11-20T13:05:30Z', from_cluster: 'shop', new: 'new-one' });
 });
+
+it('only an existing cluster gets a delta restore', () => {
+  const choice = { until: 'then', name: 'copy', other: '', cluster: 'shop', method: 'delta_without_backup' } as const;
+  expect(requestOf({ ...choice, where: 'this' })).toMatchObject({ to: 'shop', delta: true, skip_safety_backup: true });
+  expect(requestOf({ ...choice, where: 'this', method: 'delta' })).not.toHaveProperty('skip_safety_backup');
+  expect(requestOf({ ...choice, where: 'new' })).not.toHaveProperty('delta');
+});

@@ -6,6 +6,10 @@ import { parse } from '~/shared/lib/time';
 
 export type Where = 'new' | 'this' | 'other';
 
+export type Method = 'beside' | 'delta' | 'delta_without_backup';
+
+const methods: Record<Method, RestoreRequest> = { beside: {}, delta: { delta: true }, delta_without_backup: { delta: true, skip_safety_backup: true } };
+
 /** A backup on the line, between 0 (left) and 1 (now). */
 export interface Mark {
   backup: Backup;
@@ -84,6 +88,7 @@ interface Choice {
   /** Of a new cluster, 0 for none. Without it, as many as the backup has. */
   shards?: number;
   other: string;
+  method?: Method;
   storage?: string;
   cluster: string;
 }
@@ -96,5 +101,5 @@ export function requestOf(c: Choice, fault?: string): RestoreRequest | undefined
   const from = { ...what, ...(c.storage ? { storage: c.storage } : {}) };
   if (c.where === 'new') return fault ? undefined : { ...from, new: c.name, shards: c.shards };
   const to = c.where === 'this' ? c.cluster : c.other;
-  return to ? { ...from, to } : undefined;
+  return to ? { ...from, to, ...methods[c.method ?? 'beside'] } : undefined;
 }

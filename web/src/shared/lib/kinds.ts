@@ -41,6 +41,7 @@ const kinds: Record<string, string> = {
   restart_cluster: 'Restart',
   restart_node: 'Restart node',
   restore_group: 'Restore group',
+  restore_delta: 'Delta restore',
   restore_in_place: 'Restore in place',
   restore_new: 'Restore to new cluster',
   resync: 'Resync',

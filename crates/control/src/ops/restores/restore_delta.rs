@@ -94,6 +94,9 @@ impl Operation for DeltaRestore {
                 in_place::Effect::Start
             }
             Effect::Hold => in_place::Effect::Hold,
+            Effect::Stop if topology.cluster.primary.as_ref() != Some(&s.node) => {
+                return Err(Error::conflict(ErrorCode::PrimaryChanged, "another node has become the primary; run the restore again"));
+            }
             Effect::Stop => in_place::Effect::Stop,
             Effect::Serve => in_place::Effect::Serve,
             Effect::WaitRunning => in_place::Effect::WaitRunning,

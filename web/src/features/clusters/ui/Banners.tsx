@@ -67,7 +67,7 @@ const awaitsRestart = (o: Operation) => o.kind === 'set_extension' && o.status =
 function resultOf(project: string, cluster: string, o: Operation) {
   if (awaitsRestart(o)) return `${doneText(o)} The change takes effect after a restart.`;
   const id = (o.output as { restore?: string } | null)?.restore;
-  if (o.kind !== 'restore_in_place' || o.status !== 'succeeded' || !id) return undefined;
+  if (!['restore_in_place', 'restore_delta'].includes(o.kind) || o.status !== 'succeeded' || !id) return undefined;
   return (
     <Suspense fallback={doneText(o)}>
       <RestoreResult project={project} cluster={cluster} id={id} />

@@ -16,9 +16,10 @@ import { CountSelect } from '~/shared/ui/CountSelect';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { Loaded } from '~/shared/ui/Loaded';
 import type { RestoreSearch } from '~/search';
-import { freeName, nameFault, newestGood, requestOf } from '../model';
+import { freeName, nameFault, newestGood, requestOf, type Method } from '../model';
 import { momentFault, windowOf, written } from '../moment';
 import { momentsQuery, restorePlanQuery, useRestore } from '../queries';
+import { DeltaChoice } from './DeltaChoice';
 import { RestoreConfirm } from './RestoreConfirm';
 import { RestoreTables } from './RestoreTables';
 import { RestoreWhen } from './RestoreWhen';
@@ -61,6 +62,7 @@ function Inside({ project, cluster, asked, onChange, onClose, backups, clusters,
   const [shards, setShards] = useState<number>();
   const engine = useEngine(project, cluster);
   const [other, setOther] = useState('');
+  const [method, setMethod] = useState<Method>('beside');
   const [storage, setStorage] = useState<string>();
   const run = useRestore(project);
   const able = backups.some(restorable);
@@ -69,7 +71,7 @@ function Inside({ project, cluster, asked, onChange, onClose, backups, clusters,
   const chosen = asked.restore === 'newest' ? newestGood(backups) : backups.find((b) => b.id === asked.restore);
   const fault = where === 'new' ? nameFault(name, taken, project) : undefined;
   const when = window && at !== undefined ? (momentFault(window, at, serverNow()) ? {} : { until: written(at) }) : { backup: chosen, storage };
-  const wish = where === 'tables' ? undefined : requestOf({ ...when, where, name, shards, other, cluster: cluster.name }, fault);
+  const wish = where === 'tables' ? undefined : requestOf({ ...when, where, name, shards, other, method, cluster: cluster.name }, fault);
   const { settled, current } = useSettled(wish);
   const plan = useQuery(restorePlanQuery(project, settled));
   // Another plan is another order; the same one sent twice is one.
@@ -111,6 +113,7 @@ function Inside({ project, cluster, asked, onChange, onClose, backups, clusters,
         <RestoreWhere cluster={cluster} clusters={clusters} where={where} setWhere={(to) => onChange({ ...asked, to: to === 'new' ? undefined : to })} name={name} setName={setName} other={other} setOther={setOther} fault={fault}>
           {canShard(engine) ? <CountSelect label="Shards" description={`Shards in the backup: ${chosen?.shards ?? 'none'}.`} min={0} max={MAX_SHARDS} value={shards ?? chosen?.shards ?? 0} onChange={setShards} /> : null}
         </RestoreWhere>
+        {target ? <DeltaChoice method={method} onChange={setMethod} /> : null}
         {admin ? null : (
           <Text size="sm" c="dimmed" mt="sm">
             Restoring into an existing cluster requires the admin role.
@@ -121,7 +124,7 @@ function Inside({ project, cluster, asked, onChange, onClose, backups, clusters,
         <RestoreTables project={project} cluster={cluster} backup={when.backup?.id} until={when.until} onClose={onClose} />
       ) : (
         <RestoreConfirm
-          key={`${where} ${target}`}
+          key={`${where} ${target} ${method}`}
           plan={wish && current ? plan.data : undefined}
           backup={backups.find((b) => b.id === plan.data?.backup)}
           error={wish ? plan.error : undefined}

@@ -32,7 +32,7 @@ export function RestoreWhere({ cluster, clusters, where, setWhere, name, setName
             {children}
           </Stack>
         ) : null}
-        {admin ? <Radio value="this" label={`This cluster, ${cluster.name}`} description="Its data is replaced. A safety backup is made first, and the current data is kept for a few days." /> : null}
+        {admin ? <Radio value="this" label={`This cluster, ${cluster.name}`} description="Its data is replaced. By default, a safety backup is made first, and the current data is kept for a few days." /> : null}
         {admin && others.length > 0 ? <Radio value="other" label="Another cluster" description="Its data is replaced by this backup." /> : null}
         {admin && where === 'other' ? (
           <Select label="Cluster to overwrite" placeholder="Choose a cluster" data={others} value={other || null} onChange={(next) => setOther(next ?? '')} allowDeselect={false} maw={360} ml={28} />
