@@ -247,7 +247,11 @@ async fn follow(cx: &Cx<App>, s: &State) -> Result<()> {
 
 async fn open(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
-    new_primary::open(cx, &topology, vec![s.old.clone()], &mut s.opened_at).await?;
-    s.sessions = sessions::count(&cx.world, &s.cluster, &s.paused_on).await;
-    Ok(())
+    let let_in = async {
+        new_primary::open(cx, &topology, vec![s.old.clone()], &mut s.opened_at).await?;
+        s.sessions = sessions::count(&cx.world, &s.cluster, &s.paused_on).await;
+        Ok(())
+    };
+    let (opened, followed) = tokio::join!(let_in, new_primary::follow_early(cx, &topology, &s.old));
+    opened.and(followed)
 }

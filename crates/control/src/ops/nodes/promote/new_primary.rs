@@ -4,6 +4,7 @@ use crate::{
     App,
     app::act,
     ops::backups::child_backup,
+    plan::nodes::leader::spans_hosts,
     state::{
         backups::{self, archive_wal},
         clusters::{
@@ -16,6 +17,7 @@ use crate::{
 use mainstay_model::{
     BackupId, ClusterId, ErrorCode, NodeId, Result, Time,
     backup::{BackupKind, ReadFrom},
+    leader::Replication,
 };
 use mainstay_operations::Cx;
 use mainstay_rpc::verbs::Follow;
@@ -23,6 +25,8 @@ use std::time::Duration;
 
 /// How often the WAL archive is asked whether it has caught up. Each time the engine waits a little for that.
 const ARCHIVE_LOOKS: usize = 10;
+/// A replica that hangs must not keep the old primary from following, which may then be the only one that confirms writes.
+const FOLLOW_EARLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends clients to the new primary. `not_following` are the nodes that do not replicate from it yet: they get no
 /// read-only traffic. `opened_at` is set the first time.
@@ -32,13 +36,26 @@ pub(super) async fn open(cx: &Cx<App>, topology: &Topology, not_following: Vec<N
     Ok(())
 }
 
+/// A synchronous primary acknowledges no write before a replica follows it, so those that run connect while the endpoint opens.
+/// [`follow`] repeats this, and reports the failures.
+pub(super) async fn follow_early(cx: &Cx<App>, topology: &Topology, old: &NodeId) -> Result<()> {
+    if !spans_hosts(&topology.nodes) || leaders::replication(&cx.world, &topology.cluster).await? == Replication::Async {
+        return Ok(());
+    }
+    let calls = follows(topology)?.into_iter().filter(|verb| verb.plan.id != *old).map(|verb| act(cx, verb));
+    let _ = tokio::time::timeout(FOLLOW_EARLY_TIMEOUT, futures::future::join_all(calls)).await;
+    Ok(())
+}
+
+fn follows(topology: &Topology) -> Result<Vec<Follow>> {
+    let upstream = topology.peer(topology.primary()?)?;
+    topology.replicas().map(|node| Ok(Follow { plan: topology.plan(node)?, upstream: upstream.clone() })).collect()
+}
+
 /// Makes the other nodes replicate from the new primary, and sends read-only traffic to them again.
 pub(super) async fn follow(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     let topology = Topology::load(&cx.world, cluster).await?;
-    let upstream = topology.peer(topology.primary()?)?;
-    let follows = topology.replicas().map(|n| Ok(Follow { plan: topology.plan(n)?, upstream: upstream.clone() }));
-    let follows = follows.collect::<Result<Vec<_>>>()?;
-    futures::future::try_join_all(follows.into_iter().map(|f| act(cx, f))).await?;
+    futures::future::try_join_all(follows(&topology)?.into_iter().map(|f| act(cx, f))).await?;
     routes::lead_by_role(cx, cluster).await
 }
 
