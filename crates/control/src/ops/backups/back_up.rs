@@ -193,7 +193,7 @@ async fn capture(cx: &Cx<App>, s: &mut State) -> Result<()> {
     s.results.retain(|(_, r)| r.is_ok());
     let missing = |c: &&Copy| !s.results.iter().any(|(storage, _)| *storage == c.storage);
     let missing: Vec<StorageId> = backup.copies.iter().filter(missing).map(|c| c.storage.clone()).collect();
-    let by_itself = backup.kind == BackupKind::Scheduled;
+    let by_itself = backup.schedule.is_some();
     let turn = write_queue::take(cx, by_itself, s.barrier.as_ref().map(|p| p.id.as_str()), &missing).await?;
     let mut topology = Topology::load(&cx.world, &s.cluster).await?;
     probe::look(&cx.world, &topology).await?;

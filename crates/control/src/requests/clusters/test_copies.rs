@@ -16,7 +16,7 @@ use crate::{
 };
 use mainstay_drivers::storage::SNAPSHOT;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, OperationId, OptionalExtension, Result, Time,
+    ClusterId, Error, ErrorCode, OperationId, Result, Time,
     backup::{Backup, BackupKind},
     cluster::{Cluster, CopyOf},
     error::shown,
@@ -63,19 +63,15 @@ async fn newest_backup(app: &App, source: &Cluster) -> Result<Backup> {
     good.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, sentence))
 }
 
-/// The storage for a backup of the present data. One that has the last backup needs only what has changed since.
+/// Chooses among the usual storages of the source and its reflink snapshots. One that has the last backup needs only what has changed
+/// since, but a snapshot reads all data again.
 async fn storage_for_latest(app: &App, source: &Cluster) -> Result<StorageRow> {
     let last = store::backups::last_good(&mut *app.store.read().await?, &source.id).await?;
-    let mut rows = vec![];
-    for copy in last.map(|backup| backup.copies).unwrap_or_default() {
-        if copy.is_good() {
-            rows.extend(store::storages::get(&mut *app.store.read().await?, &copy.storage).await.optional()?);
-        }
-    }
-    // A reflink snapshot reads all data again.
-    rows.sort_by_key(|row| row.kind == SNAPSHOT);
-    rows.extend(copies::first_places(app, &source.id).await?);
-    let usable = rows.into_iter().find(|row| storages::takes_backups(row).is_ok());
+    let has_last = |row: &StorageRow| last.iter().flat_map(|backup| &backup.copies).any(|copy| copy.storage == row.id && copy.is_good());
+    let is_down = |row: &StorageRow| row.last_check.as_ref().is_some_and(|check| !check.ok);
+    let mut rows = copies::first_places(app, &source.id).await?;
+    rows.extend(storages::list(app, &source.project).await?.into_iter().filter(|row| row.kind == SNAPSHOT && has_last(row)));
+    let usable = rows.into_iter().filter(|row| storages::takes_backups(row).is_ok()).min_by_key(|row| (is_down(row), !has_last(row)));
     usable
         .ok_or_else(|| Error::conflict(ErrorCode::NoStorage, "no storage is available for the backup; add one with `mainstay storage add`"))
 }

@@ -172,17 +172,8 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     state::clusters::managed(&target)?;
     let topology = Topology::load(app, &target.id).await?;
     let upgrade = if request.follow_version { newer_release(app, &topology, backup).await? } else { None };
-    match engines::facts(app, &target.engine).await? {
-        _ if upgrade.is_some() => {}
-        Some(facts) if facts.reads_backups_of.contains(&backup.engine) => {}
-        Some(facts) if facts.pinned && backup.engine == target.engine && plain(&backup.engine_version) != plain(&target.version) => {
-            let (made, has) = (&backup.engine_version, &target.version);
-            let can_undo = target.setup.previous_version.as_ref().is_some_and(|previous| previous.release.version == *made);
-            let or = if can_undo { ", or run `cluster upgrade --undo` first" } else { "" };
-            let why = format!("the backup needs exactly version {made}, but {} has {has}; restore it to a new cluster{or}", target.name);
-            return Err(Error::invalid("to", why).with_code(ErrorCode::WrongVersion));
-        }
-        _ => check_engine(backup, &target.engine, &target.version)?,
+    if upgrade.is_none() {
+        refuse_unreadable(app, backup, &target).await?;
     }
     refuse_lost_extensions(app, backup, &target, upgrade.as_ref()).await?;
     let action = if target.id == backup.cluster { Action::InPlace } else { Action::OtherCluster };
@@ -242,6 +233,21 @@ async fn undo_warnings(app: &App, target: &Cluster) -> Result<Vec<String>> {
     warnings.extend(note.map(|note| format!("the safety backup is made of the running cluster. {note}")));
     warnings.push("the safety backup does not have what is written while the restore runs; only the kept data has it".into());
     Ok(warnings)
+}
+
+/// Fails unless the engine and the version of the cluster can read the backup.
+async fn refuse_unreadable(app: &App, backup: &Backup, target: &Cluster) -> Result<()> {
+    match engines::facts(app, &target.engine).await? {
+        Some(facts) if facts.reads_backups_of.contains(&backup.engine) => Ok(()),
+        Some(facts) if facts.pinned && backup.engine == target.engine && plain(&backup.engine_version) != plain(&target.version) => {
+            let (made, has) = (&backup.engine_version, &target.version);
+            let can_undo = target.setup.previous_version.as_ref().is_some_and(|previous| previous.release.version == *made);
+            let or = if can_undo { ", or run `cluster upgrade --undo` first" } else { "" };
+            let why = format!("the backup needs exactly version {made}, but {} has {has}; restore it to a new cluster{or}", target.name);
+            Err(Error::invalid("to", why).with_code(ErrorCode::WrongVersion))
+        }
+        _ => check_engine(backup, &target.engine, &target.version),
+    }
 }
 
 /// The restore would succeed, and the tables that use the extension could not be read.
