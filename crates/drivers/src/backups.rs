@@ -47,6 +47,11 @@ pub trait Backups: Send + Sync {
         None
     }
 
+    /// Refuses what [`Self::prepare`] would refuse because of the node's programs, before any file is overwritten.
+    async fn check_compatible(&self, _node: &Node, _facts: &Facts) -> Result<()> {
+        Ok(())
+    }
+
     fn replicas_from_backups(&self) -> Option<&dyn ReplicasFromBackups> {
         None
     }

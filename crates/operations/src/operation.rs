@@ -129,6 +129,11 @@ pub trait Operation: Send + Sync + 'static {
         true
     }
 
+    /// Whether another operation could begin with what this one has left so far. If not, it does not give way.
+    fn is_whole(&self, _state: &Self::State) -> bool {
+        true
+    }
+
     /// The names of the steps that are not needed.
     fn idle_steps(&self, state: &Self::State) -> Vec<&'static str> {
         let names = Self::STEPS.iter().map(|step| step.name);
@@ -331,7 +336,7 @@ pub(crate) trait Erased<W>: Send + Sync {
     async fn db(&self, step: &str, undo: bool, cx: &Cx<W>, tx: &mut Tx, state: &mut serde_json::Value) -> Result<()>;
     async fn finished(&self, end: End<'_>, cx: &Cx<W>, tx: &mut Tx, state: &mut serde_json::Value) -> Result<()>;
     fn idle_steps(&self, state: &serde_json::Value) -> Result<Vec<&'static str>>;
-    fn gives_way(&self, past_return: bool) -> bool;
+    fn gives_way(&self, past_return: bool, state: &serde_json::Value) -> bool;
     fn output(&self, state: &serde_json::Value) -> Result<serde_json::Value>;
 }
 
@@ -380,8 +385,9 @@ impl<O: Operation> Erased<O::World> for Typed<O> {
     fn idle_steps(&self, state: &serde_json::Value) -> Result<Vec<&'static str>> {
         Ok(self.0.idle_steps(&read::<O::State>(state)?))
     }
-    fn gives_way(&self, past_return: bool) -> bool {
-        O::GIVES_WAY == GivesWay::Always || O::GIVES_WAY == GivesWay::PastReturn && past_return
+    fn gives_way(&self, past_return: bool, state: &serde_json::Value) -> bool {
+        let may = O::GIVES_WAY == GivesWay::Always || O::GIVES_WAY == GivesWay::PastReturn && past_return;
+        may && read::<O::State>(state).ok().is_none_or(|state| self.0.is_whole(&state))
     }
     fn output(&self, state: &serde_json::Value) -> Result<serde_json::Value> {
         let typed = read::<O::State>(state)?;

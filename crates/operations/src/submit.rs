@@ -89,7 +89,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
 
     fn is_out_of_the_way(&self, r: &Record) -> bool {
         let entry = fitting(r, self.entry(&r.kind)).ok();
-        r.status == Status::Stuck && entry.is_some_and(|e| e.gives_way(r.past_return && r.ending.is_none()))
+        r.status == Status::Stuck && entry.is_some_and(|e| e.gives_way(r.past_return && r.ending.is_none(), &r.state))
     }
 
     /// Abandons a stuck operation that holds the lock, if it allows that.

@@ -260,7 +260,7 @@ pub async fn undo(app: &App, by: &Actor, restore: &Restore) -> Result<OperationI
 
 /// The undo of a delta restore is a delta restore of its safety backup. The result is `None` if no backup is kept for an undo.
 pub async fn plan_undo_by_backup(app: &App, restore: &Restore) -> Result<Option<Planned>> {
-    let is_done = matches!(restore.status, RestoreStatus::Completed | RestoreStatus::Undone);
+    let is_done = restore.status != RestoreStatus::Running;
     let is_kept = restore.previous_until.is_some_and(|until| until > app.now());
     let Some(backup) = restore.previous_backup.as_ref().filter(|_| is_done && is_kept) else { return Ok(None) };
     let request =

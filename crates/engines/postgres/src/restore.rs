@@ -16,7 +16,7 @@ use crate::{
     migration,
     probe::Standing,
     prove::{is_alarm, point},
-    restored_files::{Reread, prepare, settle},
+    restored_files::{Reread, check_libraries, prepare, settle},
     roles,
     survey::Survey,
     tools::LONG,
@@ -54,6 +54,10 @@ impl Backups for Postgres {
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
         capture(node, None, None, progress).await
+    }
+
+    async fn check_compatible(&self, node: &Node, facts: &Facts) -> Result<()> {
+        check_libraries(node, facts).await
     }
 
     fn delta_method(&self) -> Option<DeltaMethod> {

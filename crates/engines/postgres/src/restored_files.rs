@@ -49,10 +49,7 @@ pub(crate) enum Reread {
 pub(crate) async fn prepare(node: &Node, facts: &Facts, reread: Reread) -> Result<Vec<Check>> {
     let data = &node.paths.data;
     same_major(node, facts).await?;
-    icu::check_restore(node, facts)?;
-    if let Some(edition) = edition::of(node) {
-        edition.same_version(&node.installed, facts).await?;
-    }
+    check_libraries(node, facts).await?;
     if !files::is_file(data.join("backup_label")) {
         // Without it the server starts happily and its data is corrupt.
         return Err(Error::integrity(format!("{} has no backup_label, so the backup is not complete", data.display())));
@@ -87,6 +84,14 @@ pub(crate) async fn settle(node: &Node, reread: Reread) -> Result<()> {
     let leftovers = ["recovery.signal", "standby.signal", "backup_label.old", "tablespace_map.old", "backup_manifest", "postmaster.opts"];
     for file in leftovers.iter().map(|name| data.join(name)).chain(isolated_files(node)) {
         remove_file(&file).await?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn check_libraries(node: &Node, facts: &Facts) -> Result<()> {
+    icu::check_restore(node, facts)?;
+    if let Some(edition) = edition::of(node) {
+        edition.same_version(&node.installed, facts).await?;
     }
     Ok(())
 }

@@ -6,11 +6,12 @@ use mainstay_drivers::{
     engine::{NodePlan, Upstream},
     storage::RepositoryRef,
 };
-use mainstay_model::{NodeId, restore::DeltaBytes};
+use mainstay_model::{NodeId, backup::Facts, restore::DeltaBytes};
 use serde::{Deserialize, Serialize};
 
 verbs! {
-    CheckDelta { plan: NodePlan } -> DeltaSupport where on plan.id;
+    /// With `facts`, it is an error if the programs of the node cannot read that backup.
+    CheckDelta { plan: NodePlan, facts: Option<Facts> } -> DeltaSupport where on plan.id;
     /// Does what `restore` says, but begins with existing files and fetches only what differs from them.
     RestoreDelta { restore: RestoreBeside, basis: Basis } -> RestoredBeside where on restore.plan.id, using of_delta;
     /// Makes `upstream` keep its log for the stopped replica from now on.

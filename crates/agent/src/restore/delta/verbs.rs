@@ -37,6 +37,9 @@ const MOVING: &str = "moving";
 impl Agent {
     pub(crate) async fn check_delta(&self, verb: CheckDelta, _: &Act) -> Result<DeltaSupport> {
         let Some(backups) = self.engine(&verb.plan.engine)?.abilities().backups else { return Ok(DeltaSupport::default()) };
+        if let Some(facts) = &verb.facts {
+            backups.check_compatible(&self.node(&verb.plan).await?, facts).await?;
+        }
         let method = backups.delta_method();
         let restores_replicas = backups.replicas_from_backups().is_some();
         let root = self.volumes.root_path(&verb.plan.id);

@@ -29,9 +29,9 @@ use mainstay_model::{
     Error, ErrorCode, RestoreId, Result,
     backup::{BackupKind, ReadFrom},
     output,
-    restore::RestoreStatus,
+    restore::{Restore, RestoreStatus},
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
 use mainstay_rpc::verbs::{CheckDelta, DropBeside, OVERWRITTEN, RefuseClients, StartNode, SwapData, VerifySnapshot};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -72,6 +72,7 @@ impl Operation for DeltaRestore {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restore_delta";
+    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, state: &mut State) -> Result<()> {
         let s = &mut state.base;
@@ -131,7 +132,17 @@ impl Operation for DeltaRestore {
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        RestoreInPlace.finished(end, cx, tx, &mut s.base).await
+        RestoreInPlace.finished(end, cx, tx, &mut s.base).await?;
+        if matches!(end, End::Stuck(_)) && !self.is_whole(s) {
+            // Retention keeps the backup and the WAL of a running restore, and a retry needs them.
+            let row = store::restores::get(tx, &s.base.restore).await?;
+            store::restores::update(tx, &Restore { status: RestoreStatus::Running, finished_at: None, ..row }).await?;
+        }
+        Ok(())
+    }
+
+    fn is_whole(&self, s: &State) -> bool {
+        s.base.away_until.is_some()
     }
 
     fn needs(&self, step: Steps, s: &State) -> bool {
@@ -147,7 +158,12 @@ async fn check(cx: &Cx<App>, s: &in_place::State, topology: &Topology) -> Result
     placement::place_anew(&cx.world, topology, |_| true).await?;
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
-    act(cx, VerifySnapshot { repository, snapshot, depth: Depth::Structure }).await.map(drop)
+    act(cx, VerifySnapshot { repository, snapshot, depth: Depth::Structure }).await?;
+    let Some(replay) = wal_archive::replay_of(&cx.world, &backup, s.until).await? else { return Ok(()) };
+    for snapshot in replay.parts {
+        act(cx, VerifySnapshot { repository: replay.repository.clone(), snapshot, depth: Depth::Structure }).await?;
+    }
+    Ok(())
 }
 
 /// The backup is the only way back, so nothing is overwritten unless it can be restored.
@@ -167,7 +183,7 @@ async fn safety_backup(cx: &Cx<App>, s: &mut in_place::State, topology: &Topolog
     // The safety backup may have taken space on the same disk.
     let backup = backups::get(&cx.world, &s.backup).await?;
     let log_bytes = wal_archive::replay_of(&cx.world, &backup, s.until).await?.map_or(0, |replay| replay.bytes);
-    let disk = cx.world.agent.look(&CheckDelta { plan }).await?;
+    let disk = cx.world.agent.look(&CheckDelta { plan, facts: None }).await?;
     space_needed(disk.space_for(backup.data_bytes.unwrap_or(0) + log_bytes), disk.data_bytes, disk.free_bytes).map(drop)
 }
 

@@ -28,10 +28,10 @@ impl Overwrite {
         if cluster.is_multi_primary() || cluster.is_sharded() {
             return Err(refused("a delta restore needs a cluster with one primary"));
         }
-        if damage::is_damaged(backup) || backup.may_have_sound_copy() {
+        if damage::is_damaged(backup) || backup.may_have_sound_copy() && !self.skip_safety_backup {
             return Err(refused("this backup may fail the checks of a restore, after the current files were overwritten"));
         }
-        let support = app.agent.look(&CheckDelta { plan: topology.primary_plan()? }).await?;
+        let support = app.agent.look(&CheckDelta { plan: topology.primary_plan()?, facts: backup.facts.clone() }).await?;
         let method = support.method.ok_or_else(|| refused(&format!("{} has no delta restores", cluster.engine)))?;
         if self.skip_safety_backup {
             plan.loses.push(format!("no safety backup of {} is made, so this restore cannot be undone", cluster.name));
@@ -44,7 +44,16 @@ impl Overwrite {
         }
         let steps = DeltaRestore::STEPS.iter().filter(|step| step.name != SAFETY_BACKUP || !self.skip_safety_backup);
         plan.steps = steps.map(|step| step.title.to_string()).collect();
-        plan.space_needed_bytes = delta::space_needed(support.space_for(plan.space_needed_bytes), support.data_bytes, support.free_bytes)?;
+        // Replicas on the same host grow as much.
+        let host = &topology.primary()?.host;
+        let nodes = topology.nodes.iter().filter(|node| node.host == *host).count() as u64;
+        let restored_bytes = support.space_for(plan.space_needed_bytes);
+        plan.space_needed_bytes = delta::space_needed(nodes * restored_bytes, nodes * support.data_bytes, support.free_bytes)?;
+        if support.has_reflinks {
+            plan.warnings.push(
+                "blocks that the data shares with copies or snapshots need new space when they are overwritten; this is not counted".into(),
+            );
+        }
         let undo_days = (!self.skip_safety_backup).then_some(app.options.previous_days);
         plan.warnings.extend(delta::warnings(method == DeltaMethod::Compare, undo_days));
         Ok(())

@@ -6,5 +6,5 @@ use mainstay_rpc::verbs::{CheckDelta, DeltaSupport};
 
 /// A host that is too old or does not answer supports nothing, so the caller restores everything.
 pub(crate) async fn support(app: &App, plan: NodePlan) -> DeltaSupport {
-    app.agent.look(&CheckDelta { plan }).await.unwrap_or_default()
+    app.agent.look(&CheckDelta { plan, facts: None }).await.unwrap_or_default()
 }

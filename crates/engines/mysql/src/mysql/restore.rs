@@ -40,6 +40,10 @@ impl Backups for MySql {
         capture(node, None, progress).await
     }
 
+    async fn check_compatible(&self, node: &Node, facts: &Facts) -> Result<()> {
+        same_series(node, facts)
+    }
+
     fn delta_method(&self) -> Option<DeltaMethod> {
         Some(DeltaMethod::Compare)
     }
