@@ -197,6 +197,34 @@ async fn open(dir: &std::path::Path) -> Result<Arc<App>> {
     .await
 }
 
+/// Sends requests for so many seconds, and prints the figures. Returns whether the goals that decide are met.
+async fn measure(app: &App, all: &[Placed], url: &str, token: &str, seconds: u64) -> Result<bool> {
+    let before = processor_seconds();
+    let mut oldest = 0.0_f64;
+    let watch = async {
+        for _ in 0..seconds {
+            oldest = oldest.max(oldest_probe(app, all).unwrap_or(f64::INFINITY));
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    let (took, ()) = tokio::join!(ask(url, token, all.len(), seconds), watch);
+    let cores = (processor_seconds() - before) / seconds as f64;
+    for (path, ms) in &took {
+        println!("{path:<24} median {:6.1} ms, slowest {:6.1} ms", quantile(ms.clone(), 0.5), quantile(ms.clone(), 1.0));
+    }
+    let alerts = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let goals = [
+        ("p99 of all requests, ms", quantile(took.into_values().flatten().collect(), 0.99), 50.0),
+        ("cores, with the requests", cores, 0.5),
+        ("oldest probe, s", oldest, 10.0),
+        ("most memory, MiB", peak_mib(), 1024.0),
+        ("alerts", alerts.len() as f64, 0.0),
+    ];
+    goals.iter().for_each(|(what, is, most)| println!("{what:<24} {is:7.2} (at most {most}){}", if is <= most { "" } else { " MISSED" }));
+    alerts.iter().take(3).for_each(|alert| println!("{}", alert.condition.sentence));
+    Ok(goals[2..].iter().all(|(_, is, most)| is <= most))
+}
+
 async fn run(clusters: usize, host_count: usize, seconds: u64) -> Result<bool> {
     let temporary = tempfile::tempdir()?;
     let dir = temporary.path();
@@ -224,32 +252,15 @@ async fn run(clusters: usize, host_count: usize, seconds: u64) -> Result<bool> {
     until("all nodes are probed", &|| oldest_probe(&app, &all).is_some()).await;
     until("all hosts have all endpoints", &|| dir.join(agents::TOLD).exists()).await;
 
-    let (before, mut oldest) = (processor_seconds(), 0.0_f64);
-    let watch = async {
-        for _ in 0..seconds {
-            oldest = oldest.max(oldest_probe(&app, &all).unwrap_or(f64::INFINITY));
-            sleep(Duration::from_secs(1)).await;
-        }
-    };
-    let (took, ()) = tokio::join!(ask(&url, token.reveal(), clusters, seconds), watch);
-    let cores = (processor_seconds() - before) / seconds as f64;
-    for (path, ms) in &took {
-        println!("{path:<24} median {:6.1} ms, slowest {:6.1} ms", quantile(ms.clone(), 0.5), quantile(ms.clone(), 1.0));
-    }
-    let alerts = store::alerts::all_open(&mut *app.store.read().await?).await?;
-    let goals = [
-        ("p99 of all requests, ms", quantile(took.into_values().flatten().collect(), 0.99), 50.0),
-        ("cores, with the requests", cores, 0.5),
-        ("oldest probe, s", oldest, 10.0),
-        ("most memory, MiB", peak_mib(), 1024.0),
-        ("alerts", alerts.len() as f64, 0.0),
-    ];
-    goals.iter().for_each(|(what, is, most)| println!("{what:<24} {is:7.2} (at most {most}){}", if is <= most { "" } else { " MISSED" }));
-    alerts.iter().take(3).for_each(|alert| println!("{}", alert.condition.sentence));
+    println!("\nafter the start; the daily retention check of every cluster begins at 60 s:");
+    let starts_well = measure(&app, &all, &url, token.reveal(), seconds).await?;
+    until("retention has checked all clusters", &|| app.tasks.all().contains_key("expire")).await;
+    println!("\nat rest:");
+    let rests_well = measure(&app, &all, &url, token.reveal(), seconds).await?;
     stop.cancel();
     runner.await.map_err(Error::internal)?;
     agents.wait()?;
-    Ok(goals[2..].iter().all(|(_, is, most)| is <= most))
+    Ok(starts_well && rests_well)
 }
 
 #[tokio::main]
