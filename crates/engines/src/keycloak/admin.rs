@@ -30,8 +30,8 @@ fn mark(node: &Node) -> String {
 
 pub(crate) async fn password(node: &Node) -> Result<Password> {
     const MARK: &str = "SELECT obj_description(oid, 'pg_class') FROM pg_class WHERE oid = to_regclass('public.credential')";
-    let found = as_owner(&database(node)).await?.query_opt(MARK, &[]).await.map_err(sql(DOING))?;
-    Ok(match found.map(|row| row.get::<_, Option<String>>(0)) {
+    let found: Option<Option<String>> = as_owner(&database(node)).await?.query_opt_scalar(MARK, &[]).await.map_err(sql(DOING))?;
+    Ok(match found {
         None | Some(None) => Password::NoSchema,
         Some(Some(set)) if set == mark(node) => Password::Set,
         Some(Some(_)) => Password::Other,

@@ -74,7 +74,8 @@ impl Backups for Keycloak {
         const COUNT: &str = "SELECT (SELECT count(*) FROM realm), (SELECT count(*) FROM user_entity)";
         let mut checks = POSTGRES.check(&database(node), &of_database(facts)).await?;
         let row = as_owner(&database(node)).await?.query_one(COUNT, &[]).await.map_err(sql("counting realms and users"))?;
-        let [realms, users] = [0, 1].map(|at| row.get::<_, i64>(at));
+        let realms: i64 = row.try_get(0).map_err(sql("counting realms"))?;
+        let users: i64 = row.try_get(1).map_err(sql("counting users"))?;
         checks.push(Check::new("realms", realms > 0, format!("{} with {}", count(realms, "realm"), count(users, "user"))));
         Ok(checks)
     }
