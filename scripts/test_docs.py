@@ -50,6 +50,14 @@ def missing_pages(text: str) -> Iterator[str]:
     yield from (path for path in re.findall(r"\bdocs/decisions/\d{4}\b", text) if not any(ROOT.glob(f"{path}-*.md")))
 
 
+def figures(after: str, column: int, row: str = "") -> list[float]:
+    """Returns a column of the first benchmark table after a text, from the rows whose names begin with `row`."""
+    text = (ROOT / "docs/reference/benchmarks.md").read_text().partition(after)[2]
+    table = re.findall(r"(?:^\|.*\n)+", text, re.MULTILINE)[0]
+    lines = [line for line in table.splitlines()[2:] if line.startswith(f"| {row}")]
+    return [float(line.split("|")[column + 1].split()[0]) for line in lines]
+
+
 class Links(unittest.TestCase):
     maxDiff = None
 
@@ -86,6 +94,23 @@ class Contents(unittest.TestCase):
         rows = re.findall(r"^\| (`[^|]+) \| [^|]+ \| [^|]+ \|$", (ROOT / "docs/run/alerts.md").read_text(), re.MULTILINE)
         self.assertIn("node_down", kinds)
         self.assertCountEqual(re.findall(r"`(\w+)`", " ".join(rows)), kinds)
+
+    def test_quoted_figures_agree_with_their_sources(self) -> None:
+        promotion = figures("## Planned promotion", column=1)[0]
+        restore = figures("<!-- restore -->", column=2, row="pgBackRest")[0]
+        mysql = figures("<!-- mysql-restore -->", column=2, row="`CLONE`")[0]
+        endpoint = figures("<!-- endpoint -->", column=3)
+        memory = max(figures("<!-- terabyte -->", column=1))
+        lease = re.findall(r"DEFAULT_LEASE_MS: u64 = (\w+)", (ROOT / "crates/model/src/leader.rs").read_text())[0]
+        quotes = [
+            ("README.md", f"writes for {promotion:.2f} s"),
+            ("README.md", f"A restore takes {restore:.1f} times"),
+            ("README.md", f"MySQL restore takes {mysql:.1f} times"),
+            ("README.md", f"{min(endpoint):.2f} to {max(endpoint):.2f} of HAProxy"),
+            ("README.md", f"cut off {int(lease) / 1000:g} s"),
+            ("docs/backups/backup-storage.md", f"about {round(memory, -2):.0f} MB of memory"),
+        ]
+        self.assertEqual([(page, quote) for page, quote in quotes if quote not in prose(ROOT / page)], [])
 
     def test_benchmarks_state_figures_and_no_goals(self) -> None:
         for file in [ROOT / "docs/reference/benchmarks.md", *(ROOT / "bench").glob("*.py")]:
