@@ -10,8 +10,10 @@ build:
 	@$(MAKE) --no-print-directory web
 	$(CARGO) build --release --locked -p mainstay
 
-# MAINSTAY_BINARY names a program that is built already.
-package: $(if $(MAINSTAY_BINARY),,build)
+# MAINSTAY_BINARY names a program that is built already. The dashboard's licence texts are needed then too.
+PACKAGE_INPUTS := $(if $(MAINSTAY_BINARY),web/node_modules/.package-lock.json,build)
+
+package: $(PACKAGE_INPUTS)
 	scripts/package.sh
 
 demo:
@@ -32,11 +34,11 @@ soak:
 	@scripts/test.sh --soak --only '$(PART) $(AREA)' --rounds '$(or $(ROUNDS),1)'
 
 # What `make soak PART=package` runs.
-test-package: $(if $(MAINSTAY_BINARY),,build)
+test-package: $(PACKAGE_INPUTS)
 	tests/package/run.sh
 
 # What `make soak PART=machine` runs. CASES chooses some of its cases.
-test-machine: $(if $(MAINSTAY_BINARY),,build)
+test-machine: $(PACKAGE_INPUTS)
 	tests/machine/run.py $(CASES)
 
 # The dashboard's files, made anew where something it is made of changed.

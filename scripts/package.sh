@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Packs a built binary into dist/: a package for Debian, an archive for other systems, a Containerfile.
+# Packs a built binary into dist/: a package for Debian, an archive for other systems, a Containerfile,
+# a list of components, and checksums. The list is read from this checkout, so the binary must be built from it.
 #
 #   MAINSTAY_BINARY    the program to pack [default: target/release/mainstay]
 #   MAINSTAY_VERSION   the packages' version [default: the program's own]
@@ -21,9 +22,10 @@ export SOURCE_DATE_EPOCH
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 umask 022
+scripts/components.py "$version" "$work"
 dist=${DIST:-dist}
 mkdir -p "$dist"
-rm -f "$dist"/mainstay[_-]*
+rm -f "$dist"/mainstay[_-]* "$dist/SHA256SUMS"
 
 put() { install -D -m "$1" "$2" "$3"; }
 
@@ -57,6 +59,11 @@ put_monitoring() {
   for file in packaging/monitoring/*; do put 644 "$file" "$1/${file##*/}"; done
 }
 
+put_components() {
+  local file
+  for file in mainstay.cdx.json THIRD-PARTY-LICENSES.txt; do put 644 "$work/$file" "$1/$file"; done
+}
+
 # A script with the lines that several of them share.
 script() {
   sed -e '/^#STARTED#$/{' -e 'r packaging/started.sh' -e 'd' -e '}' "$1" | sed '/^ *# shellcheck/d' >"$work/script"
@@ -79,6 +86,7 @@ debian_package() {
   put 644 packaging/autoremove.conf "$root/etc/apt/apt.conf.d/01autoremove-mainstay"
   put 644 packaging/needrestart.conf "$root/etc/needrestart/conf.d/mainstay.conf"
   put 644 LICENSE "$root/usr/share/doc/mainstay/copyright"
+  put_components "$root/usr/share/doc/mainstay"
   put 644 docs/run/running-as-a-service.md "$root/usr/share/doc/mainstay/running-as-a-service.md"
   put_monitoring "$root/usr/share/mainstay/monitoring"
   put_generated "$root/usr/share" zsh/vendor-completions
@@ -88,7 +96,8 @@ debian_package() {
   control=${control/@ARCHITECTURE@/$architecture}
   control=${control/@LIBRARIES@/$(libraries)}
   control=${control/@SIZE@/$(du -sk "$root" | cut -f 1)}
-  install -d "$root/DEBIAN"
+  (cd "$root" && find . -type f -printf '%P\0' | sort -z | xargs -0 md5sum) >"$work/sums"
+  put 644 "$work/sums" "$root/DEBIAN/md5sums"
   printf '%s\n' "$control" >"$root/DEBIAN/control"
   put 644 packaging/deb/conffiles "$root/DEBIAN/conffiles"
   put 644 packaging/deb/templates "$root/DEBIAN/templates"
@@ -107,6 +116,7 @@ archive() {
   put 644 packaging/mainstay-shutdown.service "$root/mainstay-shutdown.service"
   put 644 packaging/mainstay.default "$root/mainstay.default"
   put 644 LICENSE "$root/LICENSE"
+  put_components "$root"
   put 644 docs/run/running-as-a-service.md "$root/running-as-a-service.md"
   put_monitoring "$root/monitoring"
   put_generated "$root/share" zsh/site-functions
@@ -121,3 +131,6 @@ archive
 put 644 packaging/Containerfile "$dist/Containerfile"
 put 755 packaging/container.sh "$dist/container.sh"
 say "made $dist/Containerfile"
+put 644 "$work/mainstay.cdx.json" "$dist/mainstay-$version-linux-$architecture.cdx.json"
+(cd "$dist" && sha256sum mainstay[_-]* Containerfile container.sh >SHA256SUMS)
+say "made $dist/SHA256SUMS"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs what is missing on a Debian machine, says what it does, asks nothing.
 #
-#   scripts/setup.sh build   a C compiler
+#   scripts/setup.sh build   a C compiler and Python
 #   scripts/setup.sh demo    and the engines: PostgreSQL, and Valkey or else Redis
 #   scripts/setup.sh check   a C compiler, ruff, mypy and shellcheck
 #   scripts/setup.sh test    all of these, and what the tests compare with: restic, borg, PgBouncer, an SSH server that
@@ -30,6 +30,7 @@ candidate() { apt-cache policy "$1" 2>/dev/null | grep -q 'Candidate: [0-9]'; }
 
 command -v cc >/dev/null || want gcc libc6-dev
 command -v make >/dev/null || want make
+command -v python3 >/dev/null || want python3
 if [ "$level" != build ] && [ "$level" != check ]; then
   ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || want postgresql
   if ! command -v valkey-server >/dev/null && ! command -v redis-server >/dev/null; then
