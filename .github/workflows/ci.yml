@@ -1,0 +1,88 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+  workflow_dispatch:
+  # Advisories appear without a commit, so the audit also runs weekly.
+  schedule:
+    - cron: "17 5 * * 1"
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  test:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: rust:1.95-bookworm
+      # The tests make namespaces and mounts, and engines that outlive their parent need an init to reap them.
+      options: --privileged --init --shm-size 1g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: rustup component add clippy rustfmt
+      - run: apt-get update && apt-get install -y --no-install-recommends procps
+      - run: .ci/run
+      # An artifact cannot hold every character that a test's name has.
+      - if: failure()
+        run: tar --ignore-failed-read -czf test-logs.tar.gz target/tests
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: test-logs
+          path: test-logs.tar.gz
+
+  audit:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - run: cargo install --locked cargo-deny@0.19.0
+      - run: cargo deny --locked check
+      - if: ${{ !cancelled() }}
+        run: npm --prefix web audit --omit=dev
+
+  package:
+    if: github.event_name == 'push' || github.event_name == 'workflow_dispatch'
+    needs: [test, audit]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # A program that is built on a newer system needs a newer C library.
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: make package
+      - name: Check that the tag names the packages' version
+        if: github.ref_type == 'tag'
+        run: test "v$(dpkg-deb --field dist/*.deb Version)" = "$GITHUB_REF_NAME"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: dist
+          if-no-files-found: error
