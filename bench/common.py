@@ -140,6 +140,10 @@ def publish(mark, title, lines, note):
         f.write(page)
 
 
+def figure(value: float) -> str:
+    return f"{value:.0f}" if value >= 100 else f"{value:.3g}"
+
+
 def table(title, rows, note="", mark=None):
     """rows: name -> list of numbers, the first row being ours."""
     lines = ["| | median | min | max | rounds | Mainstay / this |", "|---|---|---|---|---|---|"]
@@ -147,7 +151,7 @@ def table(title, rows, note="", mark=None):
     for name, values in rows.items():
         ratios = [o / v for o, v in zip(ours, values) if v]
         ratio = f"{statistics.median(ratios):.2f}" if values is not ours and ratios else ""
-        lines.append(f"| {name} | {statistics.median(values):.3g} | {min(values):.3g} | {max(values):.3g} | {len(values)} | {ratio} |")
+        lines.append(f"| {name} | {figure(statistics.median(values))} | {figure(min(values))} | {figure(max(values))} | {len(values)} | {ratio} |")
     publish(mark, title, lines, note)
     os.makedirs(os.path.join(ROOT, "bench/out"), exist_ok=True)
     with open(os.path.join(ROOT, "bench/out", title.split(",")[0].replace(" ", "-").lower() + ".json"), "w") as f:
