@@ -14,6 +14,7 @@ use mainstay_rpc::{
         peers::{Meet, ProvideBuild, SendPackage, UseRepository},
     },
 };
+use std::pin::Pin;
 
 /// The reply as it is sent.
 fn reply<V: Verb>(done: Result<V::Reply>) -> Result<String> {
@@ -52,6 +53,12 @@ impl Agent {
     }
 }
 
+/// Boxes the work, as every call would otherwise be as large as the largest one. It has a function of its own, because an unoptimised
+/// build would reserve stack for the work of all verbs in the caller.
+fn begin<V: Verb, F: Future>(call: &Call, method: impl FnOnce(V) -> F) -> Result<Pin<Box<F>>> {
+    Ok(Box::pin(method(call.read()?)))
+}
+
 macro_rules! table {
     ($($verb:ident => $method:ident,)*) => {
         /// The names of all verbs.
@@ -60,8 +67,7 @@ macro_rules! table {
 
         pub(crate) async fn perform(agent: &Agent, call: &Call, act: &Act) -> Result<String> {
             match call.verb.as_str() {
-                // Boxed, as every call would otherwise be as large as the largest one.
-                $(verbs::$verb::NAME => reply::<verbs::$verb>(Box::pin(agent.$method(call.read()?, act)).await),)*
+                $(verbs::$verb::NAME => reply::<verbs::$verb>(begin(call, |verb: verbs::$verb| agent.$method(verb, act))?.await),)*
                 other => Err(Error::malformed(format!("this agent knows no verb \"{}\"", mainstay_model::error::shown(other)))),
             }
         }
