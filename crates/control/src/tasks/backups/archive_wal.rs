@@ -2,7 +2,10 @@
 
 use crate::{
     Actor, App,
-    ops::backups::{child_backup, restore_test::Drill},
+    ops::{
+        backups::{child_backup, restore_test::Drill},
+        restores::{extract::Extract, open_backup::OpenBackup},
+    },
     plan::backups::pitr::{doubtful_base, lacks_base},
     requests::backups::{self, pitr},
     state::{
@@ -32,9 +35,15 @@ pub(crate) const NAME: &str = "archive_wal";
 /// How long after a base backup was started it may be requested again.
 const BASE_AGAIN_SECONDS: i64 = 120;
 
-async fn is_drilling(app: &App) -> Result<bool> {
-    let drills = Filter { kind: Some(Drill::KIND.into()), active_only: true, ..Filter::default() };
-    Ok(!app.runner.list(drills, None, 1).await?.items.is_empty())
+/// These operations replay WAL into a temporary instance, and have no row among the restores.
+async fn has_temporary_restore(app: &App) -> Result<bool> {
+    for kind in [Drill::KIND, Extract::KIND, OpenBackup::KIND] {
+        let active = Filter { kind: Some(kind.into()), active_only: true, ..Filter::default() };
+        if !app.runner.list(active, None, 1).await?.items.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Updates the archive of every cluster that has one, or had one until now. An error in one cluster does not affect the
@@ -233,7 +242,7 @@ async fn pending(app: &App, cluster: &ClusterId, storage: &StorageId, line: &Lin
     if archive.line.as_ref() != Some(line) {
         return Err(Error::conflict(ErrorCode::LineEnded, "the WAL archive was restarted in the meantime"));
     }
-    let in_use = wal_archive::in_use(&mut tx, cluster).await? || is_drilling(app).await?;
+    let in_use = wal_archive::in_use(&mut tx, cluster).await? || has_temporary_restore(app).await?;
     let place = archive.places.entry(storage.clone()).or_default();
     // A restore that is running may need the part that was replaced.
     let garbage = if in_use { vec![] } else { place.garbage.clone() };
