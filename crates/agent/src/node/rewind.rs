@@ -17,6 +17,7 @@ use crate::{
 };
 use mainstay_drivers::{
     engine::{Node, NodePlan},
+    files,
     progress::Progress,
     rewind::Rewind,
     runtime::StopMode,
@@ -26,7 +27,7 @@ use mainstay_model::{
     output::{Rebuild, RebuildMethod},
 };
 use mainstay_rpc::verbs::{AllowRewind, Done, RewindNode, StartRewound};
-use std::time::Duration;
+use std::{io, path::Path, time::Duration};
 
 impl Agent {
     pub(crate) async fn allow_rewind(&self, verb: AllowRewind, act: &Act) -> Result<Done> {
@@ -67,6 +68,8 @@ impl Agent {
             return Err(Error::conflict(ErrorCode::NotInitialised, "its old data is missing, or an earlier rewind was interrupted"));
         }
         old.paths.data = old.paths.root.join(&verb.aside);
+        let data = old.paths.data.clone();
+        blocking(move || Ok(drop_cache(&data)?)).await?;
         let plan = self.rewinder(&verb.plan)?.examine(&old, &verb.upstream, progress).await?;
         let give_up = |record: &mut Record| {
             record.asides.insert(verb.aside.clone(), false);
@@ -124,6 +127,20 @@ impl Agent {
         let unable = || Error::conflict(ErrorCode::NoHandOver, format!("{} does not support a rewind", engine.info().title));
         engine.abilities().rewind.ok_or_else(unable)
     }
+}
+
+/// The checks have to see the disk: the page cache can have good content of a damaged block.
+fn drop_cache(dir: &Path) -> io::Result<()> {
+    for entry in files::read_dir(dir)? {
+        let entry = entry?;
+        let metadata = entry.metadata()?;
+        if metadata.is_dir() {
+            drop_cache(&entry.path())?;
+        } else if metadata.is_file() {
+            rustix::fs::fadvise(files::open(entry.path())?, 0, None, rustix::fs::Advice::DontNeed)?;
+        }
+    }
+    Ok(())
 }
 
 async fn cancellable<T>(progress: &Progress, doing: &str, work: impl Future<Output = Result<T>>) -> Result<T> {

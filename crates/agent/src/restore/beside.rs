@@ -50,10 +50,8 @@ pub(super) enum Start {
     Empty,
     /// Reflinks of the files in this directory.
     Clone(PathBuf),
-    /// The files that it has. If the restore is resumed, an earlier attempt has written to them.
-    Existing {
-        is_resumed: bool,
-    },
+    /// The files that it has.
+    Existing,
 }
 
 pub(super) struct Fetched {

@@ -2,7 +2,7 @@
 
 use super::{
     layout::{Layout, PlacedFile},
-    reader::{Reader, Reads},
+    reader::Reader,
 };
 use crate::node::locks::cancelled;
 use aws_lc_rs::digest::{SHA256, digest};
@@ -16,7 +16,6 @@ const READ_BYTES: usize = 1 << 20;
 
 pub(super) struct Comparer {
     pub layout: Layout,
-    pub reads: Reads,
     pub engine: Option<Arc<dyn Restore>>,
     pub progress: Progress,
 }
@@ -27,7 +26,7 @@ impl Comparer {
         if total_size(chunks) != file.size {
             return Err(Error::integrity(format!("the chunks of {} do not have the size that it was stored with", file.path.display())));
         }
-        let mut reader = Reader::open(&self.layout.root.join(&file.path), self.reads)?;
+        let mut reader = Reader::open(&self.layout.root.join(&file.path))?;
         let mut engine = self.engine_check(file)?;
         let mut differing: Vec<Range<u64>> = vec![];
         let mut offset = 0;
@@ -64,7 +63,7 @@ impl Comparer {
 
     /// Lets the engine see a file that was changed.
     pub fn check_changed(&self, file: &PlacedFile) -> Result<()> {
-        let mut reader = Reader::open(&self.layout.root.join(&file.path), self.reads)?;
+        let mut reader = Reader::open(&self.layout.root.join(&file.path))?;
         let mut engine = self.engine_check(file)?;
         for offset in (0..file.size).step_by(READ_BYTES) {
             let bytes = reader.read(offset..file.size.min(offset + READ_BYTES as u64))?;

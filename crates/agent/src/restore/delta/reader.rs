@@ -1,4 +1,5 @@
-//! Reads ranges of a file, through the page cache or past it.
+//! Reads ranges of a file past the page cache, which can have good content that the disk lacks. Cached reads of a clone would
+//! also push the database out of the cache.
 
 use mainstay_drivers::files;
 use rustix::fs::OFlags;
@@ -7,25 +8,16 @@ use std::{fs::File, io, ops::Range, os::unix::fs::FileExt, path::Path};
 /// Direct reads need offsets, lengths and buffers that are multiples of this.
 const ALIGNMENT: usize = 4096;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reads {
-    Cached,
-    /// A clone is in no cache, and would push the database out of it. And after a failed write, the cache has what the disk lacks.
-    Direct,
-}
-
 pub(super) struct Reader {
     file: File,
     buffer: Vec<u8>,
 }
 
 impl Reader {
-    pub fn open(path: &Path, reads: Reads) -> io::Result<Reader> {
+    pub fn open(path: &Path) -> io::Result<Reader> {
         let file = files::open(path)?;
-        if reads == Reads::Direct {
-            // A file system without direct reads is read through its cache.
-            let _ = rustix::fs::fcntl_setfl(&file, OFlags::DIRECT);
-        }
+        // A file system without direct reads is read through its cache.
+        let _ = rustix::fs::fcntl_setfl(&file, OFlags::DIRECT);
         Ok(Reader { file, buffer: vec![] })
     }
 

@@ -1,6 +1,6 @@
 //! Rebuilds a replica from its old files and a backup of its primary.
 
-use super::{compare::Comparer, directory::Differences, reader::Reads, verbs::move_data};
+use super::{compare::Comparer, directory::Differences, verbs::move_data};
 use crate::{
     agent::{Act, Agent},
     host::files::blocking,
@@ -26,7 +26,6 @@ impl Agent {
         let root = self.stopped_root(plan).await?;
         let storage = self.opened(repository).await?;
         let (_, facts) = storage.facts(snapshot).await?;
-        let reads = if self.registry.get(&plan.id)?.initialised { Reads::Cached } else { Reads::Direct };
         self.leads.note_old_data(&plan.id);
         self.registry.change(&plan.id, forget_data).await?;
         blocking(move || move_data(&root, DATA)).await?;
@@ -34,7 +33,7 @@ impl Agent {
         let directory = files::open(&node.paths.data)?;
         let engine = backups.begin_restore(&node);
         let layout = self.arrange(&node, storage.as_ref(), snapshot, None, &act.progress).await?;
-        let comparer = Arc::new(Comparer { layout, reads, engine: engine.clone(), progress: act.progress.clone() });
+        let comparer = Arc::new(Comparer { layout, engine: engine.clone(), progress: act.progress.clone() });
         let delta = Differences::find(comparer, storage.as_ref(), snapshot).await?.fetch(storage.as_ref(), snapshot).await?;
         let preparing = engine.as_deref().map_or_else(|| backups.prepare(&node, &facts), |engine| engine.prepare(&facts));
         first_failure(&going_on(&act.progress, "checking the files", preparing).await?)?;

@@ -1,6 +1,6 @@
 #![allow(clippy::disallowed_methods, reason = "tests own their files")]
 
-use super::{compare::Comparer, layout::Layout, patch::Patch, reader::Reads};
+use super::{compare::Comparer, layout::Layout, patch::Patch};
 use mainstay_checksums::sha256::{LANES, digests};
 use mainstay_drivers::{
     delta::ChunkSum,
@@ -33,7 +33,7 @@ fn lanes_give_the_digests_of_the_library() {
 
 #[test]
 fn only_chunks_that_differ_are_written() {
-    for (chunk, reads) in [(4096, Reads::Cached), (4096, Reads::Direct), (1000, Reads::Direct)] {
+    for chunk in [4096, 1000] {
         let wanted = content(40 * chunk + 7);
         let sum = |bytes: &[u8]| ChunkSum { size: bytes.len() as u32, sha256: Sha256::digest(bytes).into() };
         let sums: Vec<_> = wanted.chunks(chunk).map(sum).collect();
@@ -49,7 +49,7 @@ fn only_chunks_that_differ_are_written() {
             fs::write(dir.path().join("file"), before).unwrap();
             let layout = layout(dir.path(), &["file"], wanted.len()).unwrap();
             layout.arrange(None, None, &Progress::default()).unwrap();
-            let comparer = Comparer { layout, reads, engine: None, progress: Progress::default() };
+            let comparer = Comparer { layout, engine: None, progress: Progress::default() };
             let placed = comparer.layout.file(Path::new("file")).unwrap();
             let ranges = comparer.differences(placed, &sums).unwrap();
             let fetched: Vec<u8> = ranges.iter().flat_map(|range| &wanted[range.start as usize..range.end as usize]).copied().collect();

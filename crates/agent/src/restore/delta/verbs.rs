@@ -1,6 +1,6 @@
 //! The delta restore of a node. Files that are being changed never have the name `data`, so nothing can start from them.
 
-use super::{compare::Comparer, directory::Differences, layout::Layout, reader::Reads};
+use super::{compare::Comparer, directory::Differences, layout::Layout};
 use crate::{
     agent::{Act, Agent},
     host::files::blocking,
@@ -70,7 +70,6 @@ impl Agent {
         self.end_isolated(&isolated(&verb.plan.id, &label), StopMode::Kill).await?;
         // The marker comes first: a directory without one would count as complete.
         self.mark(&self.beside(verb, &label, act).await?, Stage::Fetching).await?;
-        let is_resumed = root.stands(DATA)? != Stands::Filled;
         let name = label.clone();
         blocking(move || {
             move_data(&root, name.as_str())?;
@@ -78,7 +77,7 @@ impl Agent {
         })
         .await?;
         drop(held);
-        self.restore(verb, &label, &if compares { Start::Existing { is_resumed } } else { Start::Empty }, act).await
+        self.restore(verb, &label, &if compares { Start::Existing } else { Start::Empty }, act).await
     }
 
     /// Deletes the files of an abandoned delta restore.
@@ -94,10 +93,9 @@ impl Agent {
         storage: &dyn Storage,
         start: &Start,
     ) -> Result<Option<Fetched>> {
-        let (basis, reads) = match start {
-            Start::Clone(basis) if !storage.keeps_files() => (Some(basis.clone()), Reads::Direct),
-            Start::Existing { is_resumed: true } => (None, Reads::Direct),
-            Start::Existing { is_resumed: false } => (None, Reads::Cached),
+        let basis = match start {
+            Start::Clone(basis) if !storage.keeps_files() => Some(basis.clone()),
+            Start::Existing => None,
             Start::Clone(_) | Start::Empty => return Ok(None),
         };
         let verb = beside.verb;
@@ -108,7 +106,7 @@ impl Agent {
         let sink = Arc::new(DirectorySink::new(root.open(beside.label.as_str())?, None, |_| None));
         let layout = self.arrange(&beside.node, storage, &verb.snapshot, basis, &progress).await?;
         let bytes = layout.bytes();
-        let comparer = Arc::new(Comparer { layout, reads, engine: beside.restore.clone(), progress });
+        let comparer = Arc::new(Comparer { layout, engine: beside.restore.clone(), progress });
         let differences = Differences::find(comparer, storage, &verb.snapshot).await?;
         if matches!(start, Start::Clone(_)) {
             self.require_space(differences.bytes(), verb.replay.as_ref().map_or(0, |replay| replay.bytes)).await?;
