@@ -202,7 +202,7 @@ class Bench:
         return replica
 
     def check_replica(self, hot: str) -> None:
-        sql = connect(self.m, CLUSTER, self.m.cli("cluster", "show", CLUSTER)["endpoints"]["read_only"]["port"])
+        sql = connect(self.m, CLUSTER, "read_only")
         position = self.sql("select pg_current_wal_flush_lsn()")
         until("the replica has caught up", lambda: sql(f"select pg_is_in_recovery() and pg_last_wal_replay_lsn() >= '{position}'") == "t")
         self.check(sql, hot)

@@ -79,9 +79,9 @@ def frozen(data: str) -> Iterator[None]:
         send(signal.SIGCONT)
 
 
-def connect(m: Mainstay, cluster: str, port: int | None = None) -> Sql:
-    login = m.cli("cluster", "credentials", cluster)
-    argv = [pg("psql"), "-h", login["host"], "-p", str(port or login["port"]), "-U", login["user"], "-d", login["database"], "-XAtq"]
+def connect(m: Mainstay, cluster: str, endpoint: str = "read_write") -> Sql:
+    login = m.cli("cluster", "credentials", cluster) | m.cli("cluster", "show", cluster)["endpoints"][endpoint]
+    argv = [pg("psql"), "-h", login["host"], "-p", str(login["port"]), "-U", login["user"], "-d", login["database"], "-XAtq"]
     env = dict(os.environ, PGPASSWORD=login["password"])
     return lambda script: str(run(*argv, "-v", "ON_ERROR_STOP=1", env=env, stdin=script)).strip()
 
