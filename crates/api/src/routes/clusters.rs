@@ -7,7 +7,7 @@ use crate::{
     routes::{
         answers::{Would, accepted, page, still, warned, with_etag},
         log,
-        on_cluster::{self, Numbers, OnCluster},
+        on_cluster::{self, OnCluster},
         retention, schedules,
     },
     shared::Shared,
@@ -306,27 +306,30 @@ pub async fn move_endpoint(on: OnCluster) -> Answer {
 }
 
 pub async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
-    let act =
-        async |cluster: &Cluster| nodes::rebuild(&on.shared.app, &on.caller.actor, cluster, &b.nodes, b.confirm.as_deref(), b.rewind).await;
-    let check = async |cluster: &Cluster| {
-        running(cluster)?;
-        let topology = super::nodes::topology(&on.shared, cluster).await?;
-        let named = b.nodes.iter().map(|node| Ok(super::nodes::replica(&topology, node)?.id.clone())).collect::<Result<Vec<_>>>()?;
-        if !on.is_dry_run() {
-            return Ok(Numbers::new());
+    let app = &on.shared.app;
+    let cluster = on.cluster().await?;
+    running(&cluster)?;
+    let topology = super::nodes::topology(&on.shared, &cluster).await?;
+    let named = b.nodes.iter().map(|node| Ok(super::nodes::replica(&topology, node)?.id.clone())).collect::<Result<Vec<_>>>()?;
+    if !on.is_dry_run() {
+        let operation = nodes::rebuild(app, &on.caller.actor, &cluster, &b.nodes, b.confirm.as_deref(), b.rewind).await?;
+        return accepted(&on.shared, &operation, None).await;
+    }
+    let chosen = if named.is_empty() { nodes::rebuilt_by_default(&topology, b.rewind) } else { named };
+    let mut would = Would::of::<resync::Resync>(format!("{}: the selected replicas are rebuilt", cluster.name));
+    for node in topology.nodes.iter().filter(|node| chosen.contains(&node.id)) {
+        let name = &node.name;
+        would = would.also(match b.rewind && node.is_fenced() {
+            true => format!("{name} is rewound, and writes that only it has are kept aside; if that is not possible, all data is copied"),
+            false => format!("the data of {name} is deleted and copied again from the primary"),
+        });
+        if node.is_fenced() && !b.rewind {
+            would = would.warning(vec![format!("{name} is fenced and may have writes that no other node has; only a rewind keeps them")]);
         }
-        let chosen = if named.is_empty() { nodes::rebuilt_by_default(&topology, b.rewind) } else { named };
-        let clients = impact::clients(&on.shared.app, &topology, &chosen).await;
-        Ok::<Numbers, Error>(vec![
-            ("bytes_to_copy", impact::seed_bytes(&on.shared.app, &topology, chosen.len()).await),
-            ("connections_cut", clients),
-        ])
-    };
-    let summary = match b.rewind {
-        true => "a former primary is rewound, and writes that only it has are kept aside; where that is not possible, all data is copied",
-        false => "the data of the selected replicas is deleted and copied again from the primary",
-    };
-    on.counted::<resync::Resync, _, _>(summary, check, act).await
+    }
+    let would = would.number("bytes_to_copy", impact::seed_bytes(app, &topology, chosen.len()).await);
+    let would = would.number("connections_cut", impact::clients(app, &topology, &chosen).await);
+    would.locking(cluster.id.as_str()).planned(&on.shared).await
 }
 
 pub async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {

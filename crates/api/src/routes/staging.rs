@@ -23,7 +23,6 @@ use mainstay_control::{
     },
     requests::clusters::test_copies::{self, NewCopy},
 };
-use mainstay_model::cluster::Cluster;
 
 pub async fn copy(
     State(s): State<Shared>,
@@ -57,17 +56,16 @@ pub async fn copy(
 
 pub async fn refresh(on: OnCluster) -> Answer {
     let app = &on.shared.app;
-    let check = async |cluster: &Cluster| test_copies::source(app, cluster).await.map(drop);
-    let act = async |cluster: &Cluster| test_copies::refresh(app, &on.caller.actor, cluster).await;
-    if on.cluster().await?.setup.copy.is_some_and(|copy| copy.latest) {
-        let summary = "its data is replaced by the present data of its source; its address and login stay; it gets the source's version \
-                       if that is newer";
-        return on.run::<RefreshLatest, _, _>(summary, check, act).await;
+    let cluster = on.cluster().await?;
+    let source = test_copies::source(app, &cluster).await?;
+    if !on.is_dry_run() {
+        return accepted(&on.shared, &test_copies::refresh(app, &on.caller.actor, &cluster).await?, None).await;
     }
-    on.run::<RestoreInPlace, _, _>(
-        "its data is replaced by that of the newest backup; its address and login stay; it gets the backup's version if that is newer",
-        check,
-        act,
-    )
-    .await
+    let summary = |data: &str| format!("{}: its data is replaced by {data} of {}, without a safety backup", cluster.name, source.name);
+    let would = match cluster.setup.copy.as_ref().is_some_and(|copy| copy.latest) {
+        true => Would::of::<RefreshLatest>(summary("the present data")),
+        false => Would::of::<RestoreInPlace>(summary("that of the newest backup")),
+    };
+    let would = would.also("its address and login stay; it gets the version of that data if that is newer");
+    would.without(RestoreInPlace::SKIPPED_IN_REFRESH).locking(cluster.id.as_str()).planned(&on.shared).await
 }

@@ -384,7 +384,10 @@ pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Res
     if node.is_fenced() {
         return Err(Error::conflict(
             ErrorCode::Fenced,
-            format!("{} is fenced and cannot start; rebuild it with `cluster resync`", node.name),
+            format!(
+                "{} is fenced and cannot start; `cluster resync --rewind` rebuilds it, and keeps the writes that only it has",
+                node.name
+            ),
         ));
     }
     if cluster.primary.as_ref() == Some(&node.id) {

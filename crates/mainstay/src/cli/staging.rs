@@ -22,6 +22,7 @@ pub async fn copy(s: &Session, a: Copy) -> Outcome {
     let Some(done) = s.result(routes::copy_cluster(&a.name, &body)).await? else { return Ok(Exit::Done) };
     s.show(&cluster::get(s, done.cluster.as_str()).await?)?;
     tell_shared(done.delta);
+    done.emptied.iter().for_each(note);
     tell_notes(&done.notes);
     note(format!("next: mainstay cluster credentials {}", a.new));
     Ok(Exit::Done)
@@ -42,6 +43,7 @@ pub async fn refresh(s: &Session, a: Refresh) -> Outcome {
     if let Some(done) = s.result(ask).await? {
         s.show(&cluster::get(s, &found.id).await?)?;
         tell_shared(done.delta);
+        done.emptied.iter().for_each(note);
         tell_notes(&done.notes);
     }
     Ok(Exit::Done)

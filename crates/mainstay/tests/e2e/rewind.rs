@@ -268,6 +268,8 @@ fn postgres_keeps_wal_for_a_fenced_node_until_it_is_removed() {
     lose_primary(&m);
     let bounded_slots = "select count(*), count(safe_wal_size) from pg_replication_slots where slot_name = 'shop_1'";
     assert_eq!(m.psql("shop", bounded_slots), "1|1");
+    let plan = m.cli(&["cluster", "resync", "shop", "--dry-run"]);
+    assert!(plan["warnings"].to_string().contains("shop-1 is fenced"), "{plan}");
     m.cli(&["node", "remove", "shop", "shop-1", "--yes"]);
     assert_eq!(m.psql("shop", bounded_slots), "0|0");
 }

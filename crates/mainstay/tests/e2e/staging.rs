@@ -112,7 +112,11 @@ fn the_present_data_is_masked_without_reflinks_and_without_a_backup() {
     assert_eq!(shared_bytes(&m, &format!("copy shop --new masked --latest --run {}", script.display())), 0);
     assert_eq!(m.psql("masked", HOT), "A");
     m.psql("shop", "insert into hot values ('b')");
-    m.cli(&["cluster", "refresh", "masked", "--yes"]);
+    m.psql("shop", "create unlogged table carts as select 1 i");
+    let plan = m.cli(&["cluster", "refresh", "masked", "--dry-run"]);
+    assert!(plan["steps"].as_array().unwrap().iter().all(|step| step["name"] != "safety_backup"), "{plan}");
+    let refreshed = m.say(&["cluster", "refresh", "masked", "--yes"]);
+    assert!(refreshed.code == 0 && refreshed.err.contains("public.carts"), "{refreshed:?}");
     assert_eq!([m.psql("masked", HOT), m.psql("shop", HOT)], ["A,B", "a,b"]);
 }
 

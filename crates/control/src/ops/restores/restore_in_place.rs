@@ -139,6 +139,10 @@ steps! {
 
 pub struct RestoreInPlace;
 
+impl RestoreInPlace {
+    pub const SKIPPED_IN_REFRESH: &[&str] = &["safety_backup", GATHER, MEET];
+}
+
 impl Operation for RestoreInPlace {
     type World = App;
     type State = State;

@@ -238,7 +238,7 @@ pub fn choose(bases: &[Backup], parts: &[Part], named: Option<&Backup>, line: Op
             return refuse(ErrorCode::UntilAfterWindow, format!("the WAL of {until} is not archived yet; {AGAIN}"));
         }
         let why = "no point-in-time recovery is possible yet: it needs a good backup made after point-in-time recovery was turned on \
-                   (`mainstay cluster pitr on`)";
+                   (`mainstay cluster pitr on CLUSTER`)";
         return refuse(ErrorCode::NoWindow, why.into());
     };
     let range = format!("the earliest possible time is {}, the latest is {}", first.from, last.to);

@@ -26,7 +26,7 @@ pub fn warnings(compares: bool, undo_days: Option<i64>) -> Vec<String> {
             "the files of the cluster are deleted and the whole backup is fetched, as this engine's backups cannot be compared with them"
         }
     };
-    let outage = "the outage is longer than without --delta: clients cannot connect until the data is restored and checked";
+    let outage = "the outage is longer than in an ordinary restore: clients cannot connect until the data is restored and checked";
     let forward =
         "once files are changed, the restore cannot be cancelled; if it fails then, the cluster stays down until a restore succeeds";
     let undo = undo_days.map(|days| {

@@ -292,9 +292,8 @@ async fn newer_release(app: &App, topology: &Topology, backup: &Backup) -> Resul
 async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, new: &str, request: &RestoreRequest) -> Result<Planned> {
     let name = ClusterName::parse(new).map_err(|e| e.with_field("new"))?;
     if store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await.is_ok() {
-        return Err(
-            Error::conflict(ErrorCode::NameTaken, format!("a cluster {name} already exists; restore into it with --to")).with_field("new")
-        );
+        let way_out = if request.is_copy { "choose another name, or refresh it if it is a copy" } else { "restore into it with --to" };
+        return Err(Error::conflict(ErrorCode::NameTaken, format!("a cluster {name} already exists; {way_out}")).with_field("new"));
     }
     let shards = request.shards.or(source.backup.facts.as_ref().map(|facts| facts.shards.len() as u32)).filter(|shards| *shards > 0);
     shards.map_or(Ok(()), |shards| state::clusters::check_shards(app, shards))?;
