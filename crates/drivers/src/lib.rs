@@ -14,6 +14,7 @@ pub mod browse;
 pub mod chunks;
 pub mod console;
 pub mod delta;
+pub mod direct_reader;
 pub mod disk_limits;
 mod edition;
 pub mod endpoint;

@@ -1,13 +1,10 @@
 //! Finds the chunks of a file that differ from those of a backup. The engine checks the file in the same pass.
 
-use super::{
-    layout::{Layout, PlacedFile},
-    reader::Reader,
-};
+use super::layout::{Layout, PlacedFile};
 use crate::node::locks::cancelled;
 use aws_lc_rs::digest::{SHA256, digest};
 use mainstay_checksums::sha256::{LANES, digests};
-use mainstay_drivers::{delta::ChunkSum, engine::Restore, progress::Progress, storage::FileSink};
+use mainstay_drivers::{delta::ChunkSum, direct_reader::DirectReader, engine::Restore, progress::Progress, storage::FileSink};
 use mainstay_model::{Error, Result};
 use std::{io, ops::Range, sync::Arc};
 
@@ -26,7 +23,7 @@ impl Comparer {
         if total_size(chunks) != file.size {
             return Err(Error::integrity(format!("the chunks of {} do not have the size that it was stored with", file.path.display())));
         }
-        let mut reader = Reader::open(&self.layout.root.join(&file.path))?;
+        let mut reader = DirectReader::open(&self.layout.root.join(&file.path))?;
         let mut engine = self.engine_check(file)?;
         let mut differing: Vec<Range<u64>> = vec![];
         let mut offset = 0;
@@ -63,7 +60,7 @@ impl Comparer {
 
     /// Lets the engine see a file that was changed.
     pub fn check_changed(&self, file: &PlacedFile) -> Result<()> {
-        let mut reader = Reader::open(&self.layout.root.join(&file.path))?;
+        let mut reader = DirectReader::open(&self.layout.root.join(&file.path))?;
         let mut engine = self.engine_check(file)?;
         for offset in (0..file.size).step_by(READ_BYTES) {
             let bytes = reader.read(offset..file.size.min(offset + READ_BYTES as u64))?;

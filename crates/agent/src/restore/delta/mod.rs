@@ -5,7 +5,6 @@ mod directory;
 mod layout;
 mod parallel;
 mod patch;
-mod reader;
 mod replica;
 #[cfg(test)]
 mod tests;

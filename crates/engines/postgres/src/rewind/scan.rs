@@ -2,20 +2,19 @@
 
 use crate::capture::pages::{is_intact, is_new, position, segment};
 use futures::{StreamExt, TryStreamExt, stream};
-use mainstay_drivers::{Result, files, progress::Progress};
+use mainstay_drivers::{Result, direct_reader::DirectReader, files, progress::Progress};
 use mainstay_model::{Error, ErrorCode};
 use std::{
     collections::BTreeMap,
     fs::Metadata,
-    io::Read,
     path::{Path, PathBuf},
     time::SystemTime,
 };
 use tokio::task::spawn_blocking;
 
-/// This much stays in the processor's cache between the read and the checksum.
-const READ_BYTES: u64 = 256 << 10;
-const MOST_THREADS: usize = 8;
+const READ_BYTES: u64 = 1 << 20;
+/// The threads mostly wait for the disk.
+const THREADS: usize = 8;
 
 #[derive(Clone, Copy)]
 pub(super) struct ScannedFile {
@@ -61,8 +60,7 @@ impl Scan {
             reads.push(async move { spawn_blocking(read).await.map_err(Error::internal)? });
         }
         progress.total(total);
-        let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MOST_THREADS);
-        let read: Vec<_> = stream::iter(reads).buffer_unordered(threads + 1).try_collect().await?;
+        let read: Vec<_> = stream::iter(reads).buffer_unordered(THREADS).try_collect().await?;
         scan.files.extend(read);
         Ok(scan)
     }
@@ -81,13 +79,15 @@ impl Scan {
 }
 
 fn read_pages(path: &Path, mut found: ScannedFile, first_page: u32, page_bytes: usize, progress: &Progress) -> Result<ScannedFile> {
-    let mut file = files::open(path)?;
-    let mut buffer = vec![0; found.bytes.min(READ_BYTES) as usize];
+    let mut reader = DirectReader::open(path)?;
     let mut number = first_page;
     let mut is_whole = true;
     for offset in (0..found.bytes).step_by(READ_BYTES as usize) {
-        let pages = &mut buffer[..(found.bytes - offset).min(READ_BYTES) as usize];
-        file.read_exact(pages).map_err(|e| Error::from(e).context(path.display()))?;
+        let end = found.bytes.min(offset + READ_BYTES);
+        let pages = reader.read(offset..end).map_err(|e| Error::from(e).context(path.display()))?;
+        if (pages.len() as u64) < end - offset {
+            return Err(Error::failed(ErrorCode::OddFile, format!("{} became shorter while it was read", path.display())));
+        }
         for page in pages.chunks_exact(page_bytes) {
             let is_verified = !is_new(page) && is_intact(page, number);
             if is_verified {

@@ -1,24 +1,24 @@
 //! Reads ranges of a file past the page cache, which can have good content that the disk lacks. Cached reads of a clone would
 //! also push the database out of the cache.
 
-use mainstay_drivers::files;
+use crate::files;
 use rustix::fs::OFlags;
 use std::{fs::File, io, ops::Range, os::unix::fs::FileExt, path::Path};
 
 /// Direct reads need offsets, lengths and buffers that are multiples of this.
 const ALIGNMENT: usize = 4096;
 
-pub(super) struct Reader {
+pub struct DirectReader {
     file: File,
     buffer: Vec<u8>,
 }
 
-impl Reader {
-    pub fn open(path: &Path) -> io::Result<Reader> {
+impl DirectReader {
+    pub fn open(path: &Path) -> io::Result<DirectReader> {
         let file = files::open(path)?;
         // A file system without direct reads is read through its cache.
         let _ = rustix::fs::fcntl_setfl(&file, OFlags::DIRECT);
-        Ok(Reader { file, buffer: vec![] })
+        Ok(DirectReader { file, buffer: vec![] })
     }
 
     /// The result is shorter than the range if the file ends before.
