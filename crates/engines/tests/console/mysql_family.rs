@@ -35,6 +35,10 @@ async fn statements_are_answered_with_types_and_rows() {
         talk.run("CREATE PROCEDURE p() BEGIN SELECT 1; SELECT 2, 3; END").await.done();
         assert_eq!(talk.run("CALL p()").await.rows(), [vec![text("1")], vec![text("2"), text("3")]]);
         assert_eq!(talk.run("SELECT 4").await.one(), "4");
+        assert_eq!(talk.0.take("\\dt").unwrap(), ["\\dt"]);
+        assert_eq!(talk.run("\\dt").await.rows(), [[text("t"), text("BASE TABLE")]]);
+        assert_eq!(talk.run("\\d app.t").await.done().rows, Some(4));
+        assert!(talk.run("\\watch").await.error().message.contains("help"));
         assert_eq!(talk.0.take("help").unwrap(), ["help"]);
         let help = talk.run("help").await;
         assert!(matches!(&help.said[0], ConsoleSaid::Text { text } if text.contains("SHOW TABLES")), "{help:?}");

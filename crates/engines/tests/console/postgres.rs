@@ -32,7 +32,35 @@ async fn statements_are_answered_with_types_and_rows() {
         let copied = talk.run("COPY t (id) TO STDOUT;").await;
         assert_eq!(copied.said[..2], ["1", "2"].map(|t| ConsoleSaid::Text { text: t.into() }));
         assert_eq!(talk.run("-- nothing\n;").await.done().tag, None);
-        assert!(talk.run("\\d").await.error().message.contains("psql"));
+        assert!(talk.run("\\watch").await.error().message.contains("psql"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_of_psql_list_the_catalogue() {
+    for bed in beds("postgres").await {
+        let node = bed.primary("shop").await;
+        let mut talk = bed.open(&node).await;
+        talk.run("CREATE SCHEMA past CREATE TABLE orders (id serial PRIMARY KEY) CREATE VIEW \"It's\" AS SELECT 1 AS n;").await.done();
+        for (line, expected) in [
+            ("\\dt", "orders"),
+            ("\\dt+ past.ORD*;", "0 bytes"),
+            ("\\d", "It's"),
+            ("\\dv \"It's\"", "view"),
+            ("\\di", "orders_pkey"),
+            ("\\ds", "orders_id_seq"),
+            ("\\d past.orders", "PRIMARY KEY (id)"),
+            ("\\df pg_catalog.now", "now"),
+            ("\\dn", "past"),
+            ("\\du", "shop"),
+            ("\\dx", "plpgsql"),
+            ("\\l", "shop"),
+        ] {
+            let answer = talk.run(line).await;
+            assert!(answer.rows().concat().contains(&Some(expected.to_string())), "{line}: {answer:?}");
+        }
+        assert_eq!(talk.run("\\dt public.*").await.done().rows, Some(0));
+        assert!(talk.run("\\d gone").await.error().message.contains("does not exist"));
     }
 }
 

@@ -1,19 +1,23 @@
 //! Statements that are Mainstay's, and what does them instead. The server's own rights are the border; this is for the
 //! answer, which names the verb. And what a terminal answers itself.
 
+use crate::connect::ident;
 use mainstay_drivers::{Result, console::Listener};
 use mainstay_model::{
     Error, ErrorCode,
     console::{ConsoleDone, ConsoleSaid},
+    error::shown,
 };
 
 const HELP: &str = "\
 End each statement with a semicolon; it can span several lines. DELIMITER // changes that, for routines.
   START TRANSACTION; … COMMIT;   one transaction; closing the terminal rolls back an open one
   Ctrl-C                         cancels the running statement, or clears the input
-  exit, quit                     closes the terminal
-Tables:    SHOW TABLES;
-Columns:   DESCRIBE NAME;";
+  exit, quit, \\q                 closes the terminal
+  \\dt, \\dv, SHOW TABLES;         list tables, views, or both
+  \\d NAME, DESCRIBE NAME;        shows the columns of a table
+  \\l, SHOW DATABASES;            lists databases
+  \\c NAME, USE NAME;             changes to another database";
 
 /// Why a statement is not asked.
 pub(super) fn refuses(cluster: &str, statement: &str) -> Option<String> {
@@ -38,7 +42,23 @@ pub(super) fn refuses(cluster: &str, statement: &str) -> Option<String> {
 
 /// A line of its own that is no SQL.
 pub(super) fn is_command(line: &str) -> bool {
-    ["exit", "quit", "help"].contains(&word(line).as_str())
+    line.trim_start().starts_with('\\') || ["exit", "quit", "help"].contains(&word(line).as_str())
+}
+
+/// Returns the statement for `\dt` or one of its relatives.
+pub(super) fn expand_shortcut(line: &str) -> Option<String> {
+    let line = line.trim().trim_end_matches(';').strip_prefix('\\')?;
+    let (command, name) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+    let quoted = |name: &str| ident(name.trim_matches('`'));
+    Some(match (command, name.trim()) {
+        ("d", "") => "SHOW FULL TABLES".to_string(),
+        ("dt", "") => "SHOW FULL TABLES WHERE Table_type <> 'VIEW'".to_string(),
+        ("dv", "") => "SHOW FULL TABLES WHERE Table_type = 'VIEW'".to_string(),
+        ("l", "") => "SHOW DATABASES".to_string(),
+        ("d", table) => format!("DESCRIBE {}", Vec::from_iter(table.split('.').map(quoted)).join(".")),
+        ("c" | "u", database) if !database.is_empty() => format!("USE {}", quoted(database)),
+        _ => return None,
+    })
 }
 
 fn word(line: &str) -> String {
@@ -46,11 +66,17 @@ fn word(line: &str) -> String {
 }
 
 pub(super) async fn command(line: &str, to: &mut dyn Listener) -> Result<()> {
-    if word(line) != "help" {
-        return Err(Error::conflict(ErrorCode::ConsoleQuit, "ended"));
+    match word(line).as_str() {
+        "exit" | "quit" | "\\q" => Err(Error::conflict(ErrorCode::ConsoleQuit, "ended")),
+        "help" | "\\?" | "\\h" => {
+            to.say(ConsoleSaid::Text { text: HELP.into() }).await?;
+            to.say(ConsoleSaid::Done(ConsoleDone::default())).await
+        }
+        other if matches!(other.split_whitespace().next(), Some("\\dt" | "\\dv" | "\\l")) => {
+            to.say(ConsoleSaid::refused("this command takes no pattern here; use SHOW TABLES or SHOW DATABASES with LIKE 'ord%'")).await
+        }
+        _ => to.say(ConsoleSaid::refused(format!("this terminal has no command {}; `help` lists its commands", shown(line)))).await,
     }
-    to.say(ConsoleSaid::Text { text: HELP.into() }).await?;
-    to.say(ConsoleSaid::Done(ConsoleDone::default())).await
 }
 
 /// All of a table or more than that. Changes of tables end a transaction and cannot be rolled back.

@@ -114,6 +114,8 @@ impl Conversation for Talk {
     }
 
     async fn run(&mut self, statement: &str, to: &mut dyn Listener) -> Result<()> {
+        let expanded = guard::expand_shortcut(statement);
+        let statement = expanded.as_deref().unwrap_or(statement);
         if guard::is_command(statement) {
             return guard::command(statement, to).await;
         }

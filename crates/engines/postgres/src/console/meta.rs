@@ -1,4 +1,4 @@
-//! What a terminal answers itself: how to leave it, and that it is not `psql`.
+//! What a terminal answers itself: its help, how to leave it, and which commands of `psql` it lacks.
 
 use super::guard::loads;
 use mainstay_drivers::{Result, console::Listener};
@@ -13,8 +13,11 @@ End each statement with a semicolon; it can span several lines.
   Ctrl-C             cancels the running statement, or clears the input
   \\c NAME            changes to another database
   exit, quit, \\q     closes the terminal
-Tables:    SELECT schemaname, tablename FROM pg_tables WHERE schemaname NOT IN ('pg_catalog', 'information_schema');
-Columns:   SELECT column_name, data_type, is_nullable FROM information_schema.columns WHERE table_name = 'NAME';";
+  \\d NAME            shows the columns, constraints, indexes and triggers of a table
+These commands accept a pattern, such as ord* or public.*:
+  \\dt, \\dv, \\dm      list tables, views, materialized views; \\dt+ adds sizes
+  \\di, \\ds, \\df      list indexes, sequences, functions
+  \\l, \\dn, \\du, \\dx  list databases, schemas, roles, extensions";
 
 /// A line of its own that is no SQL.
 pub(super) fn is_one(line: &str) -> bool {
@@ -40,12 +43,9 @@ pub(super) async fn answer(line: &str, cluster: &str, to: &mut dyn Listener) -> 
         }
         // The first and the last line of what `pg_dump` writes.
         dump if dump.starts_with("\\restrict") || dump.starts_with("\\unrestrict") => to.say(ConsoleSaid::refused(loads(cluster))).await,
-        other => {
-            let shown = mainstay_model::error::shown(other.split_whitespace().next().unwrap_or_default());
-            to.say(ConsoleSaid::refused(format!(
-                "{shown} is a psql command, but a terminal accepts only SQL; `help` shows how to list tables"
-            )))
-            .await
+        _ => {
+            let shown = mainstay_model::error::shown(line.split_whitespace().next().unwrap_or_default());
+            to.say(ConsoleSaid::refused(format!("{shown} is not one of the psql commands that this terminal has; `help` lists them"))).await
         }
     }
 }

@@ -8,6 +8,7 @@
 mod connection;
 mod describe;
 mod guard;
+mod listings;
 mod meta;
 mod split;
 
@@ -149,7 +150,8 @@ impl Conversation for Talk {
         if let Some(database) = meta::database(statement) {
             return to.say(self.change_database(database).await).await;
         }
-        if meta::is_one(statement) {
+        let listing = listings::query(statement);
+        if listing.is_none() && meta::is_one(statement) {
             return meta::answer(statement, &self.about.cluster, to).await;
         }
         if let Some(why) = guard::refuses(&self.about, statement) {
@@ -160,7 +162,7 @@ impl Conversation for Talk {
         }
         let begun = Instant::now();
         self.wire.copies_in_parts = to.is_full();
-        self.wire.send(|out| frontend::query(statement, out)).await?;
+        self.wire.send(|out| frontend::query(listing.as_deref().unwrap_or(statement), out)).await?;
         let mut answer = Answer::new(statement, to, begun);
         loop {
             let came = match self.wire.next().await {
