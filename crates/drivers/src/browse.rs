@@ -8,5 +8,6 @@ use mainstay_model::browse::{DataItems, DataRows, PageRequest};
 #[async_trait]
 pub trait Browse: Send + Sync {
     async fn items(&self, node: &Node, request: &PageRequest) -> Result<DataItems>;
+    /// An engine that cannot sort and filter refuses a request with a selection.
     async fn rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows>;
 }

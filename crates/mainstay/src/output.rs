@@ -102,12 +102,17 @@ pub fn in_local_time(text: &str) -> String {
 }
 
 pub fn grid(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    verbatim_grid(header, rows.map(|row| row.iter().map(|text| in_local_time(text)).collect::<Vec<_>>()))
+}
+
+/// This grid is for the data of users, in which times stay as they are stored.
+pub fn verbatim_grid(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
     // Never broken into the terminal's width: an id in two pieces cannot be copied.
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(header.iter().map(|h| h.to_uppercase()));
     for row in rows {
-        table.add_row(row.iter().map(|c| cell(c)));
+        table.add_row(row.iter().map(|text| clean(text).replace('\n', " ")));
     }
     trimmed(&table)
 }

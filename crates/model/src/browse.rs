@@ -1,6 +1,6 @@
 //! Pages of a cluster's live data.
 
-use crate::{Error, ErrorCode, Result};
+use crate::{Error, ErrorCode, Result, row_selection::RowSelection};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -17,6 +17,9 @@ pub struct PageRequest {
     /// For a page of items a pattern, which may be empty. For a page of rows the name of the item.
     pub name: String,
     pub cursor: Option<String>,
+    /// Older agents ignore this field, which [`DataRows::check_selection`] detects.
+    #[serde(default)]
+    pub selection: RowSelection,
 }
 
 impl PageRequest {
@@ -64,6 +67,20 @@ pub struct DataRows {
     pub rows: Vec<Vec<Option<String>>>,
     /// Cursor of the next page. `null` on the last page.
     pub next_cursor: Option<String>,
+    /// Whether `sort` and `filter` can be used. `false` for keys, and if the primary's host runs an older version of Mainstay.
+    #[serde(default)]
+    pub sortable: bool,
+}
+
+impl DataRows {
+    /// Refuses a page from an agent that has ignored the selection.
+    pub fn check_selection(&self, selection: &RowSelection) -> Result<()> {
+        if self.sortable || selection.is_empty() {
+            return Ok(());
+        }
+        let sentence = "the primary's host runs an older version of Mainstay, which cannot sort or filter rows; upgrade it first";
+        Err(Error::conflict(ErrorCode::HostOutdated, sentence))
+    }
 }
 
 /// How many characters of each value are shown, so that a page of the widest table fits into one message.
@@ -83,4 +100,18 @@ pub fn end_page<T>(found: &mut Vec<T>, offset: u64, size: usize) -> Option<Strin
     let has_more = found.len() > size;
     found.truncate(size);
     has_more.then(|| offset.saturating_add(size as u64).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_of_an_older_agent_do_not_pass_as_filtered() {
+        let page: DataRows = serde_json::from_str(r#"{"columns": ["n"], "rows": [["1"]], "next_cursor": null}"#).unwrap();
+        assert!(page.check_selection(&RowSelection::default()).is_ok());
+        for (filter, sort) in [("n = 2", ""), ("", "n")] {
+            assert!(page.check_selection(&RowSelection::parse(filter, sort).unwrap()).is_err());
+        }
+    }
 }

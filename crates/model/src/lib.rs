@@ -53,6 +53,7 @@ pub mod restore;
 pub mod retention;
 pub mod role;
 pub mod route;
+pub mod row_selection;
 pub mod schedule;
 pub mod secret;
 pub mod sequence_cache;

@@ -13,6 +13,12 @@ pub const DATA_PAGE: Query = &[
 pub const ROW_PAGE: Query = &[
     ("database", "Name of the database. Default: the one in the cluster's connection URL."),
     ("name", "Name of the table or key."),
+    (
+        "filter",
+        "Conditions that the rows of a table must meet, such as `total >= 100 and note contains 'gift card'`. The operators are `=`, \
+         `!=`, `<`, `<=`, `>`, `>=`, `contains`, `is null` and `is not null`.",
+    ),
+    ("sort", "Columns to sort the rows of a table by, such as `total desc, name`. Default: the primary key."),
     ("cursor", "Value of `next_cursor` on the previous page."),
 ];
 pub const LOG_PAGE: Query =

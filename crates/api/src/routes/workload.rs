@@ -9,7 +9,7 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::requests::monitoring::inspect;
-use mainstay_model::{Error, browse::PageRequest};
+use mainstay_model::{Error, browse::PageRequest, row_selection::RowSelection};
 
 pub async fn sessions(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
@@ -49,7 +49,12 @@ pub async fn largest(State(s): State<Shared>, Extension(c): Extension<Caller>, P
 }
 
 fn page(q: &Query, name: &str) -> PageRequest {
-    PageRequest { database: q.get("database").map(Into::into), name: name.into(), cursor: q.get("cursor").map(Into::into) }
+    PageRequest {
+        database: q.get("database").map(Into::into),
+        name: name.into(),
+        cursor: q.get("cursor").map(Into::into),
+        ..PageRequest::default()
+    }
 }
 
 pub async fn items(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
@@ -59,5 +64,6 @@ pub async fn items(State(s): State<Shared>, Extension(c): Extension<Caller>, Pat
 pub async fn rows(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let name = q.get("name").ok_or_else(|| Error::invalid("name", "choose a table or key"))?;
-    Ok(Json(inspect::rows(&s.app, &cluster, page(&q, name)).await?).into_response())
+    let selection = RowSelection::parse(q.get("filter").unwrap_or_default(), q.get("sort").unwrap_or_default())?;
+    Ok(Json(inspect::rows(&s.app, &cluster, PageRequest { selection, ..page(&q, name) }).await?).into_response())
 }

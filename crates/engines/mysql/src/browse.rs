@@ -2,13 +2,15 @@
 
 use crate::{
     MariaDb,
-    connect::{self, Session, ident, literal},
+    connect::{self, Session, cells, ident, literal, reading, server_error},
     databases::{for_sizes, names},
     extract::rows::columns,
     names::USER,
+    row_filter::check_times,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, browse::Browse, engine::Node};
+use mainstay_engine_support::row_clauses::{clauses, too_slow};
 use mainstay_model::{
     Error,
     browse::{DataItem, DataItems, DataRows, ITEMS, PageRequest, ROWS, cut, end_page, value_chars},
@@ -16,6 +18,9 @@ use mainstay_model::{
 
 const LIMITS: &str =
     "SET SESSION sql_mode = '', lock_wait_timeout = 5 /*M! , max_statement_time = 12 */ /*!80000 , max_execution_time = 12000 */";
+
+/// MariaDB and MySQL report their time limit with these numbers.
+const TIME_IS_UP: [u16; 2] = [1969, 3024];
 
 /// All databases, and the one that is meant.
 async fn databases(session: &mut Session, request: &PageRequest) -> Result<(Vec<String>, String)> {
@@ -59,15 +64,27 @@ impl Browse for MariaDb {
             literal(&database),
             literal(table)
         );
-        let key = Vec::from_iter(session.rows(doing, &key).await?.into_iter().flatten().flatten().map(|name| ident(&name))).join(", ");
-        let order = if key.is_empty() { key } else { format!("ORDER BY {key}") };
+        let key = Vec::from_iter(session.rows(doing, &key).await?.into_iter().flatten().flatten().map(|name| ident(&name)));
         let chars = value_chars(columns.len());
-        let values = Vec::from_iter(columns.iter().map(|column| column.beginning(chars + 1))).join(", ");
-        let page = format!("SELECT {values} FROM {}.{} {order} LIMIT {} OFFSET {offset}", ident(&database), ident(table), ROWS + 1);
+        let values = Vec::from_iter(columns.iter().map(|column| column.beginning(chars + 1)));
+        let clauses = clauses(&request.selection, &columns, &key, &row_hash(&values))?;
+        check_times(&mut session, &request.selection.filter, &columns).await?;
+        let source = format!("{}.{}{clauses}", ident(&database), ident(table));
+        let page = format!("SELECT {} FROM {source} LIMIT {} OFFSET {offset}", values.join(", "), ROWS + 1);
         session.run(doing, "START TRANSACTION READ ONLY").await?;
         let values = |row: Vec<Option<String>>| row.iter().map(|value| value.as_deref().map(|value| cut(value, chars))).collect();
-        let mut rows = session.rows(doing, &page).await?.into_iter().map(values).collect();
+        let found = session.try_rows(&page).await.map_err(|e| match server_error(&e) {
+            Some((number, _)) if TIME_IS_UP.contains(&number) => too_slow(),
+            _ => reading(&node.plan.name, doing, &e),
+        })?;
+        let mut rows = found.iter().map(cells).map(values).collect();
         let next_cursor = end_page(&mut rows, offset, ROWS);
-        Ok(DataRows { columns: columns.into_iter().map(|column| column.name).collect(), rows, next_cursor })
+        Ok(DataRows { columns: columns.into_iter().map(|column| column.name).collect(), rows, next_cursor, sortable: true })
     }
+}
+
+/// The server sorts by the beginning of a long text only, so rows are told apart by a hash of their values.
+fn row_hash(values: &[String]) -> String {
+    let parts = Vec::from_iter(values.iter().map(|value| format!("IFNULL(HEX(CAST({value} AS BINARY)), '-')")));
+    format!("SHA2(CONCAT_WS(',', {}), 256)", parts.join(", "))
 }

@@ -50,6 +50,7 @@ mod renamed;
 mod replicate;
 mod restore;
 mod role;
+mod row_filter;
 mod script;
 mod sequences;
 mod sizing;

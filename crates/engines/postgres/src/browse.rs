@@ -2,18 +2,20 @@
 
 use crate::{
     Postgres,
-    cells::{Cells, first_column},
-    connect::{admin, admin_named, as_user_in, databases, own_database, sql},
+    cells::Cells,
+    connect::{admin, admin_named, as_user_in, databases, ident, literal, own_database, sql},
     workload::TABLE_BYTES,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, browse::Browse, engine::Node};
+use mainstay_engine_support::row_clauses::{SqlColumn, clauses, too_slow};
 use mainstay_model::{
     Error,
     browse::{DataItem, DataItems, DataRows, ITEMS, PageRequest, ROWS, cut, end_page, value_chars},
+    row_selection::{RowOperator, RowSelection},
 };
 use std::time::Duration;
-use tokio_postgres::Row;
+use tokio_postgres::{Row, error::SqlState};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -55,33 +57,86 @@ impl Browse for Postgres {
         let searched = format!("searched database {}", mainstay_model::error::shown(database));
         let table = table.ok_or_else(|| Error::not_found("table", &request.name).with_hint(searched))?;
         const COLUMNS: &str = "
-SELECT attname::text, quote_ident(attname), atttypid = 'bytea'::regtype,
+SELECT attname::text, atttypid = 'bytea'::regtype,
        (SELECT array_position(conkey, attnum) FROM pg_constraint WHERE conrelid = attrelid AND contype = 'p')
   FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
         let columns = catalogue.query(COLUMNS, &[&table.cell::<u32>(0)?]).await.map_err(sql(doing))?;
+        let columns = columns.iter().map(PageColumn::read).collect::<Result<Vec<_>>>()?;
         let chars = value_chars(columns.len());
-        let page = select(table.cell(1)?, &columns, chars, offset)?;
-        let found = as_user_in(node, database, TIMEOUT).await?.query(&page, &[]).await.map_err(sql(doing))?;
+        let page = select(table.cell(1)?, &columns, &request.selection, chars, offset)?;
+        let found = as_user_in(node, database, TIMEOUT).await?.query(&page, &[]).await.map_err(|e| explain(e, &request.selection))?;
         let values = |row: &Row| (0..row.len()).map(|at| Ok(row.cell::<Option<&str>>(at)?.map(|value| cut(value, chars)))).collect();
         let mut rows = found.iter().map(values).collect::<Result<_>>()?;
         let next_cursor = end_page(&mut rows, offset, ROWS);
-        Ok(DataRows { columns: first_column(&columns)?, rows, next_cursor })
+        Ok(DataRows { columns: columns.into_iter().map(|column| column.name).collect(), rows, next_cursor, sortable: true })
     }
 }
 
-/// In the order of the primary key, if there is one. Only the rows of the page are converted to text.
-fn select(table: &str, columns: &[Row], chars: usize, offset: u64) -> Result<String> {
-    let mut values = vec![];
-    let mut key = vec![];
-    for column in columns {
-        let name: &str = column.cell(1)?;
-        values.push(match column.cell(2)? {
+struct PageColumn {
+    name: String,
+    is_bytes: bool,
+    place_in_key: Option<i32>,
+}
+
+impl PageColumn {
+    fn read(row: &Row) -> Result<Self> {
+        Ok(PageColumn { name: row.cell(0)?, is_bytes: row.cell(1)?, place_in_key: row.cell(2)? })
+    }
+
+    fn beginning(&self, chars: usize) -> String {
+        let name = self.quoted();
+        match self.is_bytes {
             true => format!("pg_catalog.substr({name}, 1, {chars})::text"),
             false => format!("pg_catalog.substr({name}::text, 1, {chars} + 1)"),
-        });
-        key.extend(column.cell::<Option<i32>>(3)?.map(|place| (place, name)));
+        }
     }
-    key.sort_unstable();
-    let order = if key.is_empty() { String::new() } else { format!("ORDER BY {}", Vec::from_iter(key.iter().map(|k| k.1)).join(", ")) };
-    Ok(format!("SELECT {} FROM (SELECT * FROM {table} {order} LIMIT {ROWS} + 1 OFFSET {offset}) page", values.join(", ")))
+}
+
+impl SqlColumn for PageColumn {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn quoted(&self) -> String {
+        ident(&self.name)
+    }
+
+    /// The server reads the literal as a value of the column's type, so it can use an index.
+    fn compare(&self, operator: RowOperator, value: &str) -> Result<String> {
+        Ok(format!("{} {} {}", self.quoted(), operator.sql(), literal(value)))
+    }
+
+    /// The column's own collation may be one that cannot search for parts.
+    fn contains(&self, part: &str) -> String {
+        format!("pg_catalog.strpos(pg_catalog.lower({}::text COLLATE \"default\"), pg_catalog.lower({})) > 0", self.quoted(), literal(part))
+    }
+}
+
+/// The outer query converts only the rows of the page to text.
+fn select(table: &str, columns: &[PageColumn], selection: &RowSelection, chars: usize, offset: u64) -> Result<String> {
+    let values = Vec::from_iter(columns.iter().map(|column| format!("{} COLLATE \"C\"", column.beginning(chars)))).join(", ");
+    let mut key = Vec::from_iter(columns.iter().filter(|column| column.place_in_key.is_some()));
+    key.sort_by_key(|column| column.place_in_key);
+    let key = Vec::from_iter(key.into_iter().map(PageColumn::quoted));
+    let clauses = clauses(selection, columns, &key, &format!("ARRAY[{values}]"))?;
+    Ok(format!("SELECT {values} FROM (SELECT * FROM {table}{clauses} LIMIT {ROWS} + 1 OFFSET {offset}) page"))
+}
+
+/// An error that points into the statement is about the selection. One that the code of a view raises has no position.
+fn explain(e: tokio_postgres::Error, selection: &RowSelection) -> Error {
+    const DATA_EXCEPTION: &str = "22";
+    if e.code() == Some(&SqlState::QUERY_CANCELED) {
+        return too_slow();
+    }
+    match e.as_db_error().filter(|db| db.position().is_some() && !selection.is_empty()) {
+        Some(db) if db.code().code().starts_with(DATA_EXCEPTION) => {
+            Error::invalid("filter", format!("a value does not fit its column: {}", db.message()))
+        }
+        Some(db) if *db.code() == SqlState::UNDEFINED_FUNCTION => {
+            let field = if selection.filter.is_empty() { "sort" } else { "filter" };
+            let sentence = format!("PostgreSQL cannot sort or compare values of this type ({})", db.message());
+            Error::invalid(field, sentence).with_hint("choose another column, or filter with \"contains\"")
+        }
+        _ => sql("reading the table")(e),
+    }
 }

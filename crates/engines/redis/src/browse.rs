@@ -122,6 +122,10 @@ impl Browse for RedisFamily {
     }
 
     async fn rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
+        if !request.selection.is_empty() {
+            let field = if request.selection.filter.is_empty() { "sort" } else { "filter" };
+            return Err(Error::invalid(field, "the value of a key cannot be sorted or filtered here; use the terminal"));
+        }
         let (mut session, _) = select(node, request).await?;
         let key = unescaped(&request.name);
         let kind: String = session.ask("reading the key", cmd("TYPE").arg(&key)).await?;
@@ -136,7 +140,7 @@ impl Browse for RedisFamily {
             "stream" => (&["id", "fields"], reader.stream().await?),
             other => return Err(Error::invalid("name", format!("values of the type {other} cannot be shown; use the terminal"))),
         };
-        Ok(DataRows { columns: columns.iter().map(|name| name.to_string()).collect(), rows, next_cursor })
+        Ok(DataRows { columns: columns.iter().map(|name| name.to_string()).collect(), rows, next_cursor, sortable: false })
     }
 }
 

@@ -11,6 +11,7 @@ pub mod netns;
 mod nodes;
 mod parameters;
 mod queries;
+pub mod row_clauses;
 pub mod staged;
 pub mod summed;
 pub mod tables;

@@ -46,11 +46,12 @@ pub struct Period {
 /// List tables or keys, or show their rows and values; read-only (access is recorded in the audit log)
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Long values are cut. For a full export, use `mainstay cluster connect`.
+A missing value is shown as NULL, and that text as 'NULL'. Long values are cut. For a full export, use `mainstay cluster connect`.
 
 Examples:
   mainstay cluster browse shop
   mainstay cluster browse shop orders
+  mainstay cluster browse shop orders --filter 'id >= 100' --sort 'id desc'
   mainstay cluster browse cache --pattern 'session:*'")]
 pub struct Browse {
     /// Cluster name or ID
@@ -63,6 +64,12 @@ pub struct Browse {
     /// List only tables whose name contains this text, or keys that match this pattern, such as 'session:*'
     #[arg(long, conflicts_with = "name")]
     pub pattern: Option<String>,
+    /// Show only rows that meet a condition: COLUMN, then =, !=, <, <=, >, >= or contains, then a value; or COLUMN is null, or is not null (repeatable)
+    #[arg(long, value_name = "CONDITION", requires = "name", conflicts_with = "pattern")]
+    pub filter: Vec<String>,
+    /// Sort the rows by these columns, such as 'total desc, name' [default: the primary key]
+    #[arg(long, value_name = "COLUMNS", requires = "name", conflicts_with = "pattern")]
+    pub sort: Option<String>,
     /// Show the next page; the previous page names its cursor
     #[arg(long)]
     pub cursor: Option<String>,

@@ -4,14 +4,22 @@ use crate::{
     args::inspect::Browse,
     exit::{Exit, Outcome},
     input,
-    output::{Show, bytes, clean, grid, note, or_dash},
+    output::{Show, bytes, clean, note, or_dash, verbatim_grid},
     session::Session,
 };
 use mainstay_api_types::{DataItem, DataItems, DataRows, routes};
 use mainstay_model::browse::cut;
 
 pub async fn run(s: &Session, a: Browse) -> Outcome {
-    let query = [("name", a.name.clone()), ("database", a.database), ("pattern", a.pattern), ("cursor", a.cursor)];
+    let filter = (!a.filter.is_empty()).then(|| a.filter.join(" and "));
+    let query = [
+        ("name", a.name.clone()),
+        ("database", a.database),
+        ("pattern", a.pattern),
+        ("filter", filter),
+        ("sort", a.sort),
+        ("cursor", a.cursor),
+    ];
     let next = match a.name {
         Some(_) => {
             let page = s.get(routes::browse_rows(&a.cluster).with_query(&input::pairs(&query))).await?;
@@ -38,19 +46,27 @@ impl Show for DataItems {
             let (rows, ttl) = (or_dash(item.rows, |rows| rows.to_string()), or_dash(item.ttl_seconds, |seconds| format!("{seconds} s")));
             vec![item.name.clone(), item.kind.clone(), rows, or_dash(item.size_bytes, bytes), ttl]
         };
-        grid(&["name", "type", "rows", "size", "ttl"], self.items.iter().map(cells))
+        verbatim_grid(&["name", "type", "rows", "size", "ttl"], self.items.iter().map(cells))
     }
 }
 
 impl Show for DataRows {
     fn people(&self) -> String {
         if let ([_], [row]) = (&self.columns[..], &self.rows[..]) {
-            return clean(&row[0].as_deref().unwrap_or("NULL").replace('\t', "    "));
+            return clean(&shown_value(row[0].as_deref()).replace('\t', "    "));
         }
         let header: Vec<String> = self.columns.iter().map(|name| clean(name)).collect();
-        let cells = |row: &Vec<Option<String>>| {
-            row.iter().map(|value| value.as_deref().map_or("NULL".into(), |value| cut(value, 60).replace('\t', " "))).collect()
-        };
-        grid(&header.iter().map(String::as_str).collect::<Vec<_>>(), self.rows.iter().map(cells))
+        let cells =
+            |row: &Vec<Option<String>>| row.iter().map(|value| cut(&shown_value(value.as_deref()), 60).replace('\t', " ")).collect();
+        verbatim_grid(&header.iter().map(String::as_str).collect::<Vec<_>>(), self.rows.iter().map(cells))
+    }
+}
+
+/// A text gets quotes if it would look like a missing value, or like another text that got quotes.
+fn shown_value(value: Option<&str>) -> String {
+    match value {
+        None => "NULL".into(),
+        Some(text) if text.trim_matches(|c: char| c == '\'' || c.is_whitespace()) == "NULL" => format!("'{text}'"),
+        Some(text) => text.into(),
     }
 }

@@ -131,7 +131,10 @@ pub async fn items(app: &App, cluster: &Cluster, request: PageRequest) -> Result
 }
 
 pub async fn rows(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataRows> {
-    app.agent.look(&BrowseRows { plan: primary(app, cluster).await?, request }).await
+    let verb = BrowseRows { plan: primary(app, cluster).await?, request };
+    let page = app.agent.look(&verb).await?;
+    page.check_selection(&verb.request.selection)?;
+    Ok(page)
 }
 
 /// Queries and values can be hidden only in a log whose format Mainstay knows. It is decided here, as an older agent returns any other

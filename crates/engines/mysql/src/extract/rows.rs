@@ -43,6 +43,11 @@ impl Column {
         parts.iter().any(|part| self.kind.contains(part))
     }
 
+    /// People read its values in hexadecimal.
+    pub fn is_bytes(&self) -> bool {
+        self.kind != "bit" && self.is_one_of(&BYTES)
+    }
+
     fn is_text(&self) -> bool {
         !self.is_encoded && ![BYTES, PLACES].iter().any(|parts| self.is_one_of(parts))
     }
@@ -74,7 +79,7 @@ impl Column {
     pub fn beginning(&self, chars: usize) -> String {
         match self.kind.as_str() {
             "float" => ident(&self.name),
-            kind if kind != "bit" && self.is_one_of(&BYTES) => format!("CONCAT('0x', HEX(LEFT({}, {chars})))", self.readable()),
+            _ if self.is_bytes() => format!("CONCAT('0x', HEX(LEFT({}, {chars})))", self.readable()),
             _ => format!("LEFT({}, {chars})", self.readable()),
         }
     }
@@ -85,8 +90,7 @@ impl Column {
         if let Some(float) = float {
             return Some((float as f32).to_string().into_bytes().into());
         }
-        let is_bytes = self.kind != "bit" && self.is_one_of(&BYTES);
-        value.map(|bytes| if is_bytes { format!("0x{}", hex::encode_upper(bytes)).into_bytes().into() } else { bytes.into() })
+        value.map(|bytes| if self.is_bytes() { format!("0x{}", hex::encode_upper(bytes)).into_bytes().into() } else { bytes.into() })
     }
 }
 

@@ -85,6 +85,7 @@ fn keys_sessions_and_slow_commands_are_found() {
     ["l", "z", "x", "huge"].iter().for_each(|key| assert!((3..1_000_000).contains(&rows(key).to_string().len()), "{key}"));
     assert!(m.peak_mib() < before + 50);
     is_refused(&m, &["cluster", "browse", "shop", "gone"], "gone");
+    is_refused(&m, &["cluster", "browse", "shop", "gone", "--sort", "value"], "cannot be sorted");
 
     m.redis("shop", &["EVAL", "local dawdling = 0 for i = 1, 30000000 do dawdling = dawdling + 1 end", "0"]);
     until("it is in the log", || saw(m.cli(&["node", "logs", "shop", "shop-1", "--slow", "--grep", "dawdling"]))["matches"] == 1);

@@ -11,6 +11,7 @@ mod myisam;
 mod overlap;
 mod privileges;
 mod resize;
+mod rows;
 mod user_changes;
 mod users;
 
