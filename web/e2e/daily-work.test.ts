@@ -74,7 +74,7 @@ for (const { engine, table, sleep, skip } of engines) {
     afterAll(() => page && world.close(page));
 
     it('makes a read-only user', async () => {
-      await mouse.tab('Users');
+      await mouse.tab('Security', 'Users');
       await mouse.press('Create user');
       const create = new Asking(page, `Create a user in ${name}`);
       await create.dialog.getByRole('textbox', { name: 'Name' }).fill('analyst');
@@ -96,7 +96,7 @@ for (const { engine, table, sleep, skip } of engines) {
     it('finds the transaction that blocks an ALTER TABLE, and ends it', async () => {
       await connect(analyst, "begin; select 'holding' from orders;").says('holding');
       const alter = connect(owner, "alter table orders add column paid int;\nselect 'altered';");
-      await mouse.tab('Activity');
+      await mouse.tab('Monitoring', 'Activity');
       const blocking = page.getByRole('region', { name: /^Blocked by session/ });
       await blocking.getByText(/^Session \d+ of analyst blocks 1 session\.$/).waitFor();
       await blocking.getByRole('list', { name: 'Waiting sessions' }).getByText(/alter table orders/).waitFor();
@@ -127,7 +127,7 @@ for (const { engine, table, sleep, skip } of engines) {
       await mouse.press('Largest tables');
       await page.getByRole('rowheader', { name: table, exact: true }).waitFor();
 
-      await mouse.tab('Logs');
+      await mouse.tab('Monitoring', 'Logs');
       await page.getByRole('checkbox', { name: 'Slow queries only' }).click();
       await page.waitForURL(/slow=true/);
       await page.getByRole('textbox', { name: 'Text', exact: true }).fill('SLOW_REPORT');
@@ -147,7 +147,7 @@ for (const { engine, table, sleep, skip } of engines) {
     });
 
     it('shows live rows', async () => {
-      await mouse.tab('Data');
+      await mouse.tab('Data', 'Browse');
       await mouse.press(`Rows of ${table}`);
       const drawer = page.getByRole('dialog', { name: table });
       await drawer.getByRole('cell', { name: MARKUP }).waitFor();

@@ -107,7 +107,7 @@ describe('any moment', () => {
     await page.screenshot({ path: join(SHOTS, 'moment-tables-done.png') });
     await page.getByRole('dialog', { name: 'Browse a backup of moments' }).getByRole('button', { name: 'Close' }).click();
     await page.getByRole('region', { name: 'Operation: Restore one table, moments' }).getByText('Restored a table to moments.').waitFor();
-    await page.getByRole('navigation', { name: /^Pages of/ }).getByRole('link', { name: 'Restores' }).click();
+    await page.getByRole('navigation', { name: 'Pages under Backups' }).getByRole('link', { name: 'Restores' }).click();
     await page.getByText('public.lost: 50 rows or keys').waitFor();
     await page.getByRole('navigation', { name: /^Pages of/ }).getByRole('link', { name: 'Backups' }).click();
     psql('delete from entries where id = 0');

@@ -48,7 +48,7 @@ it('tells of a crash that was over in seconds', async () => {
   await clusters.status('Running').waitFor();
   await page.getByRole('button', { name: /^Connection: Live/ }).waitFor({ timeout: 20_000 });
   world.server.killEngines();
-  const activity = page.getByRole('region', { name: 'Activity' });
+  const activity = page.getByRole('region', { name: 'Recent events' });
   await activity.getByText(/running again within/).waitFor({ timeout: 60_000 });
   await page.screenshot({ path: join(SHOTS, 'crashed.png') });
   await world.close(page);

@@ -14,6 +14,7 @@ it('talks to the engine: rows, errors, a transaction, a statement that is cancel
   const scripts: string[] = [];
   page.on('response', (r) => r.url().endsWith('.js') && scripts.push(r.url()));
   await page.goto('/p/default/clusters/kept');
+  await page.getByRole('link', { name: 'Data', exact: true }).click();
   await page.getByRole('link', { name: 'Terminal', exact: true }).click();
   await page.getByRole('button', { name: 'Open console' }).waitFor();
   // By itself it opens nothing, and xterm is not loaded before it is needed.

@@ -100,7 +100,7 @@ it.skipIf(isMissing(...unpacked)).each(tried)('creates, backs up and restores $t
   await mouse.press('Create cluster');
   await clusters.status('Running').waitFor({ timeout: 180_000 });
   await clusters.idle();
-  await page.getByRole('link', { name: 'Terminal' }).waitFor({ state: 'detached' });
+  await page.getByRole('link', { name: /^(Data|Terminal)$/ }).waitFor({ state: 'detached' });
   await shot('overview');
   write(login(name));
 

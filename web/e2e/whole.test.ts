@@ -21,7 +21,7 @@ const look = (text: string): string =>
 /** What somebody types into the cluster's terminal, a line and what the engine says to it at a time. */
 async function write(...lines: [line: string, said: string][]) {
   const terminal = new Terminal(page);
-  await mouse.tab('Terminal');
+  await mouse.tab('Data', 'Terminal');
   await mouse.press('Open console');
   await terminal.sees('=>');
   await terminal.screen.click();
@@ -139,7 +139,7 @@ describe('the whole story, by mouse', () => {
   });
 
   it('undoes that', async () => {
-    await mouse.tab('Restores');
+    await mouse.tab('Backups', 'Restores');
     await mouse.press('Undo restore…');
     const ask = new Asking(page, 'Undo the restore of shop-db');
     await ask.type('shop-db');
@@ -184,7 +184,7 @@ describe('the whole story, by mouse', () => {
   });
 
   it('restricts access', async () => {
-    await mouse.tab('Access');
+    await mouse.tab('Security', 'Network access');
     await page.getByText(/^Your current address/).waitFor();
     await mouse.press('Add');
     await mouse.press(/^Review and apply/);

@@ -126,6 +126,8 @@ const logs = createRoute({ getParentRoute: () => clusterRoute, path: '/logs', va
 
 const data = createRoute({ getParentRoute: () => clusterRoute, path: '/data', component: lazyRouteComponent(() => import('./routes/Data'), 'Data') });
 
+const databases = createRoute({ getParentRoute: () => clusterRoute, path: '/databases', component: lazyRouteComponent(() => import('./routes/Databases'), 'Databases') });
+
 const users = createRoute({ getParentRoute: () => clusterRoute, path: '/users', component: lazyRouteComponent(() => import('./routes/Users'), 'Users') });
 
 const backups = createRoute({
@@ -200,8 +202,8 @@ const people = createRoute({ getParentRoute: () => shell, path: '/users', compon
 
 const cliLogin = createRoute({ getParentRoute: () => shell, path: '/cli-login', component: lazyRouteComponent(() => import('./routes/CliLogin'), 'CliLogin') });
 
-/** Tabs of a cluster, and nouns of a project beside its clusters. */
-const tabs = [overview, nodes, backups, restores, metrics, activity, logs, data, terminal, users, access, settings, clusterAudit] as const;
+/** Pages of a cluster, and nouns of a project beside its clusters. */
+const tabs = [overview, nodes, backups, restores, metrics, activity, logs, databases, data, terminal, users, access, settings, clusterAudit] as const;
 const pages = [projectBackups, storages, hosts, operations, alerts, bin, audit, groups, recovery, tokens, members] as const;
 
 const tree = root.addChildren([

@@ -24,6 +24,7 @@ export const PAGES: Shown[] = [
   ['metrics', '/p/default/clusters/kept/metrics'],
   ['activity', '/p/default/clusters/kept/activity?view=queries'],
   ['logs', '/p/default/clusters/kept/logs'],
+  ['databases', '/p/default/clusters/kept/databases'],
   ['data', '/p/default/clusters/kept/data'],
   ['users', '/p/default/clusters/kept/users'],
   ['access', '/p/default/clusters/kept/access'],

@@ -21,8 +21,10 @@ export class Mouse {
     await this.page.getByRole('heading', { level: 1, name: new RegExp(name) }).waitFor();
   }
 
-  async tab(label: string) {
+  /** A tab of the cluster, and one of the pages under it. */
+  async tab(label: string, page?: string) {
     await this.page.getByRole('navigation', { name: /^Pages of/ }).getByRole('link', { name: new RegExp(`^${label}`) }).click();
+    if (page) await this.page.getByRole('navigation', { name: `Pages under ${label}` }).getByRole('link', { name: page }).click();
   }
 
   async press(name: string | RegExp, within: Page | Locator = this.page) {

@@ -2,7 +2,7 @@ import { IconChevronLeft } from '@tabler/icons-react';
 import { useMediaQuery } from '@mantine/hooks';
 import { useQuery } from '@tanstack/react-query';
 import { Link, useLocation } from '@tanstack/react-router';
-import { clusterQuery } from '~/features/clusters';
+import { clusterQuery, pageLabel } from '~/features/clusters';
 import { nouns } from './nav';
 import classes from './Breadcrumbs.module.css';
 
@@ -27,7 +27,7 @@ function crumbs(pathname: string, project: string): Crumb[] {
   if (!noun) return out;
   out.push({ text: nouns.find((n) => n.path === noun)?.label ?? noun, to: `${base}/${noun}` });
   if (object) out.push({ text: noun === 'clusters' && object === 'new' ? 'Create cluster' : object, to: `${base}/${noun}/${encodeURIComponent(object)}` });
-  if (tab) out.push({ text: tab.charAt(0).toUpperCase() + tab.slice(1), to: pathname });
+  if (tab) out.push({ text: pageLabel(tab) ?? tab, to: pathname });
   return out;
 }
 

@@ -19,7 +19,7 @@ const rows: [string, string][] = [
   ['x', 'Select the row'],
   ['.', 'Open the row menu'],
   ['f', 'Filter the list'],
-  ['1 … 9', 'Switch cluster tabs'],
+  ['1 … 7', 'Switch cluster tabs'],
   ['b', 'Back up the cluster'],
   ['r', 'Restore the cluster'],
   ['e', 'Show nodes as table or topology'],

@@ -10,6 +10,8 @@ export interface Command {
   label: string;
   run: () => void;
   hint?: string;
+  /** Further words by which the search finds the command. */
+  keywords?: string;
 }
 
 let commands: readonly Command[] = [];

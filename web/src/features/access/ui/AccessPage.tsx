@@ -24,7 +24,7 @@ import classes from './AccessPage.module.css';
 /** Who may connect? Changes collect here, and are applied together. */
 export function AccessPage() {
   const { project, cluster } = useParams({ from: '/shell/p/$project/clusters/$cluster/access' });
-  useTitle(cluster, 'Access');
+  useTitle(cluster, 'Network access');
   return (
     <Stack gap="xl">
       <AllowList project={project} cluster={cluster} />

@@ -11,8 +11,8 @@ export function ActivityCard({ project, cluster, order }: { project: string; clu
   const { data } = useQuery(activityQuery(project, cluster));
   if (!data) return null;
   return (
-    <Card withBorder padding="md" radius="md" component="section" aria-label="Activity" style={{ '--order': order }}>
-      <h2 className={classes.title}>Activity</h2>
+    <Card withBorder padding="md" radius="md" component="section" aria-label="Recent events" style={{ '--order': order }}>
+      <h2 className={classes.title}>Recent events</h2>
       {data.events.length === 0 ? <Sentence tone="idle">Nothing has happened yet.</Sentence> : null}
       <ul className={classes.list}>
         {data.events.map((e) => {

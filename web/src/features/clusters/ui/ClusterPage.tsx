@@ -20,6 +20,7 @@ import { clean, type RestoreSearch } from '~/search';
 import { canShard } from '../catalogue';
 import { heardAt, modeTitle } from '../model';
 import { clusterQuery, clustersQuery } from '../queries';
+import { pageAddress, pagePath, tabWith, type TabPage } from '../tabs';
 import { Banners } from './Banners';
 import { ClusterActions } from './ClusterActions';
 import { ClusterTabs, useTabs } from './ClusterTabs';
@@ -68,9 +69,8 @@ export function ClusterPage() {
 /** A link may lead to a tab that an attached cluster lacks, and whose requests would be refused. */
 function AttachedOutlet({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const tabs = useTabs(project, c);
-  const tabOf = (path: string) => /^\/p\/[^/]+\/clusters\/[^/]+\/([^/]+)/.exec(path)?.[1];
-  const asked = tabOf(useChildMatches({ select: (matches) => matches[0]?.pathname ?? '' }));
-  if (tabs.some((tab) => tabOf(tab.to) === asked)) return <Outlet />;
+  const asked = pagePath(useChildMatches({ select: (matches) => matches[0]?.pathname ?? '' }));
+  if (tabWith(tabs, asked)) return <Outlet />;
   return <EmptyState action={<LinkButton to={`/p/${project}/clusters/${c.status === 'deleted' ? c.id : c.name}/backups`}>View backups</LinkButton>}>This page is not available for attached clusters. Mainstay only backs up {c.name}.</EmptyState>;
 }
 
@@ -179,14 +179,14 @@ function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => voi
   const tabs = useTabs(project, c);
   const navigate = useNavigate();
   const [operator, admin] = [useMay('operator'), useMay('admin')];
-  const go = (to: string) => void navigate({ to });
+  const go = (page?: TabPage) => void navigate({ to: pageAddress(project, c, page) });
   const live = c.status !== 'deleted';
   const manages = admin && !c.attached;
   const canAdd = useCanAddNodes(project, c);
   const engine = useEngine(project, c);
   const restore = () => open({ what: 'restore', backup: 'newest' });
   useKeys({
-    ...Object.fromEntries(tabs.map((tab, n) => [String(n + 1), () => go(tab.to)])),
+    ...Object.fromEntries(tabs.map((tab, n) => [String(n + 1), () => go(tab.pages[0])])),
     ...(operator && live ? { b: () => open({ what: 'backup' }), r: restore } : {}),
   });
   const command = (id: string, label: string, dialog: Dialog, may = manages): Command | false => may && live && { id, label, run: () => open(dialog) };
@@ -206,7 +206,7 @@ function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => voi
     command('resize', `Resize ${c.name}…`, { what: 'resize' }),
     canShard(engine) && command('shards', isSharded(c) ? `Change shards of ${c.name}…` : `Convert ${c.name} to shards…`, { what: 'shards' }),
     command('delete', `Delete ${c.name}…`, { what: 'delete' }, admin),
-    ...tabs.map((tab): Command => ({ id: `tab-${tab.label}`, label: `${c.name}: ${tab.label}`, run: () => go(tab.to) })),
+    ...tabs.flatMap((tab) => tab.pages.map((page): Command => ({ id: `page-${page.path}`, label: `${c.name}: ${page.label}`, keywords: `${tab.label} ${page.keywords ?? ''}`, run: () => go(page) }))),
   ];
   useCommands(offered.filter((o) => o !== false));
 }

@@ -105,9 +105,9 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
         )}
         <CreateBackups project={project} kept={kept} choice={choice} change={change} />
         <WindowFields value={maintenance} onChange={setWindowChoice} canUpgrade={canUpgrade} isSingle={choice.mode === 'single'} />
-        <Switch label="Require TLS" description="Clients that connect without TLS are refused. You can change this later under Access." checked={requireTls} onChange={(e) => setTlsChoice(e.currentTarget.checked)} />
+        <Switch label="Require TLS" description="Clients that connect without TLS are refused. You can change this later under Security." checked={requireTls} onChange={(e) => setTlsChoice(e.currentTarget.checked)} />
         {isReachable ? (
-          <Sentence tone="idle">Other machines can connect. You can restrict the addresses later under Access.</Sentence>
+          <Sentence tone="idle">Other machines can connect. You can restrict the addresses later under Security.</Sentence>
         ) : (
           <Sentence tone="idle">Only this server can connect, unless Mainstay runs with --endpoint-address. You can allow network access later.</Sentence>
         )}

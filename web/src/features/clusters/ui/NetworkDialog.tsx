@@ -14,7 +14,7 @@ export function NetworkDialog({ project, cluster: c, onClose }: { project: strin
   const act = useVerb(project, c.name);
   const access = (
     <Anchor renderRoot={(props) => <Link to="/p/$project/clusters/$cluster/access" params={{ project, cluster: c.name }} {...props} />} onClick={onClose}>
-      Access
+      Network access
     </Anchor>
   );
   // What was refused is asked anew after the restart: it is another order.

@@ -1,67 +1,26 @@
-import { useState, type ReactNode } from 'react';
-import { Group, Stack, Text, Title } from '@mantine/core';
+import { useState } from 'react';
+import { Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import type { Database, DbUser, ReplicationSlot } from '~/api/schema';
+import type { DbUser } from '~/api/schema';
 import { EngineTab, type TabProps } from '~/features/clusters/ui/EngineTab';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { useMay } from '~/shared/lib/role';
-import { Bytes } from '~/shared/ui/Bytes';
 import { DataTable, type MenuItem } from '~/shared/ui/DataTable';
 import { Loaded } from '~/shared/ui/Loaded';
-import { ActButton } from '~/shared/ui/RoleGate';
 import { Time } from '~/shared/ui/Time';
-import { accesses, limitsText, retainedText, scopeText, slotDatabase, slotState } from '../model';
-import { databasesQuery, slotsQuery, useRefreshAfterOperations, usersQuery, type Change, type Place } from '../queries';
+import { accesses, limitsText, scopeText } from '../model';
+import { useRefreshAfterOperations, usersQuery, type Change } from '../queries';
 import { CreateUserDialog } from './CreateUserDialog';
 import { CredentialsDialog } from './CredentialsDialog';
-import { ChangeDialog, CreateDatabaseDialog, DeleteSlotDialog } from './dialogs';
+import { ChangeDialog } from './dialogs';
 import { EditUserDialog } from './EditUserDialog';
+import { card, nameOf, Part } from './parts';
 
 /** Who can log in, and to which databases. */
 export function UsersPage() {
-  return <EngineTab title="Users" needs="users" page={Parts} />;
+  return <EngineTab title="Users" needs="users" page={Users} />;
 }
 
-function Parts({ project, cluster, has }: TabProps) {
-  const place = { project, cluster: cluster.name };
-  useRefreshAfterOperations(project, cluster.name);
-  return (
-    <Stack gap="xl">
-      <Users {...place} hasKeys={!has('databases')} />
-      {has('databases') ? <Databases {...place} /> : null}
-      {has('slots') ? <Slots {...place} /> : null}
-    </Stack>
-  );
-}
-
-function Part({ title, action, onAction, children }: { title: string; action?: string; onAction?: () => void; children: ReactNode }) {
-  return (
-    <Stack gap="sm" component="section" aria-label={title}>
-      <Group justify="space-between" gap="sm">
-        <Title order={2} fz="1rem" fw={600}>
-          {title}
-        </Title>
-        {action ? (
-          <ActButton needs="admin" variant="default" onClick={onAction}>
-            {action}
-          </ActButton>
-        ) : null}
-      </Group>
-      {children}
-    </Stack>
-  );
-}
-
-const card = (name: string, detail: ReactNode) => (
-  <>
-    <strong>{name}</strong>
-    <Text size="sm" c="dimmed">
-      {detail}
-    </Text>
-  </>
-);
-
-const nameOf = ({ name }: { name: string }) => name;
 const status = (user: DbUser) => (user.disabled ? 'Disabled' : 'Enabled');
 
 /** The name to log in with, and whether an old password works too. */
@@ -81,7 +40,10 @@ function Login({ user }: { user: DbUser }) {
   );
 }
 
-function Users({ hasKeys, ...place }: Place & { hasKeys: boolean }) {
+function Users({ project, cluster, has }: TabProps) {
+  const place = { project, cluster: cluster.name };
+  const hasKeys = !has('databases');
+  useRefreshAfterOperations(project, cluster.name);
   const query = useQuery(usersQuery(place.project, place.cluster));
   const [dialog, setDialog] = useState<Change | { verb: 'create' } | { verb: 'edit'; user: DbUser } | { verb: 'credentials'; name: string }>();
   const admin = useMay('admin');
@@ -143,74 +105,6 @@ function Users({ hasKeys, ...place }: Place & { hasKeys: boolean }) {
       ) : dialog ? (
         <ChangeDialog {...common} change={dialog} />
       ) : null}
-    </Part>
-  );
-}
-
-function Databases(place: Place) {
-  const query = useQuery(databasesQuery(place.project, place.cluster));
-  const [dialog, setDialog] = useState<Change | 'create'>();
-  const admin = useMay('admin');
-  const common = { ...place, onClose: () => setDialog(undefined) };
-  const title = (d: Database) => (d.default ? `${d.name} (default)` : d.name);
-  const menu = (d: Database): MenuItem[] => [
-    { label: 'Delete…', danger: true, blocked: d.default ? 'The cluster’s connection URL uses this database.' : undefined, onClick: () => setDialog({ verb: 'delete-database', name: d.name }) },
-  ];
-  return (
-    <Part title="Databases" action="Create database" onAction={() => setDialog('create')}>
-      <Loaded query={query} things="the databases">
-        {(databases) => (
-          <DataTable<Database>
-            caption={`Databases of ${place.cluster}`}
-            table="databases"
-            rows={databases}
-            columns={[
-              { id: 'name', head: 'Name', cell: title },
-              { id: 'size', head: 'Size', number: true, cell: (d) => <Bytes value={d.size_bytes} /> },
-            ]}
-            id={nameOf}
-            name={(d) => `database ${d.name}`}
-            menu={admin ? menu : undefined}
-            card={(d) => card(title(d), <Bytes value={d.size_bytes} />)}
-          />
-        )}
-      </Loaded>
-      {dialog === 'create' ? <CreateDatabaseDialog {...common} /> : dialog ? <ChangeDialog {...common} change={dialog} /> : null}
-    </Part>
-  );
-}
-
-function Slots(place: Place) {
-  const query = useQuery(slotsQuery(place.project, place.cluster));
-  const [deleted, setDeleted] = useState<string>();
-  const admin = useMay('admin');
-  return (
-    <Part title="Replication slots">
-      <Loaded query={query} things="the replication slots">
-        {(slots) =>
-          slots.length === 0 ? (
-            <Text c="dimmed">No replication slots. A tool for change data capture creates its own slot, as a user with replication access.</Text>
-          ) : (
-            <DataTable<ReplicationSlot>
-              caption={`Replication slots of ${place.cluster}`}
-              table="slots"
-              rows={slots}
-              columns={[
-                { id: 'name', head: 'Name', cell: nameOf },
-                { id: 'database', head: 'Database', cell: slotDatabase },
-                { id: 'state', head: 'Status', cell: slotState },
-                { id: 'failover', head: 'Follows a promotion', cell: (s) => (s.failover ? 'Yes' : 'No') },
-                { id: 'retained', head: 'Retained WAL', number: true, cell: retainedText },
-              ]}
-              id={nameOf}
-              name={(s) => `slot ${s.name}`}
-              menu={admin ? (s) => [{ label: 'Delete…', danger: true, onClick: () => setDeleted(s.name) }] : undefined}
-              card={(s) => card(s.name, `${slotDatabase(s)} · ${slotState(s)} · Retained WAL: ${retainedText(s)}`)}
-            />
-          )
-        }
-      </Loaded>
-      {deleted === undefined ? null : <DeleteSlotDialog {...place} slot={deleted} onClose={() => setDeleted(undefined)} />}
     </Part>
   );
 }

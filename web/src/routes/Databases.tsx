@@ -1,0 +1,5 @@
+import { DatabasesPage } from '~/features/users/ui/DatabasesPage';
+
+export function Databases() {
+  return <DatabasesPage />;
+}
