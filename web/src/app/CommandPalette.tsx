@@ -1,5 +1,5 @@
 import { useMantineColorScheme } from '@mantine/core';
-import { Spotlight, type SpotlightActionData, type SpotlightActionGroupData } from '@mantine/spotlight';
+import { Spotlight, type SpotlightActionData, type SpotlightActionGroupData, type SpotlightFilterFunction } from '@mantine/spotlight';
 import { IconDatabase, IconSearch, IconServer } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
@@ -8,10 +8,18 @@ import { clustersQuery } from '~/features/clusters';
 import { lookOf } from '~/shared/lib/statuses';
 import { prefer, usePreference } from '~/shared/lib/preferences';
 import { useMay } from '~/shared/lib/role';
+import { matches } from './matches';
 import { nouns } from './nav';
 import { paletteStore, usePageCommands } from './palette';
 
 const icon = { size: 16, stroke: 1.75, 'aria-hidden': true };
+
+const filter: SpotlightFilterFunction = (query, groups) => {
+  const fits = (a: SpotlightActionData) => matches(query, [a.label ?? '', a.description ?? '', a.keywords ?? ''].flat());
+  const isNamed = (a: SpotlightActionData) => Number(matches(query, [a.label ?? '']));
+  const best = (actions: SpotlightActionData[]) => actions.filter(fits).toSorted((a, b) => isNamed(b) - isNamed(a));
+  return (groups as SpotlightActionGroupData[]).map((group) => ({ ...group, actions: best(group.actions) })).filter((group) => group.actions.length > 0);
+};
 
 /** Finds names, ids and commands. A command opens its dialog; nothing acts from here. */
 export function CommandPalette({ project, onKeys }: { project: string; onKeys: () => void }) {
@@ -31,7 +39,7 @@ export function CommandPalette({ project, onKeys }: { project: string; onKeys: (
     return { id: `go-${noun.path}`, label: `Go to ${noun.label.toLowerCase()}`, leftSection: <Icon {...icon} />, onClick: open };
   });
   const actions: SpotlightActionGroupData[] = [
-    { group: 'This page', actions: page.map((c) => ({ id: c.id, label: c.label, onClick: c.run, description: c.hint })) },
+    { group: 'This page', actions: page.map((c) => ({ id: c.id, label: c.label, onClick: c.run, description: c.hint, keywords: c.keywords })) },
     {
       group: 'Clusters',
       actions: clusters.map((c) => ({
@@ -70,6 +78,7 @@ export function CommandPalette({ project, onKeys }: { project: string; onKeys: (
       store={paletteStore}
       actions={actions.filter((group) => group.actions.length > 0)}
       shortcut={['mod + K', '/']}
+      filter={filter}
       limit={12}
       nothingFound="No results. You can search for names, IDs and commands."
       overlayProps={{ blur: 0, backgroundOpacity: 0.4 }}

@@ -204,6 +204,7 @@ function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => voi
     c.status === 'stopped' ? command('start', `Start ${c.name}`, { what: 'start' }) : command('stop', `Stop ${c.name}…`, { what: 'stop' }),
     command('restart', `Restart ${c.name}…`, { what: 'restart' }),
     command('resize', `Resize ${c.name}…`, { what: 'resize' }),
+    command('upgrade', `Upgrade ${c.name}…`, { what: 'upgrade' }),
     canShard(engine) && command('shards', isSharded(c) ? `Change shards of ${c.name}…` : `Convert ${c.name} to shards…`, { what: 'shards' }),
     command('delete', `Delete ${c.name}…`, { what: 'delete' }, admin),
     ...tabs.flatMap((tab) => tab.pages.map((page): Command => ({ id: `page-${page.path}`, label: `${c.name}: ${page.label}`, keywords: `${tab.label} ${page.keywords ?? ''}`, run: () => go(page) }))),
