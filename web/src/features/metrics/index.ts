@@ -1,3 +1,4 @@
-export { useCurves } from './queries';
-export { latest, toFull } from './model';
-export { UsageCard } from './ui/UsageCard';
+export { nodeMetricsQuery } from './queries';
+export type { NodeUsage, Resource } from './usage';
+export { UsageCard, UsageText } from './ui/UsageCard';
+export { useUsage } from './ui/useUsage';

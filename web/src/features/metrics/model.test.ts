@@ -8,7 +8,7 @@ const curves = (times: number[], ...nodes: NodeCurves[]): Curves => ({ step_seco
 const a = node('a', { cpu_percent: [10, null, 30, null] });
 const b = node('b', { cpu_percent: [5, null, null, null] });
 const all = curves([0, 15, 30, 45], a, b);
-const cpu = metrics[0]!;
+const cpu = metrics.find((m) => m.name === 'cpu_percent')!;
 
 it('puts the nodes on one axis; what is not known is null, and never a zero', () => {
   expect(seriesOf(all, 'cpu_percent', all.nodes)).toEqual({ t: [0, 15, 30, 45], series: { a: [10, null, 30, null], b: [5, null, null, null] } });
@@ -35,7 +35,7 @@ it('says since when a node is silent', () => {
 it('tells the highest, and all of it in a sentence', () => {
   expect(summary(all, a, 'cpu_percent')).toEqual({ now: 30, highest: 30, at: 30 });
   expect(summary(all, b, 'cpu_percent')).toEqual({ now: null, highest: 5, at: 0 });
-  expect(sentence(cpu, all, all.nodes)).toBe('CPU of 2 nodes: a now 30 %, highest 30 %; b now unknown, highest 5 %.');
+  expect(sentence(cpu, all, all.nodes)).toBe('Share of the host’s CPUs of 2 nodes: a now 30 %, highest 30 %; b now unknown, highest 5 %.');
 });
 
 it('says when the first disk is full', () => {

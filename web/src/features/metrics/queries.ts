@@ -19,3 +19,12 @@ export const curvesQuery = (project: string, cluster: string, period: { range: R
   });
 
 export const useCurves = (project: string, cluster: string, range: Range = '15m') => useQuery(curvesQuery(project, cluster, { range }));
+
+/** What a node uses now. Its host adds up the files of the data directory for each request. */
+export const nodeMetricsQuery = (project: string, cluster: string, node: string) =>
+  queryOptions({
+    queryKey: keys.part(project, 'clusters', cluster, 'metrics', { node }),
+    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/nodes/{node}/metrics', { params: { path: { id: cluster, node }, query: { project } } })),
+    refetchInterval: 5000,
+    staleTime: 0,
+  });

@@ -1,45 +1,46 @@
-import type { Curves, NodeLimit, SizePlan } from '~/api/schema';
+import type { Curves, Host, Node, NodeMetrics } from '~/api/schema';
 import { count, engineBytes, percent } from '~/shared/lib/bytes';
+import { capacityOf } from './capacity';
 import { latest } from './model';
 
-/** What a whole cluster uses of something, over the last hour and now. */
+export type Resource = 'CPU' | 'Memory' | 'Disk' | 'Connections';
+
+/** How much a node uses of one resource. */
 export interface Usage {
-  label: string;
-  values: readonly (number | null)[];
-  /** "51 MB"; absent while it is not known. */
-  now?: string;
+  /** "51 MB". */
+  now: string;
   /** "of 2 GB". */
   of?: string;
-  /** Where the drawing ends. */
-  top: number;
-  /** Near the limit, or at it. */
-  tone?: 'warn' | 'bad';
+  /** The used part of the capacity, where 1 is all of it. */
+  share?: number;
+  /** The values of the last hour. */
+  history?: readonly (number | null)[];
 }
 
-type Of = (known: readonly number[]) => number;
-const sum: Of = (known) => known.reduce((all, n) => all + n, 0);
-const most: Of = (known) => Math.max(...known);
+/** A resource that was not measured is absent. */
+export type NodeUsage = Partial<Record<Resource, Usage>>;
 
-const toneOf = ({ used, max }: Pick<NodeLimit, 'used' | 'max'>): Usage['tone'] => (used >= max ? 'bad' : used >= max * 0.9 ? 'warn' : undefined);
+function compare(used: number | null | undefined, max: number | undefined, format: (n: number) => string, history?: Usage['history']): Usage | undefined {
+  if (used === null || used === undefined) return undefined;
+  return { now: format(used), history, ...(max ? { of: `of ${format(max)}`, share: used / max } : {}) };
+}
 
-/** CPU and memory of the nodes add up; the fullest disk and the busiest primary count. `machine` is the one that the nodes share, if any. */
-export function usageOf(curves: Curves, machine?: SizePlan, connections?: Pick<NodeLimit, 'used' | 'max'>): Usage[] {
-  const one = (label: string, metric: string, of: Of, format: (n: number) => string, limit: string | undefined, least: number, nodes = curves.nodes): Usage => {
-    const add = (found: readonly (number | null | undefined)[]) => {
-      const known = found.filter((v) => v !== null && v !== undefined);
-      return known.length > 0 ? of(known) : null;
-    };
-    const values = curves.times.map((_, i) => add(nodes.map((n) => n.series[metric]?.[i])));
-    const now = add(nodes.map((n) => latest(curves, n, metric)));
-    return { label, values, now: now === null ? undefined : format(now), of: limit && `of ${limit}`, top: Math.max(least, ...values.map((v) => (v ?? 0) * 1.2)) };
+/** Compares what a node uses with its plan, or with its host if it has no plan. `curves` must have the series `cpus`. */
+export function usageOf(node: Node, hosts: readonly Host[], curves: Curves, disk?: Pick<NodeMetrics, 'data_bytes'>): NodeUsage {
+  const capacity = capacityOf(node, hosts);
+  const curve = curves.nodes.find((c) => c.id === node.id);
+  const connections = node.limits?.find((limit) => limit.name === 'connections');
+  const cpu = compare(latest(curves, curve, 'cpus'), capacity.cpus, (n) => count(n, 'CPU'), curve?.series['cpus']);
+  return {
+    CPU: cpu?.share === undefined ? undefined : { ...cpu, now: percent(cpu.share * 100) },
+    Memory: compare(latest(curves, curve, 'memory_bytes'), capacity.memory, engineBytes, curve?.series['memory_bytes']),
+    Disk: compare(disk?.data_bytes, capacity.disk, engineBytes),
+    Connections: compare(connections?.used ?? latest(curves, curve, 'connections'), connections?.max, String, curve?.series['connections']),
   };
-  const disk = machine?.storage_bytes;
-  const primaries = curves.nodes.filter((n) => n.role === 'primary');
-  const connected = one('Connections', 'connections', most, String, connections && String(connections.max), 10, primaries);
-  return [
-    one('CPU', 'cpu_percent', sum, percent, machine && count(machine.cpus, 'CPU'), 10),
-    one('Memory', 'memory_bytes', sum, engineBytes, machine && engineBytes(machine.memory_bytes), 1000),
-    one('Disk', 'disk_percent', most, (n) => (disk ? engineBytes((n / 100) * disk) : percent(n)), disk ? engineBytes(disk) : undefined, 100),
-    connections ? { ...connected, now: String(connections.used), tone: toneOf(connections) } : connected,
-  ];
 }
+
+/** Each node has its own limits, so the node that is nearest to one stands for the cluster. */
+export const highest = (nodes: readonly NodeUsage[], resource: Resource): Usage | undefined =>
+  nodes.flatMap((node) => node[resource] ?? []).toSorted((a, b) => (b.share ?? 0) - (a.share ?? 0))[0];
+
+export const toneOf = (share = 0): 'warn' | 'bad' | undefined => (share >= 1 ? 'bad' : share >= 0.9 ? 'warn' : undefined);

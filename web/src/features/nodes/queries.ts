@@ -96,14 +96,3 @@ export function useResync(project: string, cluster: string) {
     onSuccess: (operation) => began(client, project, operation as Operation),
   });
 }
-
-export const nodeMetricsQuery = (project: string, cluster: string, node: string) =>
-  queryOptions({
-    queryKey: keys.part(project, 'clusters', cluster, 'metrics', { node }),
-    queryFn: async () => ({
-      at: Date.now(),
-      now: await ask(api.GET('/api/v1/clusters/{id}/nodes/{node}/metrics', { params: { path: { id: cluster, node }, query: { project } } })),
-    }),
-    refetchInterval: 5000,
-    staleTime: 0,
-  });

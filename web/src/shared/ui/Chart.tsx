@@ -34,6 +34,7 @@ function zoomed(u: uPlot): boolean {
 export function Chart(props: Props) {
   const { title, lines, sentence, sync, max, limit } = props;
   const peaks = props.data.peaks !== undefined;
+  const minor = props.marks?.find((mark) => mark.minor);
   const place = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(undefined);
   const current = useRef(props);
@@ -64,7 +65,9 @@ export function Chart(props: Props) {
   }, [shape, peaks, scheme, sync]);
   return (
     <figure className={classes.figure}>
-      <figcaption className={classes.title}>{title}</figcaption>
+      <figcaption className={classes.title}>
+        {title} {limit === undefined ? null : <span className={classes.limit}>Limit {props.format(limit)}</span>}
+      </figcaption>
       <div className={classes.read}>
         {text || (
           <span className={classes.legend}>
@@ -74,6 +77,7 @@ export function Chart(props: Props) {
                 {line.label}
               </span>
             ))}
+            {minor ? <span>▼ {minor.label}</span> : null}
           </span>
         )}
       </div>

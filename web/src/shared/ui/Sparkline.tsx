@@ -19,6 +19,7 @@ export function pieces(values: readonly (number | null)[], top: number): string[
 export function Sparkline({ values, top, name }: { values: readonly (number | null)[]; top: number; name: string }) {
   return (
     <svg className={classes.line} viewBox={`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" role="img" aria-label={name}>
+      <title>{name}</title>
       {pieces(values, top).map((points) => (
         <polyline key={points} points={points} />
       ))}

@@ -17,7 +17,7 @@ export interface Mark {
   /** Unix seconds. */
   at: number;
   label: string;
-  /** A short stroke instead of a labelled line. */
+  /** A small triangle above the plot instead of a labelled line. */
   minor?: boolean;
 }
 
@@ -26,7 +26,7 @@ export interface Drawing {
   format: (value: number) => string;
   /** A fixed top, for percents. */
   max?: number;
-  /** Drawn as a line once the values reach a quarter of it. */
+  /** The caption names the limit. It is drawn as a line once the values reach 2 % of it. */
   limit?: number;
   /** The least top: what is tiny is not drawn as if it were much. */
   least?: number;
@@ -92,6 +92,15 @@ function markPosition(u: uPlot, mark: Mark, canvas = false): number {
   return u.valToPos(Math.min(Math.max(mark.at, t[0] ?? 0), t.at(-1) ?? 0), 'x', canvas);
 }
 
+/** The triangle points down at (x, y). */
+function drawTriangle(ctx: CanvasRenderingContext2D, x: number, y: number, halfWidth: number) {
+  ctx.beginPath();
+  ctx.moveTo(x, y);
+  ctx.lineTo(x - halfWidth, y - 2 * halfWidth);
+  ctx.lineTo(x + halfWidth, y - 2 * halfWidth);
+  ctx.fill();
+}
+
 function drawMarks(u: uPlot, marks: readonly Mark[]) {
   const { ctx, bbox } = u;
   const ratio = devicePixelRatio;
@@ -105,13 +114,16 @@ function drawMarks(u: uPlot, marks: readonly Mark[]) {
   for (const mark of marks) {
     const x = markPosition(u, mark, true);
     if (x < bbox.left - 1 || x > right + 1) continue;
-    ctx.lineWidth = (mark.minor ? 2 : 1) * ratio;
-    ctx.setLineDash(mark.minor ? [] : [4 * ratio, 3 * ratio]);
+    if (mark.minor) {
+      drawTriangle(ctx, x, bbox.top - 2 * ratio, 4 * ratio);
+      continue;
+    }
+    ctx.lineWidth = ratio;
+    ctx.setLineDash([4 * ratio, 3 * ratio]);
     ctx.beginPath();
     ctx.moveTo(x, bottom);
-    ctx.lineTo(x, mark.minor ? bottom - 10 * ratio : bbox.top);
+    ctx.lineTo(x, bbox.top);
     ctx.stroke();
-    if (mark.minor) continue;
     const [gap, width] = [3 * ratio, ctx.measureText(mark.label).width];
     const left = x + gap + width > right ? x - gap - width : x + gap;
     if (left < free) continue;
@@ -142,7 +154,7 @@ function drawLimit(u: uPlot, limit: number, label: string) {
 }
 
 /** A limit far above the values would flatten their lines. */
-const withLimit = (top: number, limit = 0) => (top * 4 >= limit ? Math.max(top, limit) : top);
+const withLimit = (top: number, limit = 0) => (top * 50 >= limit ? Math.max(top, limit) : top);
 
 const seriesColour = (line: Line) => colour(`series-${(line.index % 4) + 1}`);
 
@@ -157,10 +169,10 @@ export function plotOptions({ lines, format, max, limit, least = 1, sync, peaks 
     height: HEIGHT,
     legend: { show: false },
     cursor: { sync: { key: sync }, drag: { x: true, y: false }, points: { size: 6 } },
-    scales: { y: { range: (_, __, top) => [0, max ?? Math.max(withLimit(top ?? 0, limit) * 1.1, least)] } },
+    scales: { y: { range: (_, __, top) => [0, max ?? withLimit(Math.max(top ?? 0, least), limit) * 1.1] } },
     axes: [
       { ...axis, space: 80, values: (_, ticks, __, ___, step) => ticks.map((t) => tick(t, step)), size: 28 },
-      { ...axis, space: 36, size: 72, ...(format === engineBytes && { incrs: POWERS_OF_TWO }), values: (_, ticks) => ticks.map((t) => format(t)) },
+      { ...axis, space: 36, size: 80, ...(format === engineBytes && { incrs: POWERS_OF_TWO }), values: (_, ticks) => ticks.map((t) => format(t)) },
     ],
     series: [
       {},
@@ -173,7 +185,7 @@ export function plotOptions({ lines, format, max, limit, least = 1, sync, peaks 
     bands: (peaks ? lines : []).map((line, n) => ({ series: [lines.length + n + 1, n + 1], fill: `${seriesColour(line)}33` })),
     hooks: {
       drawClear: [hatch],
-      draw: [(u) => drawMarks(u, marks()), (u) => (limit === undefined ? undefined : drawLimit(u, limit, `Limit ${format(limit)}`))],
+      draw: [(u) => drawMarks(u, marks()), (u) => (limit === undefined ? undefined : drawLimit(u, limit, 'Limit'))],
       setCursor: [
         (u) => {
           const i = u.cursor.idx;

@@ -39,7 +39,7 @@ export function Overview() {
       <div className={classes.column}>
         <RecoverabilityCard {...common} />
         {cluster.attached ? null : <NodesCard {...common} />}
-        {cluster.attached || cluster.status === 'deleting' ? null : <UsageCard project={project} cluster={name} />}
+        {cluster.attached || cluster.status === 'deleting' ? null : <UsageCard {...common} />}
         {admin ? <CareCard {...common} /> : null}
       </div>
       <div className={classes.column}>

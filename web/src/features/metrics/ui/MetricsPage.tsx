@@ -4,6 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import { useNavigate, useParams, useSearch } from '@tanstack/react-router';
 import type { Cluster, Curves } from '~/api/schema';
 import { clusterQuery } from '~/features/clusters';
+import { useHosts } from '~/features/hosts';
 import { useSettled } from '~/shared/lib/settled';
 import { duration } from '~/shared/lib/time';
 import { useTitle } from '~/shared/lib/title';
@@ -14,6 +15,7 @@ import { lastHour, PeriodFields } from '~/shared/ui/PeriodFields';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
 import { clean, type MetricsSearch } from '~/search';
+import { withCpus } from '../capacity';
 import { marksOf, metricsOf } from '../charts';
 import { limitLine } from '../limits';
 import { sentence, seriesOf, silentSince, toFull } from '../model';
@@ -41,13 +43,15 @@ export function MetricsPage() {
   const navigate = useNavigate({ from: '/p/$project/clusters/$cluster/metrics' });
   useTitle(name, 'Metrics');
   const { data: cluster } = useQuery(clusterQuery(project, name));
+  const nodes = cluster?.nodes ?? [];
+  const hosts = useHosts(project);
   const range = search.range ?? '1h';
   const custom = search.since !== undefined;
   const typed = useSettled(search.since ? { since: search.since, until: search.until } : undefined).settled;
   const query = useQuery(curvesQuery(project, name, typed && custom ? typed : { range }));
   const change = (part: Partial<MetricsSearch>) => void navigate({ search: (before) => clean({ ...before, ...part }), replace: true });
   const button = (label: string, pressed: boolean, part: () => Partial<MetricsSearch>) => (
-    <Button key={label} variant="default" size="xs" aria-pressed={pressed} bg={pressed ? 'var(--ms-selected)' : undefined} onClick={() => pressed || change(part())}>
+    <Button key={label} variant="default" size="xs" px={{ base: 8, sm: 14 }} aria-pressed={pressed} bg={pressed ? 'var(--ms-selected)' : undefined} onClick={() => pressed || change(part())}>
       {label}
     </Button>
   );
@@ -63,7 +67,7 @@ export function MetricsPage() {
         </Group>
       ) : null}
       <Loaded query={query} things="the metrics">
-        {(curves) => <Charts key={cluster?.id} curves={curves} limited={cluster?.nodes} sync={cluster?.id ?? name} custom={custom} left={search.without ?? []} change={change} />}
+        {(curves) => <Charts key={cluster?.id} curves={withCpus(curves, nodes, hosts)} limited={nodes} sync={cluster?.id ?? name} custom={custom} left={search.without ?? []} change={change} />}
       </Loaded>
     </Stack>
   );
@@ -72,7 +76,7 @@ export function MetricsPage() {
 interface Props {
   curves: Curves;
   /** The nodes with their limits. */
-  limited?: Cluster['nodes'];
+  limited: Cluster['nodes'];
   sync: string;
   custom: boolean;
   /** Nodes that are not drawn. */
@@ -124,21 +128,6 @@ function Charts({ curves, limited, sync, custom, left, change }: Props) {
           </Sentence>
         ))
       )}
-      {marks.length > 0 ? (
-        <details>
-          <summary>Marked events ({marks.length})</summary>
-          <Text size="xs" c="dimmed">
-            In the charts, a backup is a short mark on the time axis. Other events are dashed lines.
-          </Text>
-          <ul className={classes.marks}>
-            {marks.toReversed().map((mark, n) => (
-              <li key={n}>
-                <Time at={mark.at * 1000} />: {mark.label}
-              </li>
-            ))}
-          </ul>
-        </details>
-      ) : null}
       {table ? <Numbers curves={curves} nodes={drawn.map((d) => d.node)} /> : null}
       <div className={classes.grid}>
         {metricsOf(curves).map((m) => {
@@ -154,7 +143,7 @@ function Charts({ curves, limited, sync, custom, left, change }: Props) {
               data={seriesOf(curves, m.name, of)}
               format={m.format}
               max={m.max}
-              limit={limitLine(limited, m.name)}
+              limit={limitLine(limited.filter((node) => !left.includes(node.name)), m.name)}
               least={m.least}
               marks={marks}
               sync={sync}
@@ -163,6 +152,21 @@ function Charts({ curves, limited, sync, custom, left, change }: Props) {
           );
         })}
       </div>
+      {marks.length > 0 ? (
+        <details>
+          <summary>Marked events ({marks.length})</summary>
+          <Text size="xs" c="dimmed">
+            In the charts, a backup is a small triangle above the lines. Other events are dashed lines.
+          </Text>
+          <ul className={classes.marks}>
+            {marks.toReversed().map((mark, n) => (
+              <li key={n}>
+                <Time at={mark.at * 1000} />: {mark.label}
+              </li>
+            ))}
+          </ul>
+        </details>
+      ) : null}
     </Stack>
   );
 }

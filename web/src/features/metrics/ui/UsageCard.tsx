@@ -1,49 +1,70 @@
-import { Anchor, Card, Group } from '@mantine/core';
-import { useQuery } from '@tanstack/react-query';
+import type { ReactNode } from 'react';
+import { Anchor, Card, Group, Text } from '@mantine/core';
 import { Link } from '@tanstack/react-router';
-import { clusterQuery, plansQuery } from '~/features/clusters';
-import { useHosts } from '~/features/hosts';
+import type { Cluster } from '~/api/schema';
+import { engineBytes } from '~/shared/lib/bytes';
 import { Sparkline } from '~/shared/ui/Sparkline';
 import { Unknown } from '~/shared/ui/Time';
-import { limitOf } from '../limits';
-import { toFull } from '../model';
-import { useCurves } from '../queries';
-import { usageOf } from '../usage';
+import { ownPlan } from '../capacity';
+import { highest, toneOf, type NodeUsage, type Resource, type Usage } from '../usage';
 import classes from './MetricsPage.module.css';
+import { useUsage } from './useUsage';
 
-/** What the whole cluster used in the last hour, and of what. */
-export function UsageCard({ project, cluster }: { project: string; cluster: string }) {
-  const { data: curves } = useCurves(project, cluster, '1h');
-  const first = useHosts(project).find((h) => h.first);
-  const nodes = useQuery(clusterQuery(project, cluster)).data?.nodes;
-  const plans = useQuery(plansQuery(project)).data?.items;
-  // The first plan is the size of the first host: no limit for nodes elsewhere.
-  const machine = nodes?.every((n) => n.host === first?.name) ? plans?.[0] : undefined;
-  const connections = limitOf(nodes, 'connections');
-  const full = toFull(curves?.nodes ?? []);
+/** How near the cluster is to the limits of its plan. */
+export function UsageCard({ project, cluster: { name, nodes } }: { project: string; cluster: Cluster }) {
+  const { usage, freeBytes, untilFull } = useUsage(project, name, nodes);
+  const all = nodes.map(usage);
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Usage" style={{ '--order': 4 }}>
-      <Group justify="space-between" gap="sm" mb="sm">
-        <h2 className={classes.title}>
-          Usage <span className={classes.dim}>in the last hour</span>
-        </h2>
-        <Anchor size="sm" renderRoot={(props) => <Link to="/p/$project/clusters/$cluster/metrics" params={{ project, cluster }} {...props} />}>
+      <Group justify="space-between" gap="sm">
+        <h2 className={classes.title}>Usage</h2>
+        <Anchor size="sm" renderRoot={(props) => <Link to="/p/$project/clusters/$cluster/metrics" params={{ project, cluster: name }} {...props} />}>
           Metrics
         </Anchor>
       </Group>
+      <Text size="sm" c="dimmed" mb="sm">
+        {nodes.length > 1 ? 'The busiest node' : 'The node'} is compared with its {nodes.some(ownPlan) ? 'plan' : 'host'}.
+      </Text>
       <dl className={classes.usage}>
-        {usageOf(curves ?? { step_seconds: 5, times: [], nodes: [] }, machine, connections).map((u) => (
-          <div key={u.label}>
-            <dt>{u.label}</dt>
-            <dd>
-              {u.now ?? <Unknown why="No measurement yet" />} {u.now && u.of ? <span className={classes.dim}>{u.of}</span> : null}
-              {u.tone ? <span className={classes.limit} data-tone={u.tone}>{u.tone === 'bad' ? ', limit reached' : ', near the limit'}</span> : null}
-              {u.label === 'Disk' && full ? <span className={classes.dim}>, {full}</span> : null}
-              <Sparkline values={u.values} top={u.top} name={`${u.label} in the last hour${u.now ? `, now ${u.now}` : ''}`} />
-            </dd>
-          </div>
-        ))}
+        <Gauge resource="CPU" nodes={all} />
+        <Gauge resource="Memory" nodes={all} />
+        <Gauge resource="Disk" nodes={all}>
+          <Text size="sm" c="dimmed" mt={4}>
+            {[freeBytes !== undefined && `${engineBytes(freeBytes)} free on the host`, untilFull].filter(Boolean).join(', ')}
+          </Text>
+        </Gauge>
+        <Gauge resource="Connections" nodes={all} />
       </dl>
     </Card>
+  );
+}
+
+function Gauge({ resource, nodes, children }: { resource: Resource; nodes: readonly NodeUsage[]; children?: ReactNode }) {
+  const usage = highest(nodes, resource);
+  const tone = toneOf(usage?.share);
+  const history = usage?.history ?? [];
+  // The line of the first few minutes would be a speck.
+  const hasTrend = history.filter((value) => value !== null).length > history.length / 10;
+  return (
+    <div data-tone={tone}>
+      <dt>{resource}</dt>
+      <dd>
+        <UsageText usage={usage} />
+        {tone ? <span className={classes.limit}>{tone === 'bad' ? ', limit reached' : ', near the limit'}</span> : null}
+        <div className={classes.bar}>{usage?.share ? <div style={{ width: `${Math.min(usage.share, 1) * 100}%` }} /> : null}</div>
+        {hasTrend ? <Sparkline values={history} top={Math.max(1, ...history.map((value) => (value ?? 0) * 1.2))} name={`${resource} in the last hour`} /> : null}
+        {children}
+      </dd>
+    </div>
+  );
+}
+
+/** "51 MB of 2 GB". */
+export function UsageText({ usage }: { usage: Usage | undefined }) {
+  if (!usage) return <Unknown why="No current measurement" />;
+  return (
+    <>
+      <span className={classes.amount}>{usage.now}</span> <span className={classes.capacity}>{usage.of}</span>
+    </>
   );
 }

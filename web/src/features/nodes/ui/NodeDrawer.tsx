@@ -4,20 +4,21 @@ import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Node } from '~/api/schema';
 import { placeText, useHosts } from '~/features/hosts';
 import { logQuery } from '~/features/logs';
+import { nodeMetricsQuery } from '~/features/metrics';
+import { engineBytes } from '~/shared/lib/bytes';
 import { nodeLook, roleText } from '~/shared/lib/nodes';
 import { CopyButton, CopyField } from '~/shared/ui/CopyField';
-import { Bytes } from '~/shared/ui/Bytes';
 import { Drawer } from '~/shared/ui/Drawer';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { Facts } from '~/shared/ui/Facts';
 import { Lag } from '~/shared/ui/Lag';
 import { LinkButton } from '~/shared/ui/LinkButton';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
 import { planName } from '../model';
-import { nodeMetricsQuery } from '../queries';
 import classes from './NodeDrawer.module.css';
 
 /** All of one node, and what it says. */
@@ -37,15 +38,15 @@ export function NodeDrawer({ project, cluster, name, onClose }: { project: strin
 }
 
 function Inside({ project, cluster, node: n }: { project: string; cluster: Cluster; node: Node }) {
-  const { data } = useQuery(nodeMetricsQuery(project, cluster.name, n.name));
+  const { data: m } = useQuery(nodeMetricsQuery(project, cluster.name, n.name));
   const hosts = useHosts(project);
-  const m = data?.now;
   const none = 'No measurement yet';
+  const size = (value?: number) => (value === undefined ? <Unknown why={none} /> : engineBytes(value));
   return (
     <Stack gap="lg">
       {n.status_reason ? (
         <Sentence tone="warn" banner>
-          {n.status_reason}
+          <Message text={n.status_reason} />
         </Sentence>
       ) : null}
       <Facts
@@ -55,11 +56,11 @@ function Inside({ project, cluster, node: n }: { project: string; cluster: Clust
           ['Lag', <Lag key="l" node={n} />],
           ['Host', placeText(hosts, n.host)],
           ['Plan', planName(n)],
-          ['Memory', <Bytes key="m" value={m?.memory_bytes} none={none} />],
-          ['Data', <Bytes key="d" value={m?.data_bytes} none={none} />],
-          ['Disk free', <Bytes key="f" value={m?.disk_free_bytes} none={none} />],
+          ['Memory', size(m?.memory_bytes)],
+          ['Disk', size(m?.data_bytes)],
+          ['Free on the host', size(m?.disk_free_bytes)],
           ['Connections', m?.connections ?? n.connections ?? <Unknown key="c" why={none} />],
-          ['Position', n.position ? <code key="p">{n.position}</code> : <Unknown key="p" why="Not reported" />],
+          ['Log position', n.position ? <code key="p">{n.position}</code> : <Unknown key="p" why="Not reported" />],
           ['Last contact', <Time key="h" at={n.observed_at} as="age" />],
           ['Created', <Time key="a" at={n.created_at} />],
         ]}

@@ -6,8 +6,7 @@ import type { Cluster, Host, Node } from '~/api/schema';
 import { clusterQuery, useDialog } from '~/features/clusters';
 import { placeText, useHosts } from '~/features/hosts';
 import { PlannedMaintenance } from '~/features/maintenance';
-import { latest, useCurves } from '~/features/metrics';
-import { percent } from '~/shared/lib/bytes';
+import { UsageText, useUsage, type NodeUsage, type Resource } from '~/features/metrics';
 import { useKeys } from '~/shared/lib/hotkeys';
 import { nodeLook, resyncBlocked, roleText } from '~/shared/lib/nodes';
 import { trouble } from '~/shared/lib/statuses';
@@ -17,7 +16,7 @@ import { DataTable, type Column, type MenuItem } from '~/shared/ui/DataTable';
 import { Lag } from '~/shared/ui/Lag';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
-import { Time, Unknown } from '~/shared/ui/Time';
+import { Time } from '~/shared/ui/Time';
 import { clean, sortOf, sortText } from '~/search';
 import { WithCommands } from '~/shared/ui/Message';
 import { planName, promoteBlocked, removeBlocked } from '../model';
@@ -42,8 +41,7 @@ export function NodesPage() {
   const read = (node: string) => void navigate({ to: '/p/$project/clusters/$cluster/logs', params: { project, cluster: name }, search: { node } });
   const hosts = useHosts(project);
   const menu = useNodeMenu(cluster, hosts.length > 1, read, measure);
-  const { data: curves } = useCurves(project, name);
-  const measured: Measured = (n, metric) => (curves ? latest(curves, curves.nodes.find((c) => c.id === n.id), metric) : null);
+  const { usage } = useUsage(project, name, cluster?.nodes ?? []);
   if (!cluster) return null;
   const show = (n: Node) => change({ node: n.name }, false);
   const link = (n: Node) => (
@@ -82,7 +80,7 @@ export function NodesPage() {
           caption={`Nodes of ${cluster.name}`}
           table="nodes"
           rows={[...cluster.nodes]}
-          columns={columns(cluster, hosts, link, measured)}
+          columns={columns(cluster, hosts, link, usage)}
           id={(n) => n.id}
           name={(n) => n.name}
           onOpen={show}
@@ -115,14 +113,8 @@ export function NodesPage() {
   );
 }
 
-/** What a node uses of its machine, as last measured. */
-type Measured = (n: Node, metric: string) => number | null;
-
-function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => ReactNode, measured: Measured): Column<Node>[] {
-  const used = (n: Node, metric: string) => {
-    const value = measured(n, metric);
-    return value === null ? <Unknown why="No measurement yet" /> : percent(value);
-  };
+function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => ReactNode, usage: (n: Node) => NodeUsage): Column<Node>[] {
+  const used = (head: Resource): Column<Node> => ({ id: head.toLowerCase(), head, number: true, sort: (n) => usage(n)[head]?.share, cell: (n) => <UsageText usage={usage(n)[head]} /> });
   return [
     { id: 'name', head: 'Name', name: true, width: 140, sort: (n) => n.name, cell: link },
     { id: 'role', head: 'Role', sort: (n) => `${n.shard ?? ''} ${n.role}`, cell: (n) => roleText(cluster, n) },
@@ -142,10 +134,10 @@ function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => Re
     { id: 'host', head: 'Host', name: true, sort: (n) => n.host, cell: (n) => placeText(hosts, n.host) },
     ...(cluster.nodes.some((n) => planName(n) !== planName(cluster.nodes[0] ?? n)) ? [{ id: 'plan', head: 'Plan', cell: planName }] : []),
     { id: 'address', head: 'Address', cell: (n) => <code>{`${n.address}:${n.port}`}</code> },
-    { id: 'cpu', head: 'CPU', number: true, sort: (n) => measured(n, 'cpu_percent'), cell: (n) => used(n, 'cpu_percent') },
-    { id: 'memory', head: 'Memory', number: true, sort: (n) => measured(n, 'memory_percent'), cell: (n) => used(n, 'memory_percent') },
-    { id: 'disk', head: 'Disk', number: true, sort: (n) => measured(n, 'disk_percent'), cell: (n) => used(n, 'disk_percent') },
-    { id: 'connections', head: 'Connections', number: true, sort: (n) => n.connections, cell: (n) => n.connections ?? <Unknown why="Not reported" /> },
+    used('CPU'),
+    used('Memory'),
+    used('Disk'),
+    used('Connections'),
     { id: 'age', head: 'Created', sort: (n) => n.created_at, cell: (n) => <Time at={n.created_at} as="age" /> },
   ];
 }
