@@ -20,6 +20,8 @@ it('shows how to install what is missing, finds a service by keyboard, and keeps
   expect(await page.getByRole('radio').first().getAttribute('aria-label')).toBe('PostgreSQL');
   const next = await page.getByRole('button', { name: 'Continue' }).boundingBox();
   expect((next?.y ?? Infinity) + (next?.height ?? 0), 'Continue is in view').toBeLessThanOrEqual(900);
+  expect(await page.getByText('How to install MariaDB').isVisible()).toBe(false);
+  await page.getByText('to be installed first').click();
   await page.getByText('How to install MariaDB').click();
   expect(await service('MariaDB').count()).toBe(0);
   await page.getByRole('button', { name: 'Copy command that installs MariaDB' }).click();

@@ -19,7 +19,7 @@ it('creates a cluster with its backups as they were chosen, although their stora
   await page.goto('/p/default/clusters/new?step=3&engine=valkey');
   await page.getByRole('textbox', { name: 'Name' }).waitFor();
   expect(await page.getByRole('switch', { name: /Point-in-time/ }).count(), 'Valkey has none').toBe(0);
-  await page.goto('/p/default/clusters/new?step=3&engine=postgres&mode=single');
+  await page.goto('/p/default/clusters/new?step=3&engine=postgres&version=15&mode=single');
   const pitr = page.getByRole('switch', { name: 'Point-in-time recovery (PITR)' });
   expect(await pitr.isChecked()).toBe(true);
   await page.getByRole('textbox', { name: 'Name' }).fill('orders');

@@ -10,11 +10,11 @@ it('creates a cluster of a version that must be installed first', async () => {
   await page.goto('/p/default/clusters/new?engine=valkey');
   await page.getByRole('combobox', { name: 'Version of Valkey' }).click();
   await page.getByRole('option', { name: /^9\.[\d.]+ \([\d.]+.MB download\)$/ }).click();
-  await page.getByRole('region', { name: 'Summary' }).getByText(/is installed first/).waitFor();
   await page.screenshot({ path: join(SHOTS, 'install-wizard.png') });
   await page.getByRole('button', { name: 'Continue' }).click();
   await page.getByRole('button', { name: 'Continue' }).click();
   await page.getByRole('textbox', { name: 'Name' }).fill('fresh');
+  await page.getByRole('region', { name: 'Summary' }).getByText(/is installed first/).waitFor();
   await page.getByRole('button', { name: 'Create cluster' }).click();
   await page.waitForURL(/clusters\/fresh/);
   await page.getByRole('main').getByText('Running', { exact: true }).first().waitFor({ timeout: 120_000 });

@@ -8,7 +8,7 @@ const saved = () => (JSON.parse(world.cli('cluster', 'show', 'shop', '--output',
 
 it('preselects patches in the wizard, and changes the window in the settings', async () => {
   const page = await world.newPage();
-  await page.goto('/p/default/clusters/new?engine=postgres&mode=single&step=3&name=shop');
+  await page.goto('/p/default/clusters/new?engine=postgres&version=15&mode=single&step=3&name=shop');
   expect(await page.getByRole('switch', { name: 'Auto-upgrade' }).isChecked()).toBe(true);
   await page.getByRole('button', { name: 'Create cluster' }).click();
   await page.waitForURL(/\/clusters\/shop/);

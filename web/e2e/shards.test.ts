@@ -48,7 +48,7 @@ it('creates a cluster with three shards, and changes it to four', async () => {
 
   await clusters.list();
   await mouse.press('Create cluster');
-  await page.getByRole('radio', { name: /^Valkey/ }).click();
+  await mouse.service('Valkey');
   await mouse.press('Continue');
   await mouse.press('Continue');
   await page.getByRole('textbox', { name: 'Name' }).fill('cache');

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import type { Page } from 'playwright-core';
 import { afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
+import { Mouse } from './pages/mouse';
 import { expectComplaints, ownWorld, PERSON, SHOTS, saw, until } from './world';
 
 const world = ownWorld('nobody');
@@ -63,7 +64,7 @@ describe('the story of a cluster', () => {
 
   it('deploys PostgreSQL with a replica and sees it become ready', async () => {
     await page.getByRole('button', { name: 'Create cluster' }).click();
-    await page.getByRole('radio', { name: 'PostgreSQL' }).check();
+    await new Mouse(page).service('PostgreSQL');
     await page.getByRole('button', { name: 'Continue' }).click();
     await page.getByText('Both nodes will run on this machine. If it fails, the cluster is down.').waitFor();
     await page.getByRole('radio', { name: /^Plan This machine/ }).waitFor();

@@ -92,7 +92,7 @@ it.skipIf(isMissing(...unpacked)).each(tried)('creates, backs up and restores $t
   const shot = (what: string) => page.screenshot({ path: join(SHOTS, `${name}-${what}.png`) });
   await clusters.list();
   await mouse.press('Create cluster');
-  await page.getByRole('radio', { name: title }).click();
+  await mouse.service(title);
   await mouse.press('Continue');
   await mouse.press('Continue');
   await page.getByRole('textbox', { name: 'Name' }).fill(name);

@@ -72,7 +72,7 @@ describe('the whole story, by mouse', () => {
 
   it('deploys PostgreSQL with a replica and sees it become ready', async () => {
     await mouse.press('Create cluster');
-    await page.getByRole('radio', { name: 'PostgreSQL' }).click();
+    await mouse.service('PostgreSQL');
     await mouse.press('Continue');
     await mouse.press('Continue');
     await page.getByRole('textbox', { name: 'Name' }).fill('shop-db');

@@ -27,10 +27,16 @@ export function categoriesOf(engines: readonly EngineEntry[]): string[] {
 /** Installed, or Mainstay can install it. */
 export const canChoose = (engine: EngineEntry): boolean => engine.available || (engine.builds ?? []).length > 0;
 
-/** The installed versions, and then those that Mainstay can install; each group newest first. */
+/** The versions that are installed or that Mainstay can install, newest first. */
 export function versionsOf(engine: EngineEntry): string[] {
-  const others = (engine.builds ?? []).map((b) => b.version).toSorted((a, b) => b.localeCompare(a, 'en', { numeric: true }));
-  return [...new Set([...engine.versions, ...others])];
+  const all = new Set([...engine.versions, ...(engine.builds ?? []).map((b) => b.version)]);
+  return [...all].toSorted((a, b) => b.localeCompare(a, 'en', { numeric: true }));
+}
+
+/** The version that an address asks for, or else the newest. For `15`, an installed 15.x comes before a download. */
+export function pickVersion(engine: EngineEntry, wanted: string | undefined): string {
+  const versions = versionsOf(engine);
+  return versions.find((v) => v === wanted) ?? [...engine.versions, ...versions].find((v) => v.startsWith(`${wanted}.`)) ?? versions[0] ?? '';
 }
 
 /** The build that is installed for a version that the machine lacks. */

@@ -20,7 +20,10 @@ it('chooses an engine that Mainstay can install like any other, and asks for the
   expect(chosen({}, [installable, engine('postgres')])?.engine.name).toBe('postgres');
   const wish = (engines: EngineEntry[]) => planOf(chosen({}, engines)!, true);
   expect(wish([installable])).toMatchObject({ engine: 'valkey', version: '10.0', install: true });
-  expect(wish([{ ...installable, available: true, versions: ['9.1'] }])).not.toHaveProperty('install');
+  const older = { ...installable, available: true, versions: ['9.0'] };
+  expect(wish([older])).toMatchObject({ version: '10.0', install: true });
+  expect(chosen({ version: '9' }, [older])?.version).toBe('9.0');
+  expect(wish([{ ...older, versions: ['10.0'] }])).not.toHaveProperty('install');
 });
 
 it('takes an experimental engine only when it is asked for', () => {

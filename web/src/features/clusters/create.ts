@@ -4,7 +4,7 @@ import { count, engineBytes } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 import { MAX_SHARD_REPLICAS, USUAL_SHARDS } from '~/shared/lib/shards';
 import type { CreateSearch } from '~/search';
-import { canAddNodes, canChoose, isAttached, isCommon, missingBuild, modeLabel, modesOf, ordered, POSTGIS, postgisBuild, versionsOf } from './catalogue';
+import { canAddNodes, canChoose, isAttached, isCommon, missingBuild, modeLabel, modesOf, ordered, pickVersion, POSTGIS, postgisBuild } from './catalogue';
 
 /** Why the name cannot be, or nothing. */
 export function nameFault(name: string, taken: readonly string[], project: string): string | undefined {
@@ -35,7 +35,7 @@ export function chosen(search: CreateSearch, engines: readonly EngineEntry[], pl
   const entry = engines.find((e) => e.name === search.engine && canChoose(e)) ?? own.find((e) => e.available && isCommon(e)) ?? own.find(canChoose);
   if (!entry) return undefined;
   const engine = rented ? withoutPackages(entry) : entry;
-  const version = versionsOf(engine).find((v) => v === search.version) ?? versionsOf(engine)[0] ?? '';
+  const version = pickVersion(engine, search.version);
   const usual = engine.modes.find((m) => m === 'primary-replica') ?? engine.modes[0] ?? 'single';
   const mode = modesOf(engine).find((m) => m === search.mode) ?? usual;
   // A plan is taken at its word until it is known which there are.

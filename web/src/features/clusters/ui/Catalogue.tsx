@@ -1,12 +1,13 @@
 import { useRef } from 'react';
 import { Button, Group, Radio, Stack, TextInput, UnstyledButton } from '@mantine/core';
 import type { EngineEntry, SizePlan } from '~/api/schema';
+import { count } from '~/shared/lib/bytes';
 import { useKeys } from '~/shared/lib/hotkeys';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import type { CreateSearch } from '~/search';
 import { canChoose, categoriesOf, categoryTitle, found } from '../catalogue';
 import type { Choice } from '../create';
-import { AbsentCard, EngineCard } from './EngineCard';
+import { AbsentCard, EngineCard, EngineOptions } from './EngineCard';
 import type { Part } from './createParts';
 import lists from './ClusterList.module.css';
 import classes from './CreateWizard.module.css';
@@ -23,9 +24,11 @@ interface Props {
 /** What there is to run, and how to get what Mainstay cannot install. */
 export function Catalogue({ engines, plans, search, choice, change }: Props) {
   const shown = found(engines, search);
+  const offered = shown.filter(canChoose);
+  const absent = shown.filter((e) => !canChoose(e));
   return (
     <Stack gap="md">
-      <Filters engines={engines} search={search} change={change} first={shown.find(canChoose)} />
+      <Filters engines={engines} search={search} change={change} first={offered[0]} />
       {shown.length === 0 ? (
         <EmptyState
           action={
@@ -39,10 +42,25 @@ export function Catalogue({ engines, plans, search, choice, change }: Props) {
       ) : (
         <Radio.Group aria-label="Service" value={choice?.engine.name ?? ''} onChange={(engine) => change({ engine: String(engine), version: undefined })}>
           <div className={classes.services}>
-            {shown.map((e) => (canChoose(e) ? <EngineCard key={e.name} engine={e} plans={plans} choice={choice} change={change} /> : <AbsentCard key={e.name} engine={e} />))}
+            {offered.map((e) => (
+              <EngineCard key={e.name} engine={e} on={e.name === choice?.engine.name} />
+            ))}
           </div>
         </Radio.Group>
       )}
+      {choice && offered.some((e) => e.name === choice.engine.name) ? <EngineOptions key={choice.engine.name} plans={plans} choice={choice} change={change} /> : null}
+      {absent.length > 0 ? (
+        <details className={classes.absent} open={offered.length === 0 || Boolean(search.q)}>
+          <summary>
+            {count(absent.length, 'service needs', 'services need')} to be installed first <span className={classes.dim}>({absent.map((e) => e.title).join(', ')})</span>
+          </summary>
+          <div className={classes.services}>
+            {absent.map((e) => (
+              <AbsentCard key={e.name} engine={e} />
+            ))}
+          </div>
+        </details>
+      ) : null}
     </Stack>
   );
 }

@@ -10,7 +10,7 @@ import { useCreatePlan } from './useCreatePlan';
 import classes from './CreateWizard.module.css';
 
 /** What will be made, as the server sees it. */
-export function CreateSummary({ project, choice, kept, name }: { project: string; choice: Choice; kept: Kept; name?: string }) {
+export function CreateSummary({ project, choice, kept, name, isLast }: { project: string; choice: Choice; kept: Kept; name?: string; isLast: boolean }) {
   const { data, error } = useCreatePlan(project, choice);
   const { rented } = choice;
   const plans = useQuery(plansQuery(project)).data?.items;
@@ -21,7 +21,8 @@ export function CreateSummary({ project, choice, kept, name }: { project: string
   const settings = data?.summary.slice(rented || choice.severalHosts ? 3 : 2) ?? [];
   // These stand beside the mode.
   const notes = modeNotes(choice.engine, choice.mode);
-  const warnings = data?.warnings.filter((w) => !notes.includes(w)) ?? [];
+  // Earlier steps warn beside their own fields, so the server's warnings appear in the last one.
+  const warnings = data && isLast ? data.warnings.filter((w) => !notes.includes(w)) : [];
   return (
     <section className={classes.summary} aria-label="Summary">
       <strong>

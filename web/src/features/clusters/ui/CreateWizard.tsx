@@ -56,7 +56,7 @@ export function CreateWizard() {
               <span>Attach a cluster that already runs. Mainstay only backs it up.</span>
             </section>
           ) : (
-            <CreateSummary project={project} choice={choice} kept={keptOf(search, choice)} name={search.name} />
+            <CreateSummary project={project} choice={choice} kept={keptOf(search, choice)} name={search.name} isLast={step === 3} />
           )}
           {attached && (search.step ?? 1) > 1 ? <AttachDialog project={project} engine={choice.engine} onClose={() => change({ step: undefined })} /> : null}
         </div>

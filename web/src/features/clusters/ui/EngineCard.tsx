@@ -1,4 +1,4 @@
-import { Checkbox, Group, Radio, Select, Stack } from '@mantine/core';
+import { Checkbox, Group, Radio, Select, Stack, Text } from '@mantine/core';
 import { IconFlask } from '@tabler/icons-react';
 import type { EngineEntry, SizePlan } from '~/api/schema';
 import { engineBytes } from '~/shared/lib/bytes';
@@ -6,47 +6,57 @@ import { CopyField } from '~/shared/ui/CopyField';
 import { Message } from '~/shared/ui/Message';
 import { Badge } from '~/shared/ui/StatusBadge';
 import { advisoriesOf, isAttached, modesText, postgisBuild, versionsOf, versionText } from '../catalogue';
-import { planText, type Choice } from '../create';
+import { planText } from '../create';
 import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
+import { EngineMark } from './EngineMark';
 import { UpdateEngines } from './UpdateEngines';
-
-interface Props {
-  engine: EngineEntry;
-  plans: readonly SizePlan[];
-  choice: Choice | undefined;
-  change: Part['change'];
-}
 
 const EXPERIMENTAL = <Badge look={{ word: 'Experimental', tone: 'warn', icon: IconFlask }} />;
 
 const runsAs = (e: EngineEntry) => (isAttached(e) ? 'Runs without Mainstay, which only backs it up' : modesText(e));
 
-/** A service that can be chosen. Only the chosen one shows its options. */
-export function EngineCard({ engine: e, plans, choice, change }: Props) {
-  const on = choice?.engine.name === e.name;
+function Name({ engine: e }: { engine: EngineEntry }) {
+  return (
+    <Group gap={8}>
+      <EngineMark engine={e.name} />
+      <span className={classes.title}>{e.title}</span>
+      {e.experimental ? EXPERIMENTAL : null}
+    </Group>
+  );
+}
+
+/** A service that can be chosen. */
+export function EngineCard({ engine: e, on }: { engine: EngineEntry; on: boolean }) {
   const purpose = `purpose-${e.name}`;
   return (
     <div className={classes.service} data-on={on || undefined}>
       <Radio.Card value={e.name} className={classes.card} aria-label={e.title} aria-describedby={purpose}>
-        <Group gap="xs">
-          <Radio.Indicator />
-          <span className={classes.title}>{e.title}</span>
-          {e.experimental ? EXPERIMENTAL : null}
+        <Group gap="xs" justify="space-between" align="flex-start" wrap="nowrap">
+          <Name engine={e} />
+          <Radio.Indicator mt={4} />
         </Group>
         <span id={purpose} className={classes.dim}>
           {e.purpose}
         </span>
       </Radio.Card>
-      {on ? (
-        <>
-          {e.experimental ? <p className={classes.dim}>{e.experimental}</p> : null}
-          {isAttached(e) ? null : <Version choice={choice} change={change} />}
-          <span className={classes.dim}>{runsAs(e)}</span>
-          {isAttached(e) ? null : <Sizes of={e.title} plans={plans.filter((p) => !p.unavailable)} />}
-        </>
-      ) : null}
     </div>
+  );
+}
+
+/** The options of the chosen service stand below the cards, so that no card moves when another is chosen. */
+export function EngineOptions({ plans, choice, change }: Part & { plans: readonly SizePlan[] }) {
+  const e = choice.engine;
+  return (
+    <section className={classes.service} aria-label={`Options of ${e.title}`}>
+      <Group gap="sm">
+        <Name engine={e} />
+        <span className={classes.dim}>{runsAs(e)}</span>
+      </Group>
+      {e.experimental ? <p className={classes.dim}>{e.experimental}</p> : null}
+      {isAttached(e) ? null : <Version choice={choice} change={change} />}
+      {isAttached(e) ? null : <Sizes of={e.title} plans={plans.filter((p) => !p.unavailable)} />}
+    </section>
   );
 }
 
@@ -55,11 +65,11 @@ function Version({ choice: { engine: e, version, postgis }, change }: Part) {
   const build = postgisBuild(e, version);
   const advisories = advisoriesOf(e, version);
   return (
-    <>
+    <Group gap="sm">
       {versions.length > 1 ? (
         <Select
           aria-label={`Version of ${e.title}`}
-          size="xs"
+          w={260}
           data={versions.map((value) => ({ value, label: versionText(e, value) }))}
           value={version}
           allowDeselect={false}
@@ -76,9 +86,13 @@ function Version({ choice: { engine: e, version, postgis }, change }: Part) {
           onChange={(event) => change({ engine: e.name, postgis: event.currentTarget.checked || undefined })}
         />
       ) : null}
-      {advisories.length > 0 ? <span className={classes.dim}>Known problems of this build: {advisories.join('; ')}.</span> : null}
       {e.builds?.length ? <UpdateEngines engine={e.name} /> : null}
-    </>
+      {advisories.length > 0 ? (
+        <Text size="sm" c="dimmed" w="100%">
+          Known problems of this build: {advisories.join('; ')}.
+        </Text>
+      ) : null}
+    </Group>
   );
 }
 
@@ -104,10 +118,7 @@ function Sizes({ of, plans }: { of: string; plans: readonly SizePlan[] }) {
 export function AbsentCard({ engine: e }: { engine: EngineEntry }) {
   return (
     <div className={classes.service} data-absent>
-      <Group gap="xs">
-        <span className={classes.title}>{e.title}</span>
-        {e.experimental ? EXPERIMENTAL : null}
-      </Group>
+      <Name engine={e} />
       <p className={classes.dim}>{e.purpose}</p>
       <details className={classes.dim}>
         <summary>How to install {e.title}</summary>
