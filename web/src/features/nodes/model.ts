@@ -1,6 +1,6 @@
 import type { Cluster, Node } from '~/api/schema';
 import { sizeText } from '~/features/clusters/create';
-import { isMultiPrimary } from '~/shared/lib/nodes';
+import { isMultiPrimary, roleText } from '~/shared/lib/nodes';
 import { lookOf } from '~/shared/lib/statuses';
 
 /** Why a node cannot be taken away, or nothing; the server has the last word. */
@@ -18,6 +18,12 @@ export function promoteBlocked(c: Cluster, n: Node): string | undefined {
   if (n.role === 'primary') return `This node is already the primary${n.shard ? ` of shard ${n.shard}` : ''}.`;
   // A replica that has lost its primary is lagging or ahead: the server says what promoting it would cost.
   return ['running', 'lagging', 'ahead'].includes(n.status) ? undefined : `The node’s status is “${lookOf('node', n.status).word.toLowerCase()}”.`;
+}
+
+/** What the resync dialog says about a node, so that one that needs a resync stands out. */
+export function resyncNote(c: Cluster, n: Node): string {
+  if (n.status === 'fenced') return 'Fenced: this former primary serves no clients until it is resynced.';
+  return `${roleText(c, n)}, ${lookOf('node', n.status).word.toLowerCase()}`;
 }
 
 export const planName = (n: Node): string => (n.size ? `${n.size.title}: ${sizeText(n.size)}` : 'Whole machine');

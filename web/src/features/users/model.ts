@@ -3,7 +3,7 @@ import { engineBytes } from '~/shared/lib/bytes';
 
 /** What each level allows, with tables and with keys. */
 export const accesses: Record<DbAccess, { title: string; tables: string; keys: string }> = {
-  'read-only': { title: 'Read-only', tables: 'Reads all tables, including later ones.', keys: 'Reads keys.' },
+  'read-only': { title: 'Read-only', tables: 'Reads all tables, including those created later.', keys: 'Reads keys.' },
   'read-write': { title: 'Read-write', tables: 'Also inserts, updates and deletes rows.', keys: 'Also changes and deletes keys.' },
   owner: { title: 'Owner', tables: 'Also creates and drops tables.', keys: 'Also empties databases, unless limited to key patterns.' },
   replication: { title: 'Replication', tables: 'Reads all data and follows its changes, for change data capture.', keys: 'Reads all keys and follows their changes.' },

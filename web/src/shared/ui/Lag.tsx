@@ -18,7 +18,8 @@ export function lagAmount({ lag_bytes: b, lag, lag_unit: unit = 'bytes' }: Laggi
 export function lagText(node: Lagging): string | undefined {
   const { lag_bytes: b, lag_seconds: s } = node;
   if (b === null || b === undefined) return undefined;
-  return s === null || s === undefined ? lagAmount(node) : `${lagAmount(node)} · ${duration(s)}`;
+  if (b === 0 && !s) return 'No lag';
+  return !s ? `${lagAmount(node)} behind` : `${lagAmount(node)} (${duration(s)}) behind`;
 }
 
 /** How far behind, as an amount and in seconds; a primary is behind nothing. */

@@ -152,7 +152,7 @@ function List({ project, clusters }: { project: string; clusters: readonly Clust
                 <StatusBadge noun="cluster" status={c.status} />
               </Group>
               <span>
-                {c.recoverability.to ? 'Recoverable to ' : ''}
+                {c.recoverability.to ? 'Latest restore point: ' : ''}
                 <RecoverableTo cluster={c} />
               </span>
             </>

@@ -104,7 +104,7 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
         </div>
         {snippet ? <CopyField value={snippet.text} what={`${snippet.label} snippet`} multiline={snippet.text.includes('\n')} /> : null}
         <Group gap="md" justify="space-between">
-          <Checkbox label={needsTls ? 'Verified TLS (plain text does not work)' : 'Verified TLS'} checked={tls} disabled={needsTls} onChange={(event) => setWantsTls(event.currentTarget.checked)} />
+          <Checkbox label={needsTls ? 'Verified TLS (required by this cluster)' : 'Verified TLS'} checked={tls} disabled={needsTls} onChange={(event) => setWantsTls(event.currentTarget.checked)} />
           <CaCertificateLink />
         </Group>
         {tls && engine?.client_family === 'mysql' && (kind === 'url' || kind === 'env') ? (

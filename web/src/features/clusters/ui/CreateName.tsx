@@ -109,7 +109,7 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
         {isReachable ? (
           <Sentence tone="idle">Other machines can connect. You can restrict the addresses later under Security.</Sentence>
         ) : (
-          <Sentence tone="idle">Only this server can connect, unless Mainstay runs with --endpoint-address. You can allow network access later.</Sentence>
+          <Sentence tone="idle">Only this server can connect. You can allow network access later.</Sentence>
         )}
         {unready ? <Sentence tone="warn">{unready}</Sentence> : null}
         {refused ? null : <ActError error={act.error} />}

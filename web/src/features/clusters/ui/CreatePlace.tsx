@@ -121,7 +121,7 @@ function Plans({ plans, choice, change }: Part & { plans: readonly SizePlan[] })
   return (
     <Radio.Group
       label="Plan"
-      description="Sets the memory and the connection limits of each node. CPU and disk are not limited."
+      description="The plan sets the size of each node. CPU and memory are enforced where the host supports it; disk space is not."
       value={choice.plan ?? machine.name}
       onChange={(name) => change({ plan: name === machine.name ? undefined : String(name) })}
     >

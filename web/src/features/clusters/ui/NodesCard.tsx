@@ -21,7 +21,7 @@ export function NodesCard({ project, cluster: c }: { project: string; cluster: C
             >
               {n.name}
             </Anchor>
-            <span>{roleText(c, n)}</span>
+            <span style={{ minWidth: 56 }}>{roleText(c, n)}</span>
             <StatusBadge noun="node" status={n.status} look={nodeLook(n)} observedAt={n.observed_at} />
             {n.role === 'primary' ? null : (
               <span style={{ color: 'var(--ms-dim)' }}>

@@ -24,7 +24,7 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
         disabled={why !== undefined}
         onChange={(event) => patch.mutate({ [key]: event.currentTarget.checked })}
         label={on ? 'On' : 'Off'}
-        labelPosition="right"
+        labelPosition="left"
       />
       <span className={classes.value}>{why ?? text}</span>
     </div>
@@ -34,7 +34,7 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
   const alone = shards.filter((s) => !replicas.some((n) => n.shard === s.number));
   return (
     <Section title="Protection" order={4}>
-      {row('Termination protection', 'protected', c.protected, c.protected ? 'cannot be stopped or deleted' : 'can be stopped and deleted')}
+      {row('Termination protection', 'protected', c.protected, c.protected ? 'The cluster cannot be stopped or deleted.' : 'The cluster can be stopped and deleted.')}
       {hasOwnFailover(c) ? (
         <div className={classes.line}>
           <Sentence tone="idle">{isSharded(c) ? shardFailoverText(shards.length, alone.length) : SENT_PAST}</Sentence>

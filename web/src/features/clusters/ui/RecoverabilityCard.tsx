@@ -6,6 +6,7 @@ import { serverNow, useNow } from '~/shared/lib/now';
 import { moment, parse } from '~/shared/lib/time';
 import { lookOf } from '~/shared/lib/statuses';
 import { CopyButton } from '~/shared/ui/CopyField';
+import { LinkButton } from '~/shared/ui/LinkButton';
 import { RoleGate } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { StatusIcon } from '~/shared/ui/StatusBadge';
@@ -56,7 +57,6 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
         {starting ? <Sentence tone={starting.tone}>{starting.text}</Sentence> : null}
         {backups && backups.items.length > 0 ? <Week backups={backups.items} /> : null}
         <Group gap="sm">
-          <CopyButton value={cluster.recoverability.sentence} what="the recovery status" />
           <RoleGate needs="operator">
             {cluster.recoverability.to && !deleted ? (
               <Button variant="default" onClick={() => open({ what: 'restore', backup: 'newest' })}>
@@ -68,8 +68,9 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
                 Back up now
               </Button>
             ) : null}
+            {way === 'drill' && !deleted ? <LinkButton to={`/p/${project}/clusters/${cluster.name}/backups`}>Choose a backup to test</LinkButton> : null}
           </RoleGate>
-          <Text size="sm" c="dimmed">
+          <Text size="sm" c="dimmed" flex="1 1 140px">
             {isFirst && next ? null : next ? (
               <>
                 Next backup: <Time at={next} />
@@ -82,6 +83,7 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
               ''
             )}
           </Text>
+          <CopyButton value={cluster.recoverability.sentence} what="the recovery status" />
         </Group>
       </Stack>
     </Section>

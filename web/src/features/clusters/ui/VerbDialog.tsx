@@ -10,7 +10,7 @@ import { useVerb, verbPlanQuery, type Verb } from '../queries';
 import { PlanText } from '~/shared/ui/PlanText';
 
 const words: Record<Exclude<Verb, 'restart'>, { title: string; action: string; says: (name: string) => string }> = {
-  start: { title: 'Start', action: 'Start cluster', says: (n) => `The nodes of ${n} start, the primary first.` },
+  start: { title: 'Start', action: 'Start cluster', says: (n) => `The nodes of ${n} will start, the primary first.` },
   stop: { title: 'Stop', action: 'Stop cluster', says: (n) => `${n} is unavailable until you start it again. Open sessions are closed. Data and backups are kept. No backups are made while the cluster is stopped.` },
   rotate: {
     title: 'Rotate the password of',
@@ -20,9 +20,9 @@ const words: Record<Exclude<Verb, 'restart'>, { title: string; action: string; s
   refresh: {
     title: 'Refresh',
     action: 'Refresh copy',
-    says: (n) => `The data of ${n} is replaced by newer data of the original cluster, so changes made in ${n} are lost. Its address and credentials stay, and its script runs again.`,
+    says: (n) => `The data of ${n} will be replaced by newer data of the original cluster, so changes made in ${n} will be lost. Its address and credentials stay, and its script runs again.`,
   },
-  reindex: { title: 'Rebuild the indexes of', action: 'Rebuild indexes', says: (n) => `The affected indexes of ${n} are rebuilt with the current rules for sorting text.` },
+  reindex: { title: 'Rebuild the indexes of', action: 'Rebuild indexes', says: (n) => `The affected indexes of ${n} will be rebuilt with the current rules for sorting text.` },
 };
 
 /** An act without options, with what the server would do. */

@@ -3,6 +3,8 @@ import { Tooltip } from '@mantine/core';
 import { IconLock } from '@tabler/icons-react';
 import { useConnection } from '~/api/connection';
 import type { Cluster } from '~/api/schema';
+import { count } from '~/shared/lib/bytes';
+import { asSentence } from '~/shared/lib/localTimes';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { nodeLook } from '~/shared/lib/nodes';
 import { trouble } from '~/shared/lib/statuses';
@@ -50,7 +52,7 @@ export function clusterColumns(link: (c: Cluster) => ReactNode, engineTitle: Eng
           </span>
         ),
     },
-    { id: 'recoverable', head: 'Recoverable to', sort: (c) => parse(c.recoverability.to), cell: (c) => <RecoverableTo cluster={c} copies /> },
+    { id: 'recoverable', head: 'Latest restore point', sort: (c) => parse(c.recoverability.to), cell: (c) => <RecoverableTo cluster={c} copies /> },
     { id: 'drill', head: 'Last restore test', sort: (c) => parse(c.recoverability.last_drill_at), cell: (c) => <LastDrill cluster={c} /> },
     { id: 'alerts', head: 'Alerts', number: true, sort: (c) => open(c), cell: (c) => open(c) },
   ];
@@ -68,15 +70,15 @@ function Status({ cluster: c }: { cluster: Cluster }) {
     <>
       <StatusBadge noun="cluster" status={c.status} stale={stale} observedAt={heard ? new Date(heard).toISOString() : undefined} />
       {c.status_reason ? (
-        <Tooltip label={c.status_reason}>
-          <span className={classes.reason}>{c.status_reason}</span>
+        <Tooltip label={asSentence(c.status_reason)}>
+          <span className={classes.reason}>{asSentence(c.status_reason)}</span>
         </Tooltip>
       ) : null}
     </>
   );
 }
 
-/** The moment, with how many of its copies are good; what is amiss is named. */
+/** The latest moment that can be restored. Its copies are counted only if one is not verified. */
 export function RecoverableTo({ cluster: c, copies }: { cluster: Cluster; copies?: boolean }) {
   useNow(60_000);
   const { tone, text } = recoverabilityOf(c, serverNow());
@@ -85,11 +87,7 @@ export function RecoverableTo({ cluster: c, copies }: { cluster: Cluster; copies
   return (
     <span className={classes.name}>
       <Time at={r.to} />
-      {copies ? (
-        <span>
-          {r.copies_verified}/{r.copies}
-        </span>
-      ) : null}
+      {copies && r.copies_verified < r.copies ? <span>({r.copies_verified} of {count(r.copies, 'copy', 'copies')} verified)</span> : null}
       {tone === 'bad' || tone === 'warn' || tone === 'unknown' ? <Mark tone={tone === 'bad' ? 'failed' : 'degraded'} text={text} /> : null}
     </span>
   );
@@ -104,7 +102,7 @@ function LastDrill({ cluster: { attached, recoverability: r } }: { cluster: Clus
   if (!r.last_drill_at) return <span>never</span>;
   return (
     <span style={{ whiteSpace: 'nowrap' }}>
-      <Duration seconds={r.last_drill_seconds} />, <Time at={r.last_drill_at} as="age" />
+      <Time at={r.last_drill_at} as="age" />, took <Duration seconds={r.last_drill_seconds} />
     </span>
   );
 }

@@ -18,7 +18,7 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Time } from '~/shared/ui/Time';
 import { clean, sortOf, sortText } from '~/search';
-import { WithCommands } from '~/shared/ui/Message';
+import { Message } from '~/shared/ui/Message';
 import { planName, promoteBlocked, removeBlocked } from '../model';
 import { NodeDrawer } from './NodeDrawer';
 import { TakeoverCard } from './TakeoverCard';
@@ -126,7 +126,7 @@ function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => Re
       cell: (n) => (
         <>
           <StatusBadge noun="node" status={n.status} look={nodeLook(n)} observedAt={n.observed_at} />
-          {n.status_reason ? <span className={classes.reason}><WithCommands text={n.status_reason} /></span> : null}
+          {n.status_reason ? <span className={classes.reason}><Message text={n.status_reason} /></span> : null}
         </>
       ),
     },

@@ -5,11 +5,12 @@ import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
-import { isMultiPrimary, isSharded, receiver, roleText } from '~/shared/lib/nodes';
+import { isMultiPrimary, isSharded, receiver } from '~/shared/lib/nodes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
+import { resyncNote } from '../model';
 import { resyncPlanQuery, useResync } from '../queries';
 
 /** Replaces the data of nodes by a copy of the data of the node that receives writes. */
@@ -41,22 +42,22 @@ export function ResyncDialog({ project, cluster, onClose }: { project: string; c
       onConfirm={() => act.mutate({ key, tag: data?.tag, nodes, rewind }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
     >
       <p style={{ margin: 0 }}>
-        The data on the selected {noun}s is replaced by a copy of {sharded ? 'the primary of their shard' : (primary?.name ?? 'the primary')}, one node at a time.{' '}
+        The data on the selected {noun}s will be replaced by a copy of {sharded ? 'the primary of their shard' : (primary?.name ?? 'the primary')}, one node at a time.{' '}
         {rewind
           ? 'Writes that exist only on a fenced node are kept aside for 3 days.'
-          : 'Writes that exist only on these nodes are lost. The old data is kept until the copies are healthy.'}
+          : 'Writes that exist only on these nodes will be lost. The old data is kept until the copies are healthy.'}
       </p>
       <Checkbox.Group label={noun === 'node' ? 'Nodes' : 'Replicas'} value={nodes} onChange={setNodes}>
         <Stack gap="xs" mt={4}>
           {others.map((n) => (
-            <Checkbox key={n.id} value={n.name} label={n.name} description={sharded ? roleText(cluster, n) : undefined} />
+            <Checkbox key={n.id} value={n.name} label={n.name} description={resyncNote(cluster, n)} />
           ))}
         </Stack>
       </Checkbox.Group>
       {hasFenced && (
         <Checkbox
           label="Rewind the former primary"
-          description="Copies only what differs. Falls back to a full copy."
+          description="Mainstay copies only the data that differs. If that is not possible, it copies all data."
           checked={wantsRewind}
           onChange={(e) => setWantsRewind(e.currentTarget.checked)}
         />

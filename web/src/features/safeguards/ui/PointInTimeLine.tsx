@@ -36,7 +36,7 @@ export function PointInTimeLine({ project, cluster }: { project: string; cluster
         ) : null}
       </div>
       {p && (can || p.on) ? (
-        <ActButton needs="admin" variant="default" size="compact-sm" blocked={!p.on && cluster.status !== 'running' && `The cluster’s status is “${cluster.status}”.`} onClick={() => setOpen(true)}>
+        <ActButton needs="admin" variant="default" size="compact-sm" blocked={!p.on && cluster.status !== 'running' && 'You can enable this while the cluster’s status is “Running”.'} onClick={() => setOpen(true)}>
           {p.on ? 'Change PITR…' : 'Enable PITR…'}
         </ActButton>
       ) : null}

@@ -33,7 +33,7 @@ export function UserFields({ project, cluster, hasKeys, form, onChange }: Props)
       ) : hasKeys ? (
         <TextInput label="Key patterns" description="Separated by spaces. Leave empty for all keys." placeholder="session:* cache:*" value={form.patterns} onChange={(event) => set({ patterns: event.currentTarget.value })} {...plain} />
       ) : (
-        <Checkbox.Group label="Limit to databases" description="Choose none for all databases, including later ones." value={form.databases} onChange={(next) => set({ databases: next })}>
+        <Checkbox.Group label="Limit to databases" description="If you select no database, the user can use all of them, including those created later." value={form.databases} onChange={(next) => set({ databases: next })}>
           <Stack gap="xs" mt={8}>
             {databases.map((name) => (
               <Checkbox key={name} value={name} label={name} />
@@ -44,7 +44,7 @@ export function UserFields({ project, cluster, hasKeys, form, onChange }: Props)
       {hasKeys ? null : (
         <>
           <NumberInput label="Connection limit" description="For each node. Leave empty for no limit." min={1} allowDecimal={false} allowNegative={false} hideControls value={form.connections} onChange={(connections) => set({ connections })} />
-          <NumberInput label="Statement timeout in seconds" description="Leave empty for no timeout. MySQL has none for single users." decimalScale={3} allowNegative={false} hideControls value={form.timeoutSeconds} onChange={(timeoutSeconds) => set({ timeoutSeconds })} />
+          <NumberInput label="Statement timeout in seconds" description="Leave empty for no timeout. MySQL cannot set a timeout for one user." decimalScale={3} allowNegative={false} hideControls value={form.timeoutSeconds} onChange={(timeoutSeconds) => set({ timeoutSeconds })} />
         </>
       )}
     </>

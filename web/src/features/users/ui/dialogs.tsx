@@ -45,7 +45,7 @@ export function ChangeDialog({ project, cluster, change: asked, onClose }: Props
       blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
       onConfirm={() => act.mutate(undefined, { onSuccess: verb === 'rotate' ? undefined : onClose })}
     >
-      {verb === 'rotate' ? <NativeSelect label="Old password" description="While it works, applications can change to the new one with no failed login." data={overlaps} value={String(overlap)} onChange={(event) => setOverlap(Number(event.currentTarget.value))} /> : null}
+      {verb === 'rotate' ? <NativeSelect label="Old password" description="Keep the old password valid for a while, so that applications can switch without failed logins." data={overlaps} value={String(overlap)} onChange={(event) => setOverlap(Number(event.currentTarget.value))} /> : null}
       {isPending ? <Waiting /> : data ? <PlanText plan={data} /> : <ActError error={error} />}
     </ConfirmDialog>
   );
