@@ -1,5 +1,6 @@
 import { ActionIcon, Menu } from '@mantine/core';
-import { IconArrowBackUp, IconArrowUp, IconCopy, IconDatabaseImport, IconDots, IconKey, IconLayoutGrid, IconPlayerPlay, IconPlayerStop, IconRefresh, IconReload, IconResize, IconTrash } from '@tabler/icons-react';
+import { useMediaQuery } from '@mantine/hooks';
+import { IconArrowBackUp, IconArrowUp, IconCopy, IconDatabaseExport, IconDatabaseImport, IconDots, IconKey, IconLayoutGrid, IconPlayerPlay, IconPlayerStop, IconPlus, IconRefresh, IconReload, IconResize, IconTrash } from '@tabler/icons-react';
 import type { Cluster } from '~/api/schema';
 import { isSharded, resyncBlocked } from '~/shared/lib/nodes';
 import { useMay } from '~/shared/lib/role';
@@ -22,18 +23,24 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
   const readsStopped = c.status === 'stopped' && capabilities?.includes('stopped_backups');
   const canAdd = useCanAddNodes(project, c);
   const serving = c.status === 'running' || c.status === 'degraded';
+  const notRunning = serving ? undefined : `${c.name} is not running.`;
+  const noBackup = readsStopped || c.attached ? undefined : notRunning;
+  // A phone has no room for buttons beside the name, so they move into the menu, which only admins have.
+  const isFolded = useMediaQuery('(max-width: 767px)', false, { getInitialValueInEffect: false }) && admin;
   return (
     <>
-      {c.status === 'stopped' && !c.attached ? (
+      {c.status === 'stopped' && !c.attached && !isFolded ? (
         <ActButton needs="admin" onClick={() => open({ what: 'start' })}>
           Start
         </ActButton>
       ) : null}
-      <ActButton needs="operator" blocked={!serving && !readsStopped && !c.attached && `${c.name} is not running.`} onClick={() => open({ what: 'backup' })}>
-        Back up now
-      </ActButton>
-      {canAdd ? (
-        <ActButton needs="admin" variant="default" blocked={!serving && `${c.name} is not running.`} onClick={() => open({ what: 'add' })}>
+      {isFolded ? null : (
+        <ActButton needs="operator" blocked={noBackup} onClick={() => open({ what: 'backup' })}>
+          Back up now
+        </ActButton>
+      )}
+      {canAdd && !isFolded ? (
+        <ActButton needs="admin" variant="default" blocked={notRunning} onClick={() => open({ what: 'add' })}>
           Add node
         </ActButton>
       ) : null}
@@ -45,12 +52,14 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
             </ActionIcon>
           </Menu.Target>
           <Menu.Dropdown>
+            {isFolded ? <Item item={{ label: 'Back up now…', icon: <IconDatabaseExport {...icon} />, blocked: noBackup, onClick: () => open({ what: 'backup' }) }} /> : null}
+            {isFolded && canAdd ? <Item item={{ label: 'Add node…', icon: <IconPlus {...icon} />, blocked: notRunning, onClick: () => open({ what: 'add' }) }} /> : null}
             {c.attached ? null : (
               <>
                 <Item item={{ label: 'Restart…', icon: <IconReload {...icon} />, onClick: () => open({ what: 'restart' }) }} />
-                <Item item={{ label: 'Resize…', icon: <IconResize {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'resize' }) }} />
-                {canShard(engine) ? <Item item={{ label: `${shardsAction(c)}…`, icon: <IconLayoutGrid {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'shards' }) }} /> : null}
-                <Item item={{ label: 'Upgrade…', icon: <IconArrowUp {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'upgrade' }) }} />
+                <Item item={{ label: 'Resize…', icon: <IconResize {...icon} />, blocked: notRunning, onClick: () => open({ what: 'resize' }) }} />
+                {canShard(engine) ? <Item item={{ label: `${shardsAction(c)}…`, icon: <IconLayoutGrid {...icon} />, blocked: notRunning, onClick: () => open({ what: 'shards' }) }} /> : null}
+                <Item item={{ label: 'Upgrade…', icon: <IconArrowUp {...icon} />, blocked: notRunning, onClick: () => open({ what: 'upgrade' }) }} />
                 {c.previous_version ? <Item item={{ label: 'Undo upgrade…', icon: <IconArrowBackUp {...icon} />, onClick: () => open({ what: 'undo-upgrade' }) }} /> : null}
                 {owner && migrates ? (
                   <Item
@@ -63,9 +72,9 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
                     }}
                   />
                 ) : null}
-                {owner && migrates ? <Item item={{ label: 'Import a dump…', icon: <IconDatabaseImport {...icon} />, blocked: noImport ?? (serving ? undefined : `${c.name} is not running.`), onClick: () => open({ what: 'dump' }) }} /> : null}
+                {owner && migrates ? <Item item={{ label: 'Import a dump…', icon: <IconDatabaseImport {...icon} />, blocked: noImport ?? notRunning, onClick: () => open({ what: 'dump' }) }} /> : null}
                 <Item item={{ label: 'Create staging copy…', icon: <IconCopy {...icon} />, onClick: () => open({ what: 'copy' }) }} />
-                {c.copy_of ? <Item item={{ label: 'Refresh copy…', icon: <IconRefresh {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'refresh' }) }} /> : null}
+                {c.copy_of ? <Item item={{ label: 'Refresh copy…', icon: <IconRefresh {...icon} />, blocked: notRunning, onClick: () => open({ what: 'refresh' }) }} /> : null}
                 <Item item={{ label: 'Rotate credentials…', icon: <IconKey {...icon} />, onClick: () => open({ what: 'rotate' }) }} />
                 <Item
                   item={{

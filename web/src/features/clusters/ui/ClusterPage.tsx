@@ -159,7 +159,7 @@ function Head({ project, cluster: c, open }: { project: string; cluster: Cluster
             <StatusBadge noun="cluster" status={c.status} observedAt={heard ? new Date(heard).toISOString() : undefined} />
             <span className={classes.engine}>
               {engineTitle(c.engine, c.version)} · {c.attached ? 'attached' : modeTitle(c.mode_label || c.mode)}
-              {c.plan ? ` · plan ${c.plan}` : ''}
+              {c.plan ? ` · plan\u00a0${c.plan}` : ''}
               {c.copy_of ? ` · staging copy${source ? ` of ${source.name}` : ''}` : ''}
             </span>
           </>
