@@ -1,0 +1,68 @@
+import type { Page } from 'playwright-core';
+import { beforeAll, expect, it } from 'vitest';
+import { Clusters } from './pages/clusters';
+import { Mouse } from './pages/mouse';
+import { ownWorld, quiet } from './world';
+
+const world = ownWorld();
+
+let page: Page;
+
+beforeAll(async () => {
+  world.cli('cluster', 'create', 'shop', '--engine', 'postgres', '--plan', 'small');
+  page = await world.newPage();
+});
+
+const tabs = () => page.getByRole('navigation', { name: 'Pages of shop' });
+
+it.each([
+  ['', 'Overview'],
+  ['nodes?view=topology', 'Nodes'],
+  ['backups', 'Backups, Backups'],
+  ['restores', 'Backups, Restores'],
+  ['metrics?range=24h', 'Monitoring, Metrics'],
+  ['activity?view=queries', 'Monitoring, Activity'],
+  ['logs?node=shop-1', 'Monitoring, Logs'],
+  ['data', 'Data, Browse'],
+  ['terminal', 'Data, Terminal'],
+  ['users', 'Security, Users'],
+  ['access', 'Security, Network access'],
+  ['audit', 'Security, Audit'],
+  ['settings', 'Settings'],
+])('opens the link "%s" of release 0.1 under %s', async (link, place) => {
+  await new Clusters(page).open('shop', link);
+  const current = await page.getByRole('navigation', { name: /^Pages / }).locator('[aria-current]').allTextContents();
+  expect(current.join(', ').replace(/\d+$/, '')).toBe(place);
+  expect(page.url()).toContain(link);
+  expect(await page.getByText('Page not found').count()).toBe(0);
+});
+
+it('has seven tabs, and the databases under Data', async () => {
+  expect(await tabs().getByRole('link').count()).toBe(7);
+  await new Mouse(page).tab('Data');
+  await page.getByRole('row', { name: /shop \(default\)/ }).waitFor();
+});
+
+it('shows usage against the plan', async () => {
+  await new Mouse(page).tab('Overview');
+  for (const text of [/% of 1 CPU/, /MB of 2 GB/, /MB of 20 GB/]) await page.getByRole('region', { name: 'Usage' }).getByText(text).waitFor();
+  await new Mouse(page).tab('Monitoring');
+  await page.getByText('Memory Limit 2 GB').waitFor();
+});
+
+it('finds "Back up" by "backup"', async () => {
+  await page.keyboard.press('Control+k');
+  await page.getByPlaceholder('Search or run').fill('backup');
+  await page.getByRole('button', { name: /^Restart shop-1/ }).waitFor({ state: 'detached' });
+  await page.getByRole('button', { name: /^Back up shop now/ }).waitFor();
+  await page.keyboard.press('Escape');
+});
+
+it('keeps the header short on a phone', async () => {
+  await page.setViewportSize({ width: 390, height: 844 });
+  await new Clusters(page).idle();
+  await quiet(page);
+  expect((await tabs().boundingBox())?.y).toBeLessThan(130);
+  await new Mouse(page).menu('More actions for shop', 'Back up now…');
+  await page.getByRole('dialog', { name: 'Back up shop' }).waitFor();
+});
