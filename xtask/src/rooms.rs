@@ -15,7 +15,14 @@ const RULES: &[Rule] = &[
     Rule { word: "std::env::", home: &["mainstay", "testkit", "api/build.rs"], why: "only the binary reads arguments and environment" },
     Rule {
         word: "Command::new(",
-        home: &["runtimes", "mainstay/src/process/role.rs", "testkit/src/disk.rs", "testkit/src/servers.rs", "api/build.rs"],
+        home: &[
+            "runtimes",
+            "mainstay/src/process/role.rs",
+            "testkit/src/disk.rs",
+            "testkit/src/servers.rs",
+            "api/build.rs",
+            "mainstay/build.rs",
+        ],
         why: "children are spawned by the runtime only, with an argument list",
     },
     Rule { word: "\"sh\"", home: &[], why: "no shell, anywhere" },

@@ -55,7 +55,7 @@ pub fn names(text: &str) -> Result<List, String> {
 #[derive(Debug, Parser)]
 #[command(
     name = "mainstay",
-    version,
+    version = concat!(env!("CARGO_PKG_VERSION"), env!("MAINSTAY_VERSION_SUFFIX")),
     arg_required_else_help = true,
     after_help = "\
 First steps:
@@ -360,6 +360,13 @@ mod tests {
             };
             assert_eq!(down.named_data_dir(), dir.map(PathBuf::from), "{options}");
         }
+    }
+
+    #[test]
+    fn the_version_is_the_second_word_and_the_commit_follows() {
+        let line = Args::command().render_version();
+        let commit = line.trim_end().strip_prefix(concat!("mainstay ", env!("CARGO_PKG_VERSION"))).unwrap();
+        assert!(commit.is_empty() || commit.starts_with(" (") && commit.ends_with(')'), "{line}");
     }
 
     #[test]
