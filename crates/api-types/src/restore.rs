@@ -41,14 +41,14 @@ pub struct Restore {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreRequest {
-    /// ID of the backup. Default: the latest backup before `until`.
+    /// ID of the backup, or `latest` for the newest good backup of `from_cluster`. Default: the latest backup before `until`.
     #[serde(default)]
     pub backup: Option<String>,
     /// Point in time to restore to: RFC 3339, or local time with a time zone name, such as
     /// `2026-11-30 14:05:00 Europe/Berlin`.
     #[serde(default)]
     pub until: Option<String>,
-    /// Name or ID of the cluster whose data is restored to a point in time. Not needed with `backup`. Default: the cluster in `to`.
+    /// Name or ID of the cluster whose data is restored. Not needed with a backup's ID. Default: the cluster in `to`.
     #[serde(default)]
     pub from_cluster: Option<String>,
     /// Name or ID of an existing cluster. Its data is replaced.
@@ -86,14 +86,14 @@ pub struct RestoreRequest {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExtractRequest {
-    /// ID of the backup. Default: the latest backup before `until`.
+    /// ID of the backup, or `latest` for the newest good backup of `from_cluster`. Default: the latest backup before `until`.
     #[serde(default)]
     pub backup: Option<String>,
     /// Point in time to copy from: RFC 3339, or local time with a time zone name, such as
     /// `2026-11-30 14:05:00 Europe/Berlin`.
     #[serde(default)]
     pub until: Option<String>,
-    /// Name or ID of the cluster to copy from. Not needed with `backup`. Default: the cluster in `to`.
+    /// Name or ID of the cluster to copy from. Not needed with a backup's ID. Default: the cluster in `to`.
     #[serde(default)]
     pub from_cluster: Option<String>,
     /// Name or ID of the backup storage to read from. Default: selected automatically.
@@ -122,13 +122,13 @@ pub struct ExtractRequest {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OpenBackup {
-    /// ID of the backup. Default: the latest backup before `until`.
+    /// ID of the backup, or `latest` for the newest good backup of `from_cluster`. Default: the latest backup before `until`.
     #[serde(default)]
     pub backup: Option<String>,
     /// Point in time to open: RFC 3339, or local time with a time zone name.
     #[serde(default)]
     pub until: Option<String>,
-    /// Name or ID of the cluster. Not needed with `backup`.
+    /// Name or ID of the cluster. Not needed with a backup's ID.
     #[serde(default)]
     pub from_cluster: Option<String>,
     /// Name or ID of the backup storage to read from. Default: selected automatically.

@@ -62,6 +62,14 @@ pub fn moment(flag: &str, text: Option<String>) -> Outcome<Option<String>> {
     Ok(Some(mainstay_model::Time::from(at.timestamp()).to_string()))
 }
 
+/// The server ignores the source cluster if it gets only the ID of a backup, so the two must not be combined.
+pub fn check_source(backup: Option<&str>, until: Option<&str>, from_cluster: Option<&str>) -> Outcome<()> {
+    if from_cluster.is_some() && until.is_none() && !backup.is_some_and(mainstay_model::restore::is_latest) {
+        return Err(Failure::usage("--from-cluster needs --until, or `latest` in place of the backup's ID"));
+    }
+    Ok(())
+}
+
 /// The items of an option that takes a list and may be repeated.
 pub fn list(texts: &[String]) -> Vec<String> {
     texts.iter().flat_map(|text| text::list(text)).map(String::from).collect()
@@ -98,16 +106,19 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
     }
 }
 
-/// `since` and `until` as the server reads them. A duration alone is that long ago.
+/// As [`moment()`], but a duration alone is that long ago.
+pub fn moment_or_age(flag: &str, text: Option<String>) -> Outcome<Option<String>> {
+    let has_unit = |text: &&str| text.ends_with(char::is_alphabetic);
+    match text.as_deref().filter(has_unit).and_then(mainstay_model::amount::duration) {
+        Some(ms) => Ok(Some(mainstay_model::Time::from(jiff::Timestamp::now()).plus_seconds(-(ms / 1000).cast_signed()).to_string())),
+        None => moment(flag, text),
+    }
+}
+
+/// `since` and `until` as the server reads them.
 pub fn period(period: crate::args::inspect::Period) -> Outcome<[(&'static str, Option<String>); 2]> {
-    let read = |flag: &str, text: Option<String>| {
-        let has_unit = |text: &&str| text.ends_with(char::is_alphabetic);
-        match text.as_deref().filter(has_unit).and_then(mainstay_model::amount::duration) {
-            Some(ms) => Ok(Some(mainstay_model::Time::from(jiff::Timestamp::now()).plus_seconds(-(ms / 1000).cast_signed()).to_string())),
-            None => moment(flag, text),
-        }
-    };
-    let (since, until) = (read("--since", period.since)?, read("--until", period.until)?);
+    let since = moment_or_age("--since", period.since)?;
+    let until = moment_or_age("--until", period.until)?;
     match [&since, &until].map(|time| time.as_deref()?.parse::<jiff::Timestamp>().ok()) {
         [Some(start), Some(end)] if start > end => Err(Failure::usage("--since is later than --until; swap them")),
         _ => Ok([("since", since), ("until", until)]),

@@ -4,7 +4,7 @@
 //! what was typed is what is enforced. Each entry is about one family: `::/0` lets no IPv4 address in. IPv4 addresses
 //! that are written as IPv6 ones (`::ffff:192.0.2.7`) count as IPv4.
 
-use crate::{Error, ErrorCode, Result, error::shown};
+use crate::{Error, ErrorCode, Result, error::shown, text};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr};
@@ -24,6 +24,14 @@ pub struct AllowEntry {
 }
 
 impl AllowEntry {
+    /// Reads one address or a list of them. Each gets the note.
+    pub fn parse_list(typed: &str, note: &str, index: usize) -> Result<Vec<Self>> {
+        let mut items = text::list(typed);
+        // Text without an address is an error, because an empty list is open to all.
+        let first = items.next().unwrap_or(typed);
+        std::iter::once(first).chain(items).map(|item| AllowEntry::parse(item, note, index)).collect()
+    }
+
     /// `index` names the entry in the error.
     pub fn parse(text: &str, note: &str, index: usize) -> Result<Self> {
         let bad = |why: String| Error::invalid(&format!("allow_list[{index}]"), why).with_code(ErrorCode::InvalidCidr);
@@ -106,6 +114,14 @@ mod tests {
         assert!(allows(&list(&["203.0.113.9"]), any));
         assert!(allows(&list(&["203.0.113.0/24"]), "::ffff:203.0.113.9".parse().unwrap()));
         assert!(allows(&list(&["2001:db8::/32"]), "2001:db8::5".parse().unwrap()));
+    }
+
+    #[test]
+    fn one_field_can_have_several_addresses_but_not_none() {
+        assert_eq!(AllowEntry::parse_list("203.0.113.0/24, 198.51.100.7", "", 0).unwrap(), list(&["203.0.113.0/24", "198.51.100.7"]));
+        for bad in ["", " , ", "10.0.0.1, x", "10.0.0.0 /8", "10.0.0.1 - 10.0.0.9"] {
+            assert_eq!(AllowEntry::parse_list(bad, "", 2).unwrap_err().field.as_deref(), Some("allow_list[2]"), "{bad}");
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ const SIZES: [(&str, u64); 5] = [("TB", 1 << 40), ("GB", 1 << 30), ("MB", 1 << 2
 const DURATIONS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1_000), ("ms", 1)];
 const RATES: [(&str, u64); 5] = [("TB/s", 1_000_000_000_000), ("GB/s", 1_000_000_000), ("MB/s", 1_000_000), ("kB/s", 1_000), ("B/s", 1)];
 
-/// Bytes: `1G`, `1GB`, `1 GiB`, `1024m`, `1.5GB`; a number alone is bytes.
+/// Bytes: `1G`, `1GB`, `1 GiB`, `1Gi`, `1024m`, `1.5GB`; a number alone is bytes.
 pub fn size(text: &str) -> Option<u64> {
     let (number, unit) = parts(text);
     scaled(number, factor(unit, 1024)?)
@@ -73,7 +73,7 @@ fn factor(unit: &str, thousand: u64) -> Option<u64> {
     let power = unit.chars().next().and_then(|first| "kmgt".find(first)).map_or(0, |at| at as u32 + 1);
     match &unit[power.min(1) as usize..] {
         "" | "b" => Some(thousand.pow(power)),
-        "ib" if power > 0 => Some(1024u64.pow(power)),
+        "i" | "ib" if power > 0 => Some(1024u64.pow(power)),
         _ => None,
     }
 }
@@ -134,13 +134,43 @@ mod tests {
 
     #[test]
     fn sizes_in_every_spelling() {
-        for text in ["1G", "1GB", "1 GiB", "1GiB", "1g", "1gb", "1024m", "1024 MB", "1.0 GiB", "1048576kB", "1073741824", "1073741824 B"] {
+        for text in [
+            "1G",
+            "1GB",
+            "1 GiB",
+            "1GiB",
+            "1Gi",
+            "1024Mi",
+            "1g",
+            "1gb",
+            "1024m",
+            "1024 MB",
+            "1.0 GiB",
+            "1048576kB",
+            "1073741824",
+            "1073741824 B",
+        ] {
             assert_eq!(size(text), Some(1 << 30), "{text}");
         }
         assert_eq!([size("1.5GB"), size("0"), size(" 64\u{a0}kB ")], [Some(3 << 29), Some(0), Some(65_536)]);
-        for bad in
-            ["", "GB", "1,5GB", "1 000", "-1GB", "1e3", "1..5GB", ".5GB", "1.GB", "1Gbit", "1iB", "1PB", "99999999TB", "1GB 1", "１GB"]
-        {
+        for bad in [
+            "",
+            "GB",
+            "1,5GB",
+            "1 000",
+            "-1GB",
+            "1e3",
+            "1..5GB",
+            ".5GB",
+            "1.GB",
+            "1Gbit",
+            "1iB",
+            "1i",
+            "1PB",
+            "99999999TB",
+            "1GB 1",
+            "１GB",
+        ] {
             assert_eq!(size(bad), None, "{bad}");
         }
     }

@@ -255,6 +255,18 @@ pub fn read_spec(spec: &str) -> (&str, Wanted) {
     (name, Wanted::parse(rest.trim_start_matches(['@', ':', '=', ' '])))
 }
 
+/// Separates the engine `postgres@18` into its name and its version. A `version` that is given too may add extensions.
+pub fn split_engine(engine: &str, version: Option<&str>) -> Result<(String, Option<String>)> {
+    let Some((name, attached)) = engine.split_once(['@', ':']) else { return Ok((engine.into(), version.map(String::from))) };
+    let version = version.unwrap_or_default();
+    let number = version.split('+').next().unwrap_or_default();
+    if !number.is_empty() && attached.split('+').next() != Some(number) {
+        let sentence = format!("the engine {} and the version {} disagree; give the version only once", shown(engine), shown(number));
+        return Err(Error::invalid("version", sentence));
+    }
+    Ok((name.into(), Some(format!("{attached}{}", &version[number.len()..]))))
+}
+
 fn is_named(build: &EngineBuild, name: &str) -> bool {
     [&build.name, &build.title, &build.id].iter().any(|known| known.eq_ignore_ascii_case(name))
 }
@@ -273,6 +285,21 @@ mod tests {
             ..EngineBuild::default()
         };
         vec![one('a', "9.10", &[]), one('b', "18.6", &[]), one('c', "18.6", &["maps"]), one('d', "18.6", &[]), one('e', "18.4", &[])]
+    }
+
+    #[test]
+    fn an_engine_can_carry_its_version() {
+        for (engine, version, name, wanted) in [
+            ("Some Engine", None, "Some Engine", None),
+            ("db", Some("17"), "db", Some("17")),
+            ("db@18", None, "db", Some("18")),
+            ("db:18.6", None, "db", Some("18.6")),
+            ("db@18", Some("+maps"), "db", Some("18+maps")),
+            ("db@18+maps", Some("18"), "db", Some("18+maps")),
+        ] {
+            assert_eq!(split_engine(engine, version).unwrap(), (name.to_string(), wanted.map(String::from)), "{engine}");
+        }
+        assert!(split_engine("db@18", Some("17")).is_err());
     }
 
     #[test]

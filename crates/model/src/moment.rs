@@ -7,7 +7,7 @@
 use crate::{
     Error, ErrorCode, Result, Time,
     error::shown,
-    timing::{Weekday, clock},
+    timing::{Weekday, clock, is_am_or_pm},
 };
 use jiff::{
     Span, Timestamp, Zoned,
@@ -170,15 +170,14 @@ impl Typed {
             None => words.extend(text.split_whitespace()),
         }
         let (mut time, mut offset) = (None, None);
-        // The offset of a zone has colons too.
-        if let Some(at) = words.iter().position(|word| word.contains(':') && word.starts_with(|c: char| c.is_ascii_digit())) {
+        if let Some(at) = time_position(&words) {
             let word = words.remove(at);
             let (shown, rest) = word.split_at(word.find(['+', '-', 'Z', 'z']).unwrap_or(word.len()));
-            let half = words.get(at).copied().filter(|half| ["am", "pm"].iter().any(|known| half.eq_ignore_ascii_case(known)));
+            let half = words.get(at).copied().filter(|half| is_am_or_pm(half));
             if half.is_some() {
                 words.remove(at);
             }
-            time = Some(on_the_dial(&format!("{shown}{}", half.unwrap_or_default()))?);
+            time = Some(clock(&format!("{shown}{}", half.unwrap_or_default()))?);
             offset = Some(rest).filter(|rest| !rest.is_empty());
         }
         let last = || words.split_last().and_then(|(last, rest)| Some((Day::read(rest)?, Some(zone(last)?))));
@@ -190,16 +189,14 @@ impl Typed {
     }
 }
 
-/// `16:52`, and `4:52pm` as clocks with 12 hours have it.
-fn on_the_dial(text: &str) -> Option<jiff::civil::Time> {
-    let text = text.to_ascii_lowercase();
-    let (shown, later) = match (text.strip_suffix("am"), text.strip_suffix("pm")) {
-        (Some(shown), _) => (shown, 0),
-        (_, Some(shown)) => (shown, 12),
-        _ => return clock(&text),
-    };
-    let time = clock(shown).filter(|time| (1..=12).contains(&time.hour()))?;
-    jiff::civil::Time::new(time.hour() % 12 + later, time.minute(), time.second(), 0).ok()
+/// Finds the word with the time of day: `14:05`, `3pm`, or the `3` of `3 pm`.
+fn time_position(words: &[&str]) -> Option<usize> {
+    words.iter().enumerate().position(|(at, word)| {
+        let rest = word.trim_start_matches(|c: char| c.is_ascii_digit());
+        let suffix = if rest.is_empty() { words.get(at + 1).copied().unwrap_or_default() } else { rest };
+        // The offset of a zone has colons too, but begins with its sign.
+        rest.len() < word.len() && (rest.starts_with(':') || is_am_or_pm(suffix))
+    })
 }
 
 /// `Z`, `+01:00`, `+01`, `UTC`, `Europe/Berlin`.
@@ -256,6 +253,9 @@ mod tests {
             ("2026-11-20 12:05am UTC", "2026-11-20 00:05:00 UTC"),
             ("yesterday 14:05", "2026-12-17 14:05:00 Europe/Vienna"),
             ("Yesterday 14:05 +05:30", "2026-12-17 14:05:00 +05:30"),
+            ("3am", "2026-12-18 03:00:00 Europe/Vienna"),
+            ("yesterday 3 PM", "2026-12-17 15:00:00 Europe/Vienna"),
+            ("20 Nov 2026 12am America/New_York", "2026-11-20 00:00:00 America/New_York"),
             ("now", "2026-12-18 16:00:00 Europe/Vienna"),
             ("5 minutes ago", "2026-12-18 15:55:00 Europe/Vienna"),
             ("1h 30m ago", "2026-12-18 14:30:00 Europe/Vienna"),
@@ -271,6 +271,8 @@ mod tests {
             ("", "is not a valid time"),
             ("soon", "is not a valid time"),
             ("14:5", "is not a valid time"),
+            ("yesterday 3", "is not a valid time"),
+            ("13pm", "is not a valid time"),
             ("25:00", "is not a valid time"),
             ("5 minutes", "is not a valid time"),
             ("2026-02-30 14:05", "is not a valid time"),
@@ -311,7 +313,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_breaks_the_reader(text in "([0-9]{1,4}|[-:./ TZ+]|ago|today|mon|UTC|\\PC){0,12}") {
+        fn no_text_breaks_the_reader(text in "([0-9]{1,4}|[-:./ TZ+]|ago|am|pm|today|mon|UTC|\\PC){0,12}") {
             let _ = parse(&text, now(), Some(&TimeZone::UTC));
         }
     }

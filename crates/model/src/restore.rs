@@ -3,6 +3,11 @@
 use crate::{BackupId, ClusterId, RestoreId, Time};
 use serde::{Deserialize, Serialize};
 
+/// Whether the text stands for the newest good backup of a cluster, in place of an ID.
+pub fn is_latest(backup: &str) -> bool {
+    backup.eq_ignore_ascii_case("latest")
+}
+
 /// Status of a restore: `running`, `completed`, `failed`, or `undone` (the previous data was restored).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]

@@ -1,6 +1,6 @@
 //! From where on people are told. Each can be set by project and by cluster; a cluster's value wins.
 
-use crate::{Error, Result, error::shown};
+use crate::{Error, Result, amount, error::shown};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -29,6 +29,21 @@ pub struct Row {
     pub least: u64,
     pub most: u64,
     pub meaning: &'static str,
+}
+
+impl Row {
+    /// Reads `80%`, `64MB` or `2h` as a number in the unit that ends the threshold's name.
+    pub fn parse_with_unit(&self, text: &str) -> Option<u64> {
+        let duration = |unit: u64| amount::duration(text).filter(|ms| ms.is_multiple_of(unit)).map(|ms| ms / unit);
+        text.trim().parse().ok().or_else(|| match self.name.rsplit('_').next()? {
+            "percent" => text.trim().strip_suffix('%')?.trim_end().parse().ok(),
+            "bytes" => amount::size(text),
+            "seconds" => duration(1000),
+            "minutes" => duration(60_000),
+            "days" => duration(86_400_000),
+            _ => None,
+        })
+    }
 }
 
 const fn row(threshold: Threshold, name: &'static str, default: u64, (least, most): (u64, u64), meaning: &'static str) -> Row {
@@ -111,6 +126,22 @@ impl Thresholds {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn values_can_have_units() {
+        for (name, text, value) in [
+            ("disk_percent", "85%", Some(85)),
+            ("lag_bytes", "64Mi", Some(64 << 20)),
+            ("lag_seconds", "2m", Some(120)),
+            ("lag_minutes", "2h", Some(120)),
+            ("lag_minutes", "7", Some(7)),
+            ("certificate_days", "2w", Some(14)),
+            ("lag_minutes", "90s", None),
+            ("disk_percent", "5GB", None),
+        ] {
+            assert_eq!(Threshold::parse(name).unwrap().parse_with_unit(text), value, "{name}={text}");
+        }
+    }
 
     #[test]
     fn the_list_has_each_by_its_name() {

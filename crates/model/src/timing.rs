@@ -65,9 +65,35 @@ pub fn days(text: &str) -> Result<BTreeSet<Weekday>> {
     if days.is_empty() { Err(bad(&text)) } else { Ok(days) }
 }
 
-/// However the dash between two is written.
+/// Writes each range as one word, whatever its dash and spaces: `3 am – 5 am` becomes `3am-5am`.
 fn ranges(text: &str) -> String {
-    text.replace(['–', '—'], "-").replace(" -", "-").replace("- ", "-")
+    let text = text.replace(['–', '—'], "-").replace(" -", "-").replace("- ", "-");
+    let mut joined = String::new();
+    for word in text.split_whitespace() {
+        if !joined.is_empty() && !word.get(..2).is_some_and(is_am_or_pm) {
+            joined.push(' ');
+        }
+        joined.push_str(word);
+    }
+    joined
+}
+
+pub(crate) fn is_am_or_pm(word: &str) -> bool {
+    is_one_of(word, &["am", "pm"])
+}
+
+/// In `3-5pm` and `10-2am`, the first hour can be in either half of the day. In `3-5am` it cannot.
+fn refuse_unclear_hours(text: &str) -> Result<()> {
+    let words: Vec<&str> = text::list(text).flat_map(|word| word.split('-')).collect();
+    let times: Vec<TimeOfDay> = words.iter().filter_map(|word| TimeOfDay::parse(word).ok()).collect();
+    let is_one_morning = times.is_sorted() && times.iter().all(|at| at.hour < 12);
+    let names_half = |word: &str| word.ends_with(char::is_alphabetic);
+    let needs_half = |word: &str| !word.starts_with('0') && TimeOfDay::parse(word).is_ok_and(|at| at.hour <= 12);
+    let is_mixed = words.iter().copied().any(names_half) && words.iter().any(|word| !names_half(word) && needs_half(word));
+    if is_mixed && !is_one_morning {
+        return Err(Error::invalid("times", format!("\"{}\" is unclear; add am or pm to each time, as in 3pm-5pm", shown(text))));
+    }
+    Ok(())
 }
 
 fn is_one_of(text: &str, words: &[&str]) -> bool {
@@ -91,6 +117,7 @@ pub fn times(text: &str) -> Result<BTreeSet<TimeOfDay>> {
         let length = (to.hour + 24 - from.hour) % 24;
         times.extend((0..=length).map(|n| TimeOfDay { hour: (from.hour + n) % 24, ..from }));
     }
+    refuse_unclear_hours(text)?;
     if times.is_empty() { Err(TimeOfDay::bad(text)) } else { Ok(times) }
 }
 
@@ -107,10 +134,13 @@ impl TimeOfDay {
         (hour < 24).then_some(TimeOfDay { hour, minute: 0 })
     }
 
-    /// `03:30`, `3:30`, or an hour: `3`.
+    /// `03:30`, `3:30pm`, `noon`, or an hour: `3`, `3am`.
     pub fn parse(text: &str) -> Result<TimeOfDay> {
-        let is_hour = (1..=2).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_digit());
-        let found = if is_hour { clock(&format!("{text}:00")) } else { clock(text) };
+        let found = match text.to_ascii_lowercase().as_str() {
+            "midnight" => clock("0"),
+            "noon" => clock("12"),
+            other => clock(other),
+        };
         let found = found.filter(|at| at.second() == 0 && at.subsec_nanosecond() == 0).ok_or_else(|| TimeOfDay::bad(text))?;
         Ok(TimeOfDay { hour: found.hour().unsigned_abs(), minute: found.minute().unsigned_abs() })
     }
@@ -129,8 +159,23 @@ impl TimeOfDay {
     }
 }
 
-/// What a clock shows: `3:05`, `14:05:30`, `14:05:30.25`.
+/// What a clock with 12 or 24 hours shows: `16:52`, `4:52pm`, `4 PM`.
 pub(crate) fn clock(text: &str) -> Option<jiff::civil::Time> {
+    let text = text.to_ascii_lowercase();
+    let (digits, later) = match (text.strip_suffix("am"), text.strip_suffix("pm")) {
+        (Some(digits), _) => (digits, 0),
+        (_, Some(digits)) => (digits, 12),
+        _ => return clock_24(&text),
+    };
+    let time = clock_24(digits.trim_end()).filter(|time| (1..=12).contains(&time.hour()))?;
+    jiff::civil::Time::new(time.hour() % 12 + later, time.minute(), time.second(), 0).ok()
+}
+
+/// `3`, `3:05`, `14:05:30`, `14:05:30.25`.
+fn clock_24(text: &str) -> Option<jiff::civil::Time> {
+    if (1..=2).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_digit()) {
+        return jiff::civil::Time::new(text.parse().ok()?, 0, 0, 0).ok();
+    }
     let plain = text.contains(':') && text.bytes().all(|b| b.is_ascii_digit() || b":.".contains(&b));
     let padded = if text.find(':') == Some(1) { format!("0{text}") } else { text.to_string() };
     plain.then(|| padded.parse().ok()).flatten()
@@ -250,6 +295,7 @@ impl Window {
         let (from, to) = times.split_once('-').ok_or_else(bad)?;
         let to = if matches!(to, "24" | "24:00") { "0" } else { to };
         let (from, to) = TimeOfDay::parse(from).ok().zip(TimeOfDay::parse(to).ok()).filter(|(from, to)| from != to).ok_or_else(bad)?;
+        refuse_unclear_hours(times).map_err(|e| e.with_field("window"))?;
         let of_day = |at: TimeOfDay| i64::from(at.hour) * 60 + i64::from(at.minute);
         // `22-4` goes over midnight.
         let minutes = (of_day(to) - of_day(from)).rem_euclid(24 * 60);
@@ -327,9 +373,27 @@ mod tests {
             assert_eq!(shown(text).as_deref(), Ok(times), "{text}");
         }
         assert_eq!(times("every").unwrap().len(), 24);
-        for bad in ["", "24", "24:00", "-1", "3:5", "3:60", "0330", "03:30:15", "3:30pm", "every,3", "03:30Z", "３"] {
+        for bad in ["", "24", "24:00", "-1", "3:5", "3:60", "0330", "03:30:15", "13pm", "0am", "am", "every,3", "03:30Z", "３"] {
             assert!(shown(bad).unwrap_err().message.contains("03:30"), "{bad}");
         }
+    }
+
+    #[test]
+    fn times_with_am_and_pm() {
+        for (typed, same) in [
+            ("3am", "3"),
+            ("3 AM, 3:30 pm", "3 15:30"),
+            ("12am 12:30pm", "0 12:30"),
+            ("Midnight, noon", "0 12"),
+            ("9am - 5pm", "9-17"),
+            ("03:00, 5pm, 22", "3 17 22"),
+        ] {
+            assert_eq!(times(typed).unwrap(), times(same).unwrap(), "{typed}");
+        }
+        for unclear in ["3-5pm", "10-2am", "9am-5", "12-2am", "3, 5pm", "noon-2"] {
+            assert!(times(unclear).unwrap_err().message.contains("am or pm"), "{unclear}");
+        }
+        assert_eq!(Timing::parse("sun 3 am", "UTC").unwrap().to_string(), "sun at 03:00 (UTC)");
     }
 
     #[test]
@@ -351,6 +415,10 @@ mod tests {
             ("Sunday 3:00-5:00", "sun 03:00-05:00"),
             ("Sundays,  03:00 – 05:00", "sun 03:00-05:00"),
             ("every Sunday 3 to 5", "sun 03:00-05:00"),
+            ("sun 3am-5am", "sun 03:00-05:00"),
+            ("sun 3-5am", "sun 03:00-05:00"),
+            ("Sat 11:30 PM to 1 AM", "sat 23:30-01:00"),
+            ("10pm-midnight", "daily 22:00-00:00"),
             ("sat 23:30-1", "sat 23:30-01:00"),
             ("weekend 22-24", "sat,sun 22:00-00:00"),
             ("Weekdays 1-2", "mon,tue,wed,thu,fri 01:00-02:00"),
@@ -360,7 +428,7 @@ mod tests {
             assert_eq!(window.to_string(), shown, "{typed}");
             assert_eq!(Window::parse(shown, "UTC").unwrap(), window, "{shown}");
         }
-        for bad in ["", "sun", "sun 3", "3-3", "sun 3-25", "someday 3-4"] {
+        for bad in ["", "sun", "sun 3", "3-3", "sun 3-25", "someday 3-4", "sun 3-5pm"] {
             assert_eq!(read(bad).unwrap_err().field.as_deref(), Some("window"), "{bad}");
         }
     }
@@ -370,10 +438,13 @@ mod tests {
         fn times_are_read_as_they_are_written(hour in 0u8..24, minute in 0u8..60) {
             let at = TimeOfDay { hour, minute };
             prop_assert_eq!(TimeOfDay::parse(&at.to_string()), Ok(at));
+            let with_half = format!("{}:{minute:02} {}", (hour + 11) % 12 + 1, if hour < 12 { "am" } else { "PM" });
+            prop_assert_eq!(TimeOfDay::parse(&with_half), Ok(at));
         }
 
         #[test]
-        fn no_text_breaks_the_readers(text in "(mon|fri|every|[0-9]{1,3}|[:,;–\\- ]|\\PC){0,8}") {
+        fn no_text_breaks_the_readers(text in "(mon|fri|every|am|pm|noon|[0-9]{1,3}|[:,;–\\- ]|\\PC){0,8}") {
+            let _ = (Window::parse(&text, "UTC"), Timing::parse(&text, "UTC"));
             prop_assert!(days(&text).is_ok_and(|d| !d.is_empty()) || days(&text).is_err());
             prop_assert!(times(&text).is_ok_and(|t| !t.is_empty()) || times(&text).is_err());
         }

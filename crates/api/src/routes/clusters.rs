@@ -50,7 +50,12 @@ use mainstay_control::{
         hosts::engines,
     },
 };
-use mainstay_model::{AllowEntry, Error, ErrorCode, Kind, Result, build::plain, cluster::Cluster, text::count};
+use mainstay_model::{
+    AllowEntry, Error, ErrorCode, Kind, Result,
+    build::{plain, split_engine},
+    cluster::Cluster,
+    text::count,
+};
 
 async fn shown(s: &Shared, cluster: &Cluster) -> Answer {
     let view = clusters::show(&s.app, cluster).await?;
@@ -64,14 +69,16 @@ pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Q
 }
 
 pub(crate) fn entries(list: Vec<dto::AllowListEntry>) -> Result<Vec<AllowEntry>> {
-    list.iter().enumerate().map(|(i, e)| AllowEntry::parse(&e.cidr, &e.note, i)).collect()
+    let lists = list.iter().enumerate().map(|(i, e)| AllowEntry::parse_list(&e.cidr, &e.note, i));
+    Ok(lists.collect::<Result<Vec<_>>>()?.concat())
 }
 
 pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::CreateCluster>) -> Answer {
+    let (engine, version) = split_engine(&b.engine, b.version.as_deref())?;
     let new = NewCluster {
         name: b.name,
-        engine: b.engine,
-        version: b.version,
+        engine,
+        version,
         install: b.install,
         mode: b.mode,
         replicas: b.replicas,

@@ -188,8 +188,8 @@ pub struct Pitr {
     /// Backup storage for the WAL archive; may be repeated [default: the current storages, or local]
     #[arg(long = "storage", value_name = "STORAGE", value_parser = names)]
     pub storages: Vec<List>,
-    /// Minimum recovery window in days [default: 7]
-    #[arg(long, value_name = "N")]
+    /// Minimum recovery window in days, such as 14 or 2w [default: 7]
+    #[arg(long, value_name = "N", value_parser = schedule::days_long)]
     pub keep_days: Option<i64>,
 }
 
@@ -302,7 +302,7 @@ pub struct FirstSchedule {
 
 fn engine_help() -> String {
     let names: Vec<&str> = mainstay_engines::all().iter().filter(|e| e.abilities().attached.is_none()).map(|e| e.info().name).collect();
-    format!("Database engine: {}; `mainstay engine list` shows which are installed", names.join(", "))
+    format!("Database engine, as NAME or NAME@VERSION: {}; `mainstay engine list` shows which are installed", names.join(", "))
 }
 
 fn create_help() -> String {

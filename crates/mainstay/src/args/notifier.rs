@@ -2,6 +2,7 @@
 
 use super::{List, OfCluster, names};
 use clap::{Args, Subcommand, ValueEnum};
+use mainstay_model::threshold::Threshold;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -179,7 +180,7 @@ Examples:
 pub struct Thresholds {
     /// Cluster name or ID [default: the whole project]
     pub cluster: Option<String>,
-    /// Set a threshold; may be repeated
+    /// Set a threshold, such as disk_percent=85 or lag_bytes=64MB; may be repeated
     #[arg(long, value_name = "NAME=NUMBER", value_parser = threshold)]
     pub set: Vec<(String, u64)>,
     /// Reset a threshold to its default; may be repeated
@@ -194,8 +195,14 @@ fn recipients(text: &str) -> Result<List, String> {
 }
 
 fn threshold(text: &str) -> Result<(String, u64), String> {
-    let read = text.split_once('=').and_then(|(name, value)| Some((name.to_string(), value.parse().ok()?)));
-    read.ok_or_else(|| "expected NAME=NUMBER, with a whole number".into())
+    const EXPECTED: &str = "expected NAME=NUMBER, with a whole number of the threshold's unit, such as lag_bytes=64MB or lag_minutes=2h";
+    let (name, value) = text.split_once('=').ok_or(EXPECTED)?;
+    // The server checks the name of a plain number, as it may know more thresholds.
+    let number = match value.parse::<u64>() {
+        Ok(number) => number,
+        Err(_) => Threshold::parse(name).map_err(|e| e.message)?.parse_with_unit(value).ok_or(EXPECTED)?,
+    };
+    Ok((name.to_string(), number))
 }
 
 #[derive(Debug, Args)]

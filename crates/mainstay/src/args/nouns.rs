@@ -409,7 +409,7 @@ pub struct AuditFilters {
     /// Only actions from this IP address
     #[arg(long, value_name = "IP")]
     pub from: Option<String>,
-    /// Only actions at or after this time, such as 2026-11-01 00:00, yesterday 14:05 or 2 hours ago
+    /// Only actions at or after this time, such as 2026-11-01 00:00, yesterday 14:05 or 2h (ago)
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
     /// Only actions before this time

@@ -27,8 +27,8 @@ Example:
         /// Role of the user; each role has all permissions of the roles listed before it
         #[arg(long, value_parser = roles())]
         role: String,
-        /// Days until the link expires [default: 7]
-        #[arg(long, value_name = "DAYS", allow_negative_numbers = true)]
+        /// Days until the link expires, such as 3 or 2w [default: 7]
+        #[arg(long, value_name = "DAYS", allow_negative_numbers = true, value_parser = super::schedule::days_long)]
         expires: Option<i64>,
     },
     /// List invitations that were not used yet

@@ -33,6 +33,7 @@ Examples:
   mainstay restore run bk_… --to shop
   mainstay restore run bk_… --to shop --delta
   mainstay restore run bk_… --new shop-copy
+  mainstay restore run latest --from-cluster shop --new shop-copy
   mainstay restore run --until '2026-11-30 14:05:00' --to shop
   mainstay restore run --until '2026-11-30 14:05 Europe/Berlin' --from-cluster shop --new shop-before")]
     Run(Wanted),
@@ -83,7 +84,7 @@ Example:
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("target").required(true))]
 pub struct Wanted {
-    /// Backup ID [default: the newest backup before --until]
+    /// Backup ID, or `latest` for the newest good backup of the source cluster [default: the newest backup before --until]
     #[arg(required_unless_present = "until")]
     pub backup: Option<String>,
     /// Point in time to restore to, such as '2026-11-30 14:05:00', 'yesterday 14:05' or '5 minutes ago'
@@ -93,7 +94,7 @@ pub struct Wanted {
     #[arg(long, value_name = "TIME")]
     pub until: Option<String>,
     /// Source cluster, if no backup ID is given [default: the cluster given with --to]
-    #[arg(long, value_name = "CLUSTER", requires = "until")]
+    #[arg(long, value_name = "CLUSTER")]
     pub from_cluster: Option<String>,
     /// Existing cluster to restore to; its data is replaced
     #[arg(long, value_name = "CLUSTER", group = "target")]
@@ -125,7 +126,7 @@ pub struct Wanted {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("place").required(true))]
 pub struct Extract {
-    /// Backup ID [default: the newest backup before --until]
+    /// Backup ID, or `latest` for the newest good backup of the source cluster [default: the newest backup before --until]
     #[arg(required_unless_present = "until")]
     pub backup: Option<String>,
     /// Table to restore, with or without its schema, such as orders or 'old."Orders"'
@@ -153,7 +154,7 @@ pub struct Extract {
     #[arg(long, value_name = "TIME")]
     pub until: Option<String>,
     /// Source cluster, if no backup ID is given [default: the cluster given with --to]
-    #[arg(long, value_name = "CLUSTER", requires = "until")]
+    #[arg(long, value_name = "CLUSTER")]
     pub from_cluster: Option<String>,
     /// Storage to read the backup from [default: any storage with a good copy]
     #[arg(long)]

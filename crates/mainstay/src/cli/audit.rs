@@ -25,7 +25,7 @@ pub async fn run(s: &Session, verb: AuditVerb) -> Outcome {
 }
 
 fn timed(f: AuditFilters) -> Outcome<AuditFilters> {
-    Ok(AuditFilters { since: input::moment("--since", f.since)?, until: input::moment("--until", f.until)?, ..f })
+    Ok(AuditFilters { since: input::moment_or_age("--since", f.since)?, until: input::moment_or_age("--until", f.until)?, ..f })
 }
 
 fn query(f: &AuditFilters) -> Vec<(&str, &str)> {

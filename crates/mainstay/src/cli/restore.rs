@@ -33,6 +33,7 @@ async fn get(s: &Session, id: &str) -> Outcome<Restore> {
 
 fn request(s: &Session, a: Wanted) -> Outcome<RestoreRequest> {
     let Wanted { backup, until, from_cluster, to, new, shards, storage, accept_differences, delta, skip_safety_backup } = a;
+    input::check_source(backup.as_deref(), until.as_deref(), from_cluster.as_deref())?;
     let until = input::moment("--until", until)?;
     Ok(RestoreRequest {
         backup,

@@ -12,6 +12,7 @@ use mainstay_model::{
     backup::{Backup, Copy},
     log::Keeping,
     moment,
+    restore::is_latest,
 };
 use mainstay_rpc::verbs::SnapshotFacts;
 use mainstay_store as store;
@@ -71,8 +72,9 @@ pub(super) struct Replay {
 
 pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Source> {
     let named = match &request.backup {
-        Some(id) => Some(requests::backups::resolve(app, project, id).await?),
-        None => None,
+        Some(id) if !is_latest(id) => Some(requests::backups::resolve(app, project, id).await?),
+        Some(_) if request.until.is_none() => Some(latest_backup(app, project, request).await?),
+        _ => None,
     };
     let is_usable = |b: &Backup| {
         b.is_restorable() || request.accept_differences && b.may_only_differ() || request.storage.is_some() && b.may_have_sound_copy()
@@ -102,7 +104,13 @@ pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreReques
     Ok(Source { backup: chosen.base, replay: Some(Replay { until, bytes, parts, view }) })
 }
 
-/// The cluster whose WAL is replayed: that of the backup, else the one named by `from_cluster` or `to`.
+async fn latest_backup(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Backup> {
+    let (cluster, _) = from_cluster(app, project, request, None).await?;
+    let backup = store::backups::last_good(&mut *app.store.read().await?, &cluster).await?;
+    backup.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, "the source cluster has no good backup; choose a backup by its ID"))
+}
+
+/// The cluster whose data is restored: that of the backup, else the one named by `from_cluster` or `to`.
 async fn from_cluster(
     app: &App,
     project: &ProjectId,
@@ -119,7 +127,7 @@ async fn from_cluster(
         return Ok((backup.cluster.clone(), cluster.and_then(|c| c.log)));
     }
     let name = request.from_cluster.as_deref().or(request.to.as_deref());
-    let missing = || Error::invalid("from_cluster", "a point in time needs a backup or the name of the cluster");
+    let missing = || Error::invalid("from_cluster", "name the source cluster, or choose a backup by its ID");
     let cluster = requests::clusters::resolve(app, project, name.ok_or_else(missing)?).await.map_err(|e| e.with_field("from_cluster"))?;
     Ok((cluster.id, cluster.log))
 }
