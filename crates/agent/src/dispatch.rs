@@ -29,7 +29,10 @@ impl Performer for Agent {
             self.calls.note();
         }
         let done = perform(self, &call, &act).await.map_err(|e| text::fit(e, &call.arguments));
-        if let Err(e) = &done {
+        // Limits are asked for every few seconds, and the cluster itself shows that its host cannot set them.
+        if let Err(e) = &done
+            && e.code != mainstay_model::ErrorCode::NoCgroups
+        {
             let inside = e.inside.as_deref().unwrap_or_default();
             tracing::warn!(verb = call.verb, operation = call.operation, generation = call.generation, inside, "a verb failed: {e}");
         }

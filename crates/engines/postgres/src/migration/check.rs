@@ -61,7 +61,10 @@ WITH mine AS (
 SELECT json_build_object(
     'bytes', pg_database_size(d.oid),
     'encoding', pg_encoding_to_char(d.encoding),
-    'collation', d.datcollate,
+    'collation', CASE to_jsonb(d) ->> 'datlocprovider'
+        WHEN 'i' THEN concat('the ICU locale ', to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale')
+        WHEN 'b' THEN concat('the built-in locale ', to_jsonb(d) ->> 'datlocale')
+        ELSE d.datcollate::text END,
     'uses_icu', {uses_icu},
     'owned_by', CASE WHEN NOT pg_has_role(d.datdba, 'USAGE') THEN pg_get_userbyid(d.datdba) END,
     'standby', pg_is_in_recovery(),
