@@ -38,7 +38,8 @@ pub async fn run(common: Common, a: Recover) -> Outcome {
     let config = up::Config { catalogue: up::catalogue(&a.source)?, ..up::Config::local(data_dir_of(&common), named_dirs(&a.engine_dirs)) };
     let sources = sources(a.from.as_deref(), a.place, key.storages, server.is_some())?;
     let as_of = input::moment("--as-of", a.as_of)?.map(|time| deleted::past_time(&time, up::now())).transpose()?;
-    let wanted = Wanted { cluster: a.cluster, backup: a.backup, name: a.name, as_of };
+    let backup = a.backup.filter(|backup| !mainstay_model::restore::is_latest(backup));
+    let wanted = Wanted { cluster: a.cluster, backup, name: a.name, as_of };
     let looking = Looking { server: server.as_ref(), key: &key.key, as_of };
     for source in &sources {
         looking.warn_of_deletions(source, sources.len() > 1).await;

@@ -34,7 +34,7 @@ fn wrong_usage_is_2_and_says_so_on_standard_error() {
         "backup create abc --keep --retention-days 3",
         "restore run bk",
         "restore run --to a",
-        "restore run bk --from-cluster b --to a",
+        "restore run bk --from-cluster b --to a --server http://127.0.0.1:1 --token t",
         "cluster pitr maybe abc --server http://127.0.0.1:1 --token t",
         "cluster pitr on --server http://127.0.0.1:1 --token t",
         "restore run bk --to a --new b",
