@@ -17,6 +17,9 @@ pub struct Backup {
     pub cluster: String,
     /// Why the backup was made, such as `manual` or `scheduled`.
     pub kind: BackupKind,
+    /// ID of the schedule that made the backup. If a `scheduled` backup has none, Mainstay made it for the reason in `description`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<String>,
     /// How the backup was started and where it is stored, such as `Manual local` or `Automated external (S3)`.
     pub method: String,
     /// Status of the backup, such as `completed`.

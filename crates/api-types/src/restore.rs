@@ -35,6 +35,9 @@ pub struct Restore {
     /// Counts that differ from those of the backup and were accepted with `accept_differences`. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differences: Vec<String>,
+    /// ID of the delta restore that this restore undoes. Absent if it is not an undo.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undoes: Option<String>,
 }
 
 /// What to restore, and where. Give either `to` or `new`. Also give `backup`, `until` or both.
@@ -202,8 +205,11 @@ pub struct RestorePlan {
     /// Periods within the recovery window that cannot be restored.
     #[serde(default)]
     pub gaps: Vec<crate::Gap>,
-    /// Disk space needed in bytes.
+    /// Disk space needed in addition to the current data, in bytes. It can be 0 for a delta restore.
     pub space_needed_bytes: u64,
     /// Risks to consider before the restore, one sentence each.
     pub warnings: Vec<String>,
+    /// Further facts that are not risks, one sentence each.
+    #[serde(default)]
+    pub notes: Vec<String>,
 }

@@ -36,6 +36,7 @@ pub fn backup(b: Backup, why: Explained) -> dto::Backup {
         cluster: b.cluster_name.to_string(),
         kind: b.kind,
         method: method(b.kind, &b.copies),
+        schedule: b.schedule.as_ref().map(ToString::to_string),
         status: b.status,
         proof: b.proof,
         keep_reason: why.keep_reason,
@@ -148,6 +149,7 @@ pub fn restore(r: Restore) -> dto::Restore {
         until: r.until,
         error: r.error,
         differences: r.differences,
+        undoes: r.undoes.map(|id| id.to_string()),
     }
 }
 
@@ -171,6 +173,7 @@ pub fn plan(p: Planned) -> dto::RestorePlan {
         gaps: p.plan.gaps.into_iter().map(gap).collect(),
         space_needed_bytes: p.plan.space_needed_bytes,
         warnings: p.plan.warnings,
+        notes: p.plan.notes,
     }
 }
 

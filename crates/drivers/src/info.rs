@@ -51,6 +51,12 @@ pub struct Info {
     pub shared_settings: &'static [&'static str],
     /// Whether a backup is restored only with the very version that made it.
     pub is_pinned: bool,
+    /// The oldest supported version, if people are likely to ask for an older one.
+    pub oldest_version: Option<&'static str>,
+    /// What the engine calls tables whose rows are in no backup.
+    pub volatile_tables: Option<&'static str>,
+    /// Whether the times in its log have no fractions of a second.
+    pub logs_whole_seconds: bool,
     /// Other engines whose backups it restores too.
     pub reads_backups_of: &'static [&'static str],
     /// Whether a second server runs beside the primary, which gets a user of its own.
@@ -102,6 +108,9 @@ impl Info {
         other_parameters: None,
         shared_settings: &[],
         is_pinned: false,
+        oldest_version: None,
+        volatile_tables: None,
+        logs_whole_seconds: false,
         reads_backups_of: &[],
         has_companion: false,
         clients: Clients::ByRole,

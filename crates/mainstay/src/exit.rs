@@ -103,6 +103,12 @@ impl From<Error> for Failure {
         if let Some(operation) = &e.operation {
             message = format!("{message}; to follow the running operation: mainstay operation watch {}", shown(operation));
         }
+        message += match e.code {
+            ErrorCode::TableExists => " (--as NAME or --replace)",
+            ErrorCode::KeyExists => " (--replace or --keys PATTERN)",
+            ErrorCode::DatabaseExists if e.field.as_deref() == Some("rename") => " (--as NAME)",
+            _ => "",
+        };
         if e.code == ErrorCode::SessionEnded {
             message = format!("{message} with `mainstay login`");
         } else if e.kind == Kind::Unauthenticated {

@@ -48,6 +48,11 @@ pub struct Restore {
     /// Counts that differ from those of the backup, which a user has accepted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differences: Vec<String>,
+    /// The delta restore that this one undoes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undoes: Option<RestoreId>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skipped_safety_backup: bool,
 }
 
 /// How much of a backup was fetched, and how much was in the existing files already.

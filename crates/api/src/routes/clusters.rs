@@ -317,24 +317,29 @@ pub async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
     let cluster = on.cluster().await?;
     running(&cluster)?;
     let topology = super::nodes::topology(&on.shared, &cluster).await?;
-    let named = b.nodes.iter().map(|node| Ok(super::nodes::replica(&topology, node)?.id.clone())).collect::<Result<Vec<_>>>()?;
+    for node in &b.nodes {
+        super::nodes::replica(&topology, node)?;
+    }
     if !on.is_dry_run() {
         let operation = nodes::rebuild(app, &on.caller.actor, &cluster, &b.nodes, b.confirm.as_deref(), b.rewind).await?;
         return accepted(&on.shared, &operation, None).await;
     }
-    let chosen = if named.is_empty() { nodes::rebuilt_by_default(&topology, b.rewind) } else { named };
-    let mut would = Would::of::<resync::Resync>(format!("{}: the selected replicas are rebuilt", cluster.name));
+    let (resync::State { nodes: chosen, .. }, _) = nodes::plan_rebuild(app, &cluster, &b.nodes, b.rewind).await?;
+    let mut would = Would::of::<resync::Resync>(format!("{}: the selected replicas will be rebuilt", cluster.name));
     for node in topology.nodes.iter().filter(|node| chosen.contains(&node.id)) {
         let name = &node.name;
         would = would.also(match b.rewind && node.is_fenced() {
-            true => format!("{name} is rewound, and writes that only it has are kept aside; if that is not possible, all data is copied"),
-            false => format!("the data of {name} is deleted and copied again from the primary"),
+            true => format!("{name} will be rewound: only what differs is copied, and writes that only it has are kept aside; if that is not possible, all data is copied"),
+            false => format!("the data of {name} will be deleted and copied again from the primary"),
         });
         if node.is_fenced() && !b.rewind {
             would = would.warning(vec![format!("{name} is fenced and may have writes that no other node has; only a rewind keeps them")]);
         }
     }
-    let would = would.number("bytes_to_copy", impact::seed_bytes(app, &topology, chosen.len()).await);
+    // Only the rewind itself finds out how much differs.
+    let rewinds = b.rewind && topology.nodes.iter().any(|node| chosen.contains(&node.id) && node.is_fenced());
+    let bytes = if rewinds { None } else { impact::seed_bytes(app, &topology, chosen.len()).await };
+    let would = would.number("bytes_to_copy", bytes);
     let would = would.number("connections_cut", impact::clients(app, &topology, &chosen).await);
     would.locking(cluster.id.as_str()).planned(&on.shared).await
 }

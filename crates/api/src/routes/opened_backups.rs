@@ -4,7 +4,7 @@ use crate::{
     auth::Caller,
     body::{Json as Body, Query},
     problem::Answer,
-    routes::answers::accepted,
+    routes::answers::{accepted, warned},
     shared::Shared,
 };
 use axum::{
@@ -18,6 +18,7 @@ use mainstay_api_types as dto;
 use mainstay_control::requests::restores::{
     RestoreRequest,
     open::{self, OPEN_SECONDS, Subset},
+    source::time_warning,
 };
 use mainstay_model::{Error, contents::ExportFormat};
 
@@ -30,7 +31,8 @@ pub async fn open(State(s): State<Shared>, Extension(c): Extension<Caller>, Body
     let request = RestoreRequest { backup, until, from_cluster, storage, ..RestoreRequest::default() };
     let (cluster, operation) = open::open(&s.app, &c.actor, &c.project.id, &request, subset, OPEN_SECONDS).await?;
     c.on("cluster", cluster.id.as_str(), cluster.name.as_str());
-    accepted(&s, &operation, None).await
+    let inexact = time_warning(&s.app, &cluster.engine, &request).await;
+    Ok(warned(accepted(&s, &operation, None).await?, inexact))
 }
 
 pub async fn contents(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {

@@ -5,7 +5,7 @@ use crate::{
     body::{Json as Body, Query},
     problem::Answer,
     routes::{
-        answers::{Would, accepted, etag, if_match, page, still, with_etag},
+        answers::{Would, accepted, etag, if_match, page, still, warned, with_etag},
         backups::confirmed,
         on_cluster::find,
     },
@@ -30,6 +30,7 @@ use mainstay_control::{
     requests::restores::{
         self, RestoreRequest,
         extract::{ExtractRequest, Extraction},
+        source::time_warning,
     },
     state::clusters::slots,
 };
@@ -66,6 +67,7 @@ fn request(b: dto::RestoreRequest) -> RestoreRequest {
         accept_differences,
         follow_version: false,
         is_copy: false,
+        undoes: None,
         use_installed,
         shards,
         delta,
@@ -92,13 +94,14 @@ pub async fn run(
     if q.is_true("dry_run") {
         let plan = restores::plan(&s.app, &c.project.id, &request).await?.plan;
         let moment = plan.until.map(|t| format!(" as of {t}")).unwrap_or_default();
-        let summary = format!("backup {} is restored to {}{moment}", plan.backup, plan.target);
+        let summary = format!("backup {} will be restored to {}{moment}", plan.backup, plan.target);
         let would = match request.to {
             Some(_) if request.skip_safety_backup => Would::of::<DeltaRestore>(summary).without(&[SAFETY_BACKUP]),
             Some(_) if request.delta => Would::of::<DeltaRestore>(summary),
             Some(_) => Would::of::<restore_in_place::RestoreInPlace>(summary),
             None => Would::of::<restore_new::RestoreNew>(summary),
         };
+        let would = plan.notes.into_iter().fold(would, Would::also);
         return would.warning(plan.loses).warning(plan.warnings).planned(&s).await;
     }
     let missing = || {
@@ -117,24 +120,26 @@ pub async fn extract(State(s): State<Shared>, Extension(c): Extension<Caller>, q
     let source = RestoreRequest { backup, until, from_cluster, to: Some(to), storage, confirm, ..RestoreRequest::default() };
     let request = ExtractRequest { source, database, name, rename, replace };
     if q.is_true("dry_run") {
-        return would_extract(&s, restores::extract::plan(&s.app, &c.project.id, &request).await?).await;
+        return would_extract(&s, &request.source, restores::extract::plan(&s.app, &c.project.id, &request).await?).await;
     }
     let (target, operation) = restores::extract::run(&s.app, &c.actor, &c.project.id, &request).await?;
     c.on("cluster", target.id.as_str(), target.name.as_str());
-    accepted(&s, &operation, None).await
+    let inexact = time_warning(&s.app, &target.engine, &request.source).await;
+    Ok(warned(accepted(&s, &operation, None).await?, inexact))
 }
 
-async fn would_extract(s: &Shared, planned: Extraction) -> Answer {
+async fn would_extract(s: &Shared, source: &RestoreRequest, planned: Extraction) -> Answer {
     let Extraction { target, state, recovery_point, rows, seconds } = planned;
     let what = state.part.name.as_deref().or(state.part.database.as_deref()).unwrap_or("the database");
     let name = state.part.rename.as_deref().unwrap_or(what);
-    let summary = format!("{what} of backup {}, as of {recovery_point}, is copied to {}", state.backup, target.name);
-    let loses = state.part.replace.then(|| format!("{name} in {} is replaced if it exists; its data is lost", target.name));
+    let summary = format!("{what} of backup {}, as of {recovery_point}, will be copied to {}", state.backup, target.name);
+    let loses = state.part.replace.then(|| format!("{name} in {} will be replaced if it exists; its data will be lost", target.name));
     let unknown = rows
         .is_none()
         .then(|| format!("not checked: whether the backup has {what}, and whether it can be copied; that shows when the backup runs"));
+    let inexact = time_warning(&s.app, &target.engine, source).await;
     Would::of::<ops::restores::extract::Extract>(summary)
-        .warning(loses.into_iter().chain(unknown).collect())
+        .warning(loses.into_iter().chain(unknown).chain(inexact).collect())
         .number("rows", rows)
         .number("seconds", seconds.map(|s| s.ceil() as u64))
         .locking(target.id.as_str())
@@ -179,8 +184,8 @@ pub async fn undo(
     if q.is_true("dry_run") {
         let (from, since) =
             if restore.status == RestoreStatus::Undone { ("before the undo", "the undo") } else { ("before the restore", "the restore") };
-        let summary = format!("{} returns to the data it had {from}", restore.target_name);
-        let aside = format!("data written since {since} is kept for {} days; undo again to return to it", s.app.options.previous_days);
+        let summary = format!("{} will return to the data it had {from}", restore.target_name);
+        let aside = format!("data written since {since} will be kept for {} days; undo again to return to it", s.app.options.previous_days);
         if let Some(planned) = restores::plan_undo_by_backup(&s.app, &restore).await? {
             let would = Would::of::<DeltaRestore>(summary).also(aside).warning(planned.plan.loses).warning(planned.plan.warnings);
             return would.locking(restore.target.as_str()).planned(&s).await;

@@ -40,7 +40,7 @@ pub async fn copy(
             true => Would::of::<CopyLatest>(format!("{created} from a new backup, which is kept for one day")),
             false => Would::of::<RestoreNew>(format!("{created} from {}", planned.plan.recovery_point)),
         };
-        let would = would.warning(planned.plan.warnings);
+        let would = planned.plan.notes.into_iter().fold(would, Would::also).warning(planned.plan.warnings);
         let masked = "the script runs before anybody can connect; other databases are left out unless they are named, and other \
                       logins are disabled";
         let would = if copy.script.is_some() { would.also(masked) } else { would };

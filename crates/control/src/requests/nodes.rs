@@ -50,7 +50,7 @@ pub async fn resync(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], 
 }
 
 /// The nodes that are rebuilt if none is named. A rewind leaves the other replicas alone while there are fenced nodes.
-pub fn rebuilt_by_default(topology: &Topology, rewinds: bool) -> Vec<mainstay_model::NodeId> {
+fn rebuilt_by_default(topology: &Topology, rewinds: bool) -> Vec<mainstay_model::NodeId> {
     let only_fenced = rewinds && topology.beside_primary().any(Node::is_fenced);
     topology.beside_primary().filter(|node| !only_fenced || node.is_fenced()).map(|node| node.id.clone()).collect()
 }
@@ -66,6 +66,17 @@ pub async fn rebuild(
 ) -> Result<OperationId> {
     state::clusters::running(cluster)?;
     app::confirmed(confirm, cluster.name.as_str())?;
+    let (state, copied) = plan_rebuild(app, cluster, nodes, rewinds).await?;
+    submit_to::<resync::Resync>(app, by, cluster, &state, copied.as_ref()).await
+}
+
+/// Refuses what [`rebuild`] would refuse. With several primaries, it also returns the node whose data is copied.
+pub async fn plan_rebuild(
+    app: &App,
+    cluster: &Cluster,
+    nodes: &[String],
+    rewinds: bool,
+) -> Result<(resync::State, Option<mainstay_model::NodeId>)> {
     let topology = shards::load(app, &cluster.id).await?;
     if topology.beside_primary().next().is_none() {
         return Err(Error::conflict(ErrorCode::NoReplica, format!("cluster {} has no replica to rebuild", cluster.name)));
@@ -90,7 +101,7 @@ pub async fn rebuild(
     }
     let copied = if cluster.is_multi_primary() { Some(multi_primary::copied(app, &topology, &chosen).await?) } else { None };
     let state = resync::State { cluster: cluster.id.clone(), nodes: chosen, rewinds, rebuilt: vec![] };
-    submit_to::<resync::Resync>(app, by, cluster, &state, copied).await
+    Ok((state, copied.cloned()))
 }
 
 /// The warning before a replica is removed that has more than its primary.

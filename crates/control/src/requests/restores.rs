@@ -143,6 +143,8 @@ pub(crate) fn begun(app: &App, backup: &BackupId, target: &Cluster, in_place: bo
         error: None,
         until: None,
         differences: vec![],
+        undoes: None,
+        skipped_safety_backup: false,
     }
 }
 
@@ -155,7 +157,7 @@ pub(crate) fn prepare_into(
     group: Option<&str>,
     refresh: bool,
 ) -> Result<Prepared> {
-    let row = Restore { until: planned.until, ..begun(app, &planned.backup.id, &target, true) };
+    let mut row = Restore { until: planned.until, ..begun(app, &planned.backup.id, &target, true) };
     let state = restore_in_place::State {
         returning: vec![],
         delta: None,
@@ -183,6 +185,8 @@ pub(crate) fn prepare_into(
     let subject = Some(ops::submit::subject(&target));
     let submit = match planned.overwrite {
         Some(delta::Overwrite { skip_safety_backup, undoes }) => {
+            row.undoes.clone_from(&undoes);
+            row.skipped_safety_backup = skip_safety_backup;
             let state = restore_delta::State { base: state, skip_safety_backup, undoes };
             ops::submit::submission::<restore_delta::DeltaRestore>(&state, subject, Lock::Exclusive, &by.name)?
         }
@@ -263,12 +267,15 @@ pub async fn plan_undo_by_backup(app: &App, restore: &Restore) -> Result<Option<
     let is_done = restore.status != RestoreStatus::Running;
     let is_kept = restore.previous_until.is_some_and(|until| until > app.now());
     let Some(backup) = restore.previous_backup.as_ref().filter(|_| is_done && is_kept) else { return Ok(None) };
-    let request =
-        RestoreRequest { backup: Some(backup.to_string()), to: Some(restore.target.to_string()), delta: true, ..Default::default() };
+    let request = RestoreRequest {
+        backup: Some(backup.to_string()),
+        to: Some(restore.target.to_string()),
+        delta: true,
+        undoes: Some(restore.id.clone()),
+        ..Default::default()
+    };
     let planned = plan(app, &restore.project, &request).await;
-    let mut planned = planned.map_err(|e| e.context(format!("an undo would restore backup {backup} with --delta")))?;
-    planned.overwrite = Some(delta::Overwrite { skip_safety_backup: false, undoes: Some(restore.id.clone()) });
-    Ok(Some(planned))
+    planned.map(Some).map_err(|e| e.context(format!("an undo needs a delta restore of backup {backup}")))
 }
 
 /// A sentence about tables that are empty after an undo, as far as the backup of that data names them.
@@ -290,7 +297,13 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     if restore.status == RestoreStatus::Failed {
         return Err(gone(&format!("it failed{backup}")));
     }
-    let Some((aside, node)) = aside.filter(|_| matches!(restore.status, RestoreStatus::Completed | RestoreStatus::Undone)) else {
+    if restore.skipped_safety_backup {
+        return Err(gone("it overwrote the data without a safety backup; restore an earlier backup instead"));
+    }
+    if restore.status == RestoreStatus::Running {
+        return Err(gone("it has not ended yet"));
+    }
+    let Some((aside, node)) = aside else {
         return Err(gone(&format!("the replaced data is no longer kept{backup}")));
     };
     if restore.previous_until.is_some_and(|until| until <= app.now()) {

@@ -221,6 +221,8 @@ async fn a_recovery_forgets_no_suspicion() {
         previous_until: None,
         safety_backup: None,
         differences: vec![],
+        undoes: None,
+        skipped_safety_backup: false,
         error: None,
         until: None,
     };

@@ -56,6 +56,8 @@ impl Engine for MariaDb {
             client_family: "mysql",
             download: "one .xb file, which mbstream unpacks",
             position_unit: PositionUnit::Transactions,
+            volatile_tables: Some("MEMORY tables"),
+            logs_whole_seconds: true,
             ..Info::DEFAULT
         }
     }

@@ -82,6 +82,7 @@ impl Engine for Postgres {
             shared_settings: &["max_connections", "max_worker_processes"],
             wire: WIRE,
             client_family: "postgres",
+            volatile_tables: Some("unlogged tables"),
             ..Info::DEFAULT
         };
         match self.0 {

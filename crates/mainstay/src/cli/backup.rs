@@ -10,7 +10,7 @@ use crate::{
 use mainstay_api_types::{Backup, Commands, Confirm, CopyBackup, CopyCommands, CreateBackup, Operation, request::Request, routes};
 use mainstay_model::{
     BackupId,
-    backup::{BackupStatus, Proof},
+    backup::{BackupKind, BackupStatus, Proof},
 };
 use serde::de::DeserializeOwned;
 
@@ -105,6 +105,11 @@ async fn change(s: &Session, route: fn(&str) -> Request<Backup>, id: &str, verb:
     Ok(Exit::Done)
 }
 
+/// The API also calls a backup `scheduled` that Mainstay made for its own work, such as rebuilding replicas.
+fn kind(backup: &Backup) -> String {
+    if backup.kind == BackupKind::Scheduled && backup.schedule.is_none() { "automatic".into() } else { word(&backup.kind) }
+}
+
 /// How far a backup was checked, for people.
 pub fn verification(proof: &Proof) -> String {
     let word = word(proof);
@@ -119,7 +124,7 @@ impl Row for Backup {
         vec![
             self.id.clone(),
             self.cluster.clone(),
-            word(&self.kind),
+            kind(self),
             word(&self.status),
             verification(&self.proof),
             or_dash(self.data_bytes, bytes),
@@ -137,7 +142,7 @@ impl Show for Backup {
             ("id", self.id.clone()),
             ("cluster", self.cluster.clone()),
             ("description", self.description.clone()),
-            ("kind", format!("{} ({})", word(&self.kind), self.method)),
+            ("kind", format!("{} ({})", kind(self), self.method)),
             ("status", word(&self.status)),
             ("verification", verification(&self.proof)),
             ("engine", super::engine::with_build(&self.engine, &self.engine_version, self.engine_build.as_deref())),

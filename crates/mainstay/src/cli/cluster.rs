@@ -14,7 +14,7 @@ use mainstay_api_types::{
     request::Request,
     routes,
 };
-use mainstay_model::cluster::Mode;
+use mainstay_model::{Kind, alert::AlertKind, cluster::Mode};
 use serde::Serialize;
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
@@ -222,9 +222,19 @@ async fn delete(s: &Session, a: Delete) -> Outcome {
 async fn resync(s: &Session, name: &str, nodes: Vec<String>, rewind: bool) -> Outcome {
     let cluster = get(s, name).await?;
     let ask = routes::resync_cluster(name, &Resync { nodes, rewind, confirm: Some(cluster.name.clone()) });
+    // A refusal comes before the request for --yes.
+    if !s.common.yes
+        && let Err(refusal) = s.try_plan(&ask).await
+        && matches!(refusal.kind, Kind::Conflict | Kind::NotFound | Kind::Forbidden)
+    {
+        return Err(refusal.into());
+    }
     s.confirm(&ask, &cluster.name).await?;
     let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
-    shown(s, &get(s, &cluster.id).await?)?;
+    let mut rebuilt = get(s, &cluster.id).await?;
+    // The rebuilt nodes run, but the server clears their alerts only at its next check.
+    rebuilt.alerts.retain(|alert| alert.kind != AlertKind::NodeDown || done.nodes.iter().all(|node| node.as_str() != alert.object));
+    shown(s, &rebuilt)?;
     for NodeRebuilt { node, rebuild, .. } in done.rebuilt {
         let name = cluster.nodes.iter().find(|known| known.id == node.as_str()).map_or(node.as_str(), |known| known.name.as_str());
         match (rebuild.method, rebuild.reason) {

@@ -9,6 +9,8 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{Confirm, Restore, RestorePlan, RestoreRequest, routes};
+use serde::Serialize;
+use std::time::{Duration, Instant};
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
@@ -98,9 +100,30 @@ async fn undo(s: &Session, id: &str) -> Outcome<()> {
     let restore = get(s, id).await?;
     let ask = routes::undo_restore(id, &Confirm { confirm: Some(restore.target_cluster.clone()) });
     s.confirm(&ask, &restore.target_cluster).await?;
-    match s.result(ask).await? {
-        Some(done) => s.show(&get(s, done.restore.as_str()).await?),
-        None => Ok(()),
+    let started = Instant::now();
+    let Some(done) = s.result(ask).await? else { return Ok(()) };
+    let duration = started.elapsed();
+    s.show(&Undone { restore: get(s, done.restore.as_str()).await?, duration })
+}
+
+/// Scripts get the restore that was undone. People see the duration of the undo in place of its times.
+#[derive(Serialize)]
+struct Undone {
+    #[serde(flatten)]
+    restore: Restore,
+    #[serde(skip)]
+    duration: Duration,
+}
+
+impl Show for Undone {
+    fn people(&self) -> String {
+        card(&[
+            ("restore", self.restore.id.clone()),
+            ("cluster", self.restore.target_cluster.clone()),
+            ("status", word(&self.restore.status)),
+            ("duration of the undo", seconds(self.duration.as_secs_f64())),
+            ("replaced data kept until", or_dash(self.restore.previous_data_until, local)),
+        ])
     }
 }
 
@@ -112,7 +135,7 @@ impl Row for Restore {
             self.id.clone(),
             self.backup.clone(),
             self.target_cluster.clone(),
-            word(&self.status),
+            word(&self.status) + if self.undoes.is_some() { " (undo)" } else { "" },
             local(self.started_at),
             or_dash(self.finished_at, local),
             or_dash(self.previous_data_until, local),
@@ -132,6 +155,7 @@ impl Show for Restore {
             ("old data kept until", or_dash(self.previous_data_until, local)),
             ("safety backup", self.safety_backup.clone().unwrap_or_else(|| "-".into())),
         ];
+        fields.extend(self.undoes.clone().map(|id| ("undo of", id)));
         fields.extend(self.until.map(|t| ("point in time", local(t))));
         fields.extend(self.differences.iter().map(|difference| ("accepted difference", difference.clone())));
         fields.extend(self.error.clone().map(|e| ("error", e)));
@@ -147,7 +171,7 @@ impl Show for RestorePlan {
             ("engine", format!("{} {}", self.engine, self.engine_version)),
             ("data as of", local(self.recovery_point)),
             ("position", self.position.clone().unwrap_or_else(|| "-".into())),
-            ("space needed", bytes(self.space_needed_bytes)),
+            ("space needed", if self.space_needed_bytes == 0 { "no additional space".into() } else { bytes(self.space_needed_bytes) }),
         ];
         let mut lines = vec![card(&fields)];
         if let Some((earliest, latest)) = self.earliest.zip(self.latest) {
@@ -155,7 +179,8 @@ impl Show for RestorePlan {
         }
         lines.extend(self.gaps.iter().map(|g| format!("gap, not available: from {} to {}", local(g.from), local(g.to))));
         lines.extend(self.loses.iter().map(|l| format!("data loss: {}", clean(&in_local_time(l)))));
-        lines.extend(self.warnings.iter().map(|w| format!("note: {}", clean(&in_local_time(w)))));
+        lines.extend(self.warnings.iter().map(|w| format!("warning: {}", clean(&in_local_time(w)))));
+        lines.extend(self.notes.iter().map(|n| format!("note: {}", clean(&in_local_time(n)))));
         lines.push("Steps:".into());
         lines.extend(self.steps.iter().enumerate().map(|(i, step)| format!("{:>3}. {}", i + 1, clean(step))));
         lines.join("\n")

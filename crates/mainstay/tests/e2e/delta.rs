@@ -145,7 +145,11 @@ fn an_undo_has_every_acknowledged_write() {
     let after = dump(&m, "shop");
     assert!(!after.contains("later"));
     let newer = m.psql("shop", "select n from w where n >= 0");
+    let plan = m.cli(&["restore", "undo", restored["restore"].as_str().unwrap(), "--dry-run"]).to_string();
+    assert!(plan.contains("unlogged tables") && !plan.contains("MEMORY") && !plan.contains("all changes to"), "{plan}");
     assert_eq!(undo(&m, &restored)["status"], "undone");
+    assert_eq!(m.cli(&["restore", "list"])[0]["undoes"], restored["restore"]);
+    assert_eq!(m.cli(&["restore", "plan", "latest", "--to", "shop"])["action"], "in_place");
     let older = m.psql("shop", "select w.n from w, later where w.n >= 0");
     let all: Vec<u64> = older.lines().chain(newer.lines()).map(|n| n.parse().unwrap()).collect();
     assert!(acknowledged.iter().all(|n| all.contains(n)), "a write is lost");
@@ -167,6 +171,8 @@ fn silent_damage_is_repaired_on_every_node() {
     m.cli(&["cluster", "stop", "shop", "--yes"]);
     refused(&m, &backup, &["--delta"], "no safety backup can be made");
     let restored = restore(&m, id(&backup), &["--delta", "--skip-safety-backup"]);
+    let no_undo = m.say(&["restore", "undo", restored["restore"].as_str().unwrap(), "--yes"]);
+    assert!(no_undo.err.contains("without a safety backup"), "{no_undo:?}");
     let (replica, _) = restored["replica_deltas"].as_object().and_then(|all| all.iter().next()).unwrap_or_else(|| panic!("{restored}"));
     assert_small(&restored, "/delta");
     assert_small(&restored, &format!("/replica_deltas/{replica}"));

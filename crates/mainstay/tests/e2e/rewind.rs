@@ -270,8 +270,10 @@ fn postgres_keeps_wal_for_a_fenced_node_until_it_is_removed() {
     assert_eq!(m.psql("shop", bounded_slots), "1|1");
     let plan = m.cli(&["cluster", "resync", "shop", "--dry-run"]);
     assert!(plan["warnings"].to_string().contains("shop-1 is fenced"), "{plan}");
+    assert!(m.cli(&["cluster", "resync", "shop", "--rewind", "--dry-run"])["numbers"]["bytes_to_copy"].is_null());
     m.cli(&["node", "remove", "shop", "shop-1", "--yes"]);
     assert_eq!(m.psql("shop", bounded_slots), "0|0");
+    assert!(m.say(&["cluster", "resync", "shop"]).err.contains("no replica to rebuild"));
 }
 
 /// A cluster of MariaDB or MySQL.

@@ -249,6 +249,15 @@ pub struct EngineFacts {
     pub pinned: bool,
     /// As in [`mainstay_drivers::engine::Info`].
     #[serde(default)]
+    pub oldest_version: Option<String>,
+    /// As in [`mainstay_drivers::engine::Info`].
+    #[serde(default)]
+    pub volatile_tables: Option<String>,
+    /// As in [`mainstay_drivers::engine::Info`].
+    #[serde(default)]
+    pub logs_whole_seconds: bool,
+    /// As in [`mainstay_drivers::engine::Info`].
+    #[serde(default)]
     pub series_numbers: usize,
     /// As in [`mainstay_drivers::engine::Info`].
     #[serde(default)]

@@ -255,6 +255,8 @@ pub fn restore(backup: &Backup, started_at: Time) -> Restore {
         previous_until: None,
         safety_backup: None,
         differences: vec![],
+        undoes: None,
+        skipped_safety_backup: false,
         error: None,
         until: None,
     }

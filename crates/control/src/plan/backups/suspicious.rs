@@ -265,6 +265,8 @@ pub(crate) mod tests {
             previous_backup: None,
             previous_until: None,
             differences: vec![],
+            undoes: None,
+            skipped_safety_backup: false,
             safety_backup: None,
             error: None,
             until: None,

@@ -34,9 +34,7 @@ pub fn in_data(origin: Option<&Origin>, recorded: &[DbUser], at: Time) -> Vec<Db
 /// The warning about users that come with restored data, and that the cluster does not have.
 pub fn returning(cluster: &str, users: &[DbUser]) -> Option<String> {
     let names = users.iter().map(|user| shown(&user.name)).collect::<Vec<_>>().join(", ");
-    let way_out = format!("see `mainstay db-user list {cluster}`");
-    (!users.is_empty())
-        .then(|| format!("database users that {cluster} does not have now come back with the data, disabled: {names}; {way_out}"))
+    (!users.is_empty()).then(|| format!("database users that {cluster} does not have now come back with the data, disabled: {names}"))
 }
 
 #[cfg(test)]

@@ -18,24 +18,17 @@ pub fn space_needed(restored_bytes: u64, current_bytes: u64, free_bytes: u64) ->
     Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, why))
 }
 
-/// `undo_days` is `None` without a safety backup.
-pub fn warnings(compares: bool, undo_days: Option<i64>) -> Vec<String> {
+pub fn warnings(compares: bool) -> Vec<String> {
     let files = match compares {
-        true => "the files of the cluster are overwritten where they differ from the backup",
+        true => "the files of the cluster will be overwritten where they differ from the backup",
         false => {
-            "the files of the cluster are deleted and the whole backup is fetched, as this engine's backups cannot be compared with them"
+            "the files of the cluster will be deleted and the whole backup will be fetched, as this engine's backups cannot be compared with them"
         }
     };
     let outage = "the outage is longer than in an ordinary restore: clients cannot connect until the data is restored and checked";
     let forward =
         "once files are changed, the restore cannot be cancelled; if it fails then, the cluster stays down until a restore succeeds";
-    let undo = undo_days.map(|days| {
-        format!(
-            "for {days} days, `restore undo` restores a safety backup, which is made after writes have stopped; like every backup, it \
-             lacks the rows of unlogged and MEMORY tables"
-        )
-    });
-    [files, outage, forward].into_iter().map(String::from).chain(undo).collect()
+    [files, outage, forward].map(String::from).into()
 }
 
 #[cfg(test)]

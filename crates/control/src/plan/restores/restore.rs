@@ -34,6 +34,8 @@ pub struct RestorePlan {
     /// The space that the restored data needs in addition to the current data.
     pub space_needed_bytes: u64,
     pub warnings: Vec<String>,
+    /// Facts that are not risks.
+    pub notes: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -68,19 +70,31 @@ pub fn other_build(made_by: &str, read_by: &str) -> Option<String> {
     (is_pinned(made_by) != is_pinned(read_by)).then(sentence)
 }
 
-/// What a new cluster inherits from the cluster that was backed up, if that is known.
-pub fn heritage(of: &str, origin: Option<&Cluster>) -> String {
+/// The warning for an engine whose log has only whole seconds.
+pub fn whole_second(until: Time) -> Option<String> {
+    let sentence = "this engine logs only whole seconds, so all writes of the chosen second are restored, even those after the point in \
+                    time; to leave that second out, give the time without a fraction";
+    (until.micros() % 1_000_000 != 0).then(|| sentence.into())
+}
+
+/// Adds what a new cluster inherits from the cluster that was backed up, if that is known.
+pub fn add_heritage(plan: &mut RestorePlan, of: &str, origin: Option<&Cluster>) {
     let Some(origin) = origin else {
-        return format!(
-            "only the data of {of} is available here: the new cluster gets default settings and no allow-list; \
-             restrict access with `cluster allow`"
-        );
+        plan.warnings.push(format!(
+            "only the data of {of} is available here: the new cluster gets default settings, and any IP address can connect until you \
+             set an allow-list"
+        ));
+        return;
     };
-    let open = if origin.is_open_to_all() { ", so any IP address can connect" } else { "" };
-    let schedules = if origin.deleted_at.is_none() { "; its schedules are copied, but paused until `schedule resume`" } else { "" };
-    let replicas = if origin.mode == Mode::Single { "" } else { "; it has one node, add more with `node add`" };
     let tls = if origin.setup.require_tls { "; it requires TLS" } else { "" };
-    format!("the new cluster gets the settings and the allow-list of {of}{open}{tls}{replicas}{schedules}")
+    let replicas = if origin.mode == Mode::Single { "" } else { "; it has no replicas until you add them" };
+    plan.notes.push(format!("the new cluster gets the settings and the allow-list of {of}{tls}{replicas}"));
+    if origin.is_open_to_all() {
+        plan.warnings.push("any IP address can connect to the new cluster".into());
+    }
+    if origin.deleted_at.is_none() {
+        plan.warnings.push("the backup schedules are copied, but paused until you resume them".into());
+    }
 }
 
 #[cfg(test)]
@@ -107,7 +121,13 @@ mod tests {
             log_parts: vec![],
             space_needed_bytes: 1,
             warnings: vec![],
+            notes: vec![],
         }
+    }
+
+    #[test]
+    fn only_a_fraction_of_a_second_is_warned_of() {
+        assert!(whole_second(Time(5_000_000)).is_none() && whole_second(Time(5_000_001)).is_some());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use crate::{
         backups::damage,
         restores::{delta, restore::RestorePlan},
     },
-    state::{clusters::topology::Topology, monitoring::probe},
+    state::{clusters::topology::Topology, hosts::engines, monitoring::probe},
 };
 use mainstay_drivers::delta::DeltaMethod;
 use mainstay_model::{Error, ErrorCode, RestoreId, Result, backup::Backup};
@@ -24,7 +24,8 @@ impl Overwrite {
     /// Turns the plan of an ordinary restore in place into that of this one, or says why this one is not possible.
     pub async fn complete(&self, app: &App, topology: &Topology, backup: &Backup, plan: &mut RestorePlan) -> Result<()> {
         let cluster = &topology.cluster;
-        let refused = |why: &str| Error::conflict(ErrorCode::NotSupported, format!("{why}; restore without --delta"));
+        let refused =
+            |why: &str| Error::conflict(ErrorCode::NotSupported, format!("{why}; use an ordinary restore instead of a delta restore"));
         if cluster.is_multi_primary() || cluster.is_sharded() {
             return Err(refused("a delta restore needs a cluster with one primary"));
         }
@@ -34,7 +35,7 @@ impl Overwrite {
         let support = app.agent.look(&CheckDelta { plan: topology.primary_plan()?, facts: backup.facts.clone() }).await?;
         let method = support.method.ok_or_else(|| refused(&format!("{} has no delta restores", cluster.engine)))?;
         if self.skip_safety_backup {
-            plan.loses.push(format!("no safety backup of {} is made, so this restore cannot be undone", cluster.name));
+            plan.loses.push(format!("no safety backup of {} will be made, so this restore cannot be undone", cluster.name));
         } else {
             probe::look(app, topology).await?;
             if !app.observed(&topology.primary()?.id).serves() {
@@ -54,8 +55,14 @@ impl Overwrite {
                 "blocks that the data shares with copies or snapshots need new space when they are overwritten; this is not counted".into(),
             );
         }
-        let undo_days = (!self.skip_safety_backup).then_some(app.options.previous_days);
-        plan.warnings.extend(delta::warnings(method == DeltaMethod::Compare, undo_days));
+        plan.warnings.extend(delta::warnings(method == DeltaMethod::Compare));
+        if !self.skip_safety_backup {
+            let days = app.options.previous_days;
+            plan.notes
+                .push(format!("a safety backup will be made after writes have stopped; with it, you can undo the restore for {days} days"));
+            let volatile = engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.volatile_tables);
+            plan.warnings.extend(volatile.map(|tables| format!("an undo does not bring back the rows of {tables}, as no backup has them")));
+        }
         Ok(())
     }
 }

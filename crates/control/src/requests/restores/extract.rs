@@ -81,7 +81,12 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
         stage: format!("mainstay_{node}"),
     };
     let primary = Topology::load(app, &target.id).await?.primary_plan()?;
-    let check = CheckPart { target: primary, facts: backup.facts.clone().unwrap_or_default(), part: part.clone() };
+    let mut facts = backup.facts.clone().unwrap_or_default();
+    if replay.is_some() {
+        // A table may have become a logged one between the backup and the point in time.
+        facts.unlogged.clear();
+    }
+    let check = CheckPart { target: primary, facts, part: part.clone() };
     let rows = app.agent.look(&check).await?;
     let tested = store::drills::last_passed(&mut *app.store.read().await?, &backup.cluster).await?;
     let until = replay.map(|r| r.until);

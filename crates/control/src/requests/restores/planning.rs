@@ -80,6 +80,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
         (None, Some(new)) => plan_new(app, project, source, copy, new, request).await,
         _ => Err(neither_nor_both()),
     }?;
+    planned.plan.warnings.extend(source::time_warning(app, &planned.backup.engine, request).await);
     if request.accept_differences {
         planned.accept_differences = true;
         planned.plan.warnings.extend(planned.backup.error.as_ref().map(|why| format!("this backup has failed before: {why}")));
@@ -104,7 +105,7 @@ async fn check_space(app: &App, planned: &mut Planned) -> Result<()> {
     };
     if support.shares_blocks() {
         let shared = "the disk has reflinks, so only what differs from the current data takes space; the restore checks that it fits";
-        planned.plan.warnings.push(shared.into());
+        planned.plan.notes.push(shared.into());
         return Ok(());
     }
     // Shards may be on other hosts, whose agents check their own part.
@@ -157,6 +158,7 @@ fn base(source: &Source, copy: &Copy, target: &str, action: Action, steps: &[mai
         gaps: replay.map(|r| r.view.gaps()).unwrap_or_default(),
         log_parts: replay.map(|r| r.parts.clone()).unwrap_or_default(),
         space_needed_bytes: backup.data_bytes.unwrap_or(0) + replay.map_or(0, |r| r.bytes),
+        notes: vec![],
         warnings: match backup.facts.as_ref().and_then(damage::damaged) {
             Some(damage) => vec![format!("this backup will fail the checks of a restore: {damage}; choose an older one")],
             None if suspicious => vec!["this backup is suspicious: it is very different from the previous one".into()],
@@ -178,23 +180,25 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     refuse_lost_extensions(app, backup, &target, upgrade.as_ref()).await?;
     let action = if target.id == backup.cluster { Action::InPlace } else { Action::OtherCluster };
     let mut plan = base(&source, &copy, target.name.as_str(), action, restore_in_place::RestoreInPlace::STEPS);
-    plan.loses.push(format!("all changes to {} since {} are lost", target.name, plan.recovery_point));
+    if request.undoes.is_none() {
+        plan.loses.push(format!("all changes to {} since {} will be lost", target.name, plan.recovery_point));
+    }
     plan.loses.extend(source.emptied());
     plan.loses.extend(state::clusters::slots::lost_with_data(app, &target.id).await?);
     let contents = backup.facts.as_ref().and_then(|facts| facts.contents.as_ref());
     plan.loses.extend(contents.map(|contents| format!("only what the backup has remains: {contents}")));
     plan.warnings.extend(restore::other_build(&backup.engine_version, upgrade.as_ref().map_or(&target.version, |to| &to.version)));
     if action == Action::OtherCluster {
-        plan.loses.push(format!("all data of {} is replaced by the data of {}", target.name, backup.cluster_name));
+        plan.loses.push(format!("all data of {} will be replaced by the data of {}", target.name, backup.cluster_name));
     }
     if topology.replicas().next().is_some() {
-        plan.warnings.push("the replicas are rebuilt from the restored primary".into());
+        plan.notes.push("the replicas will be rebuilt from the restored primary".into());
     }
     let is_stopped = target.wanted == Wanted::Stopped;
-    let overwrite = request.delta.then_some(Overwrite { skip_safety_backup: request.skip_safety_backup, undoes: None });
+    let overwrite = request.delta.then(|| Overwrite { skip_safety_backup: request.skip_safety_backup, undoes: request.undoes.clone() });
     match &overwrite {
         Some(overwrite) => overwrite.complete(app, &topology, backup, &mut plan).await?,
-        None => plan.warnings.extend(undo_warnings(app, &target).await?),
+        None => add_kept_data(app, &target, &mut plan).await?,
     }
     let accounts = store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &target.id).await?;
     let returning = state::restores::db_users::returning(app, backup, plan.until, &accounts).await?;
@@ -222,17 +226,17 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     })
 }
 
-/// What remains of the current data after a restore next to it.
-async fn undo_warnings(app: &App, target: &Cluster) -> Result<Vec<String>> {
-    let kept = format!("the current data is kept for {} days; return to it with `restore undo`", app.options.previous_days);
+/// Adds what remains of the current data after a restore next to it.
+async fn add_kept_data(app: &App, target: &Cluster, plan: &mut RestorePlan) -> Result<()> {
+    plan.notes.push(format!("the current data will be kept for {} days; undo the restore to return to it", app.options.previous_days));
     if target.wanted == Wanted::Stopped {
-        return Ok(vec![format!("{} is stopped, so no safety backup can be made; the cluster runs after the restore", target.name), kept]);
+        plan.warnings.push(format!("{} is stopped, so no safety backup can be made; the cluster runs after the restore", target.name));
+        return Ok(());
     }
-    let mut warnings = vec![kept];
+    plan.notes.push("a safety backup will be made first; writes made after that backup can be recovered by undoing the restore".into());
     let note = engines::backup_note(app, &target.engine).await?;
-    warnings.extend(note.map(|note| format!("the safety backup is made of the running cluster. {note}")));
-    warnings.push("the safety backup does not have what is written while the restore runs; only the kept data has it".into());
-    Ok(warnings)
+    plan.warnings.extend(note.map(|note| format!("the safety backup is made of the running cluster. {note}")));
+    Ok(())
 }
 
 /// Fails unless the engine and the version of the cluster can read the backup.
@@ -308,22 +312,20 @@ async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, ne
     plan.warnings.extend(source.emptied());
     plan.warnings.extend(restore::other_build(&source.backup.engine_version, &version));
     let origin = store::clusters::get(&mut *app.store.read().await?, &source.backup.cluster).await.optional()?;
-    plan.warnings.push(restore::heritage(source.backup.cluster_name.as_str(), origin.as_ref()));
+    restore::add_heritage(&mut plan, source.backup.cluster_name.as_str(), origin.as_ref());
     if source.backup.facts.as_ref().is_some_and(|facts| !facts.users.is_empty()) {
-        plan.warnings
-            .push(format!("the database users get new passwords, and deleted ones are disabled; see `mainstay db-user list {name}`"));
+        plan.notes.push("the database users get new passwords, and deleted ones are disabled".into());
     }
     let names = app.agent.look(&NameAccounts { engine: source.backup.engine.clone(), cluster: name }).await?;
     let settings = origin.as_ref().map(|c| c.settings.clone()).unwrap_or_default();
     plan.warnings.extend(engine_warnings(app, &source.backup, names, &settings, shards.unwrap_or(1)).await?);
     if let Some(shards) = shards {
-        plan.warnings.push(format!("{} gets {}, each with one node", plan.target, mainstay_model::text::count(shards, "shard")));
+        plan.notes.push(format!("{} gets {}, each with one node", plan.target, mainstay_model::text::count(shards, "shard")));
         plan.warnings.extend(crate::plan::nodes::shards::warnings(shards as usize, 0));
     }
     let shares_with = if request.is_copy { state::restores::copy_basis::for_new_copy(app, &source.backup).await? } else { None };
     if let Some(node) = &shares_with {
-        plan.warnings
-            .push(format!("the copy runs on the host of {} if that has room, and shares unchanged disk blocks with it", node.name));
+        plan.notes.push(format!("the copy runs on the host of {} if that has room, and shares unchanged disk blocks with it", node.name));
     }
     let basis = origin.as_ref().map(|c| format!("{:?}/{:?}", c.settings, c.allow_list));
     let (hash, until) =

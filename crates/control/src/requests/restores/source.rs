@@ -2,13 +2,13 @@
 
 use crate::{
     App,
-    plan::backups::damage,
+    plan::{backups::damage, restores::restore::whole_second},
     requests::{self, backups::pitr},
     state::{self, backups::wal_archive, storages},
 };
 use mainstay_drivers::storage::SNAPSHOT;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, Result, Time,
+    ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, RestoreId, Result, Time,
     backup::{Backup, Copy},
     log::Keeping,
     moment,
@@ -46,6 +46,8 @@ pub struct RestoreRequest {
     /// Whether the files of the cluster `to` are overwritten, instead of restoring next to them.
     pub delta: bool,
     pub skip_safety_backup: bool,
+    /// The delta restore that this one undoes.
+    pub undoes: Option<RestoreId>,
 }
 
 /// What is restored: a backup, and for a point in time the WAL to replay after it.
@@ -102,6 +104,13 @@ pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreReques
     let parts = chosen.parts.iter().map(|p| p.snapshot.clone()).collect();
     let view = pitr::view_of(app, &cluster, keeping).await?;
     Ok(Source { backup: chosen.base, replay: Some(Replay { until, bytes, parts, view }) })
+}
+
+/// A warning if the engine cannot stop exactly at the point in time of a request that was found valid.
+pub async fn time_warning(app: &App, engine: &str, request: &RestoreRequest) -> Option<String> {
+    let until = moment::parse(request.until.as_deref()?, app.now(), None).ok()?.timestamp();
+    let facts = state::hosts::engines::facts(app, engine).await.ok()??;
+    whole_second(until.into()).filter(|_| facts.logs_whole_seconds)
 }
 
 async fn latest_backup(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Backup> {

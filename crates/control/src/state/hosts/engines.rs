@@ -5,7 +5,7 @@ use crate::{
     plan::{self, hosts::builds::Choice},
     state::hosts::builds,
 };
-use mainstay_drivers::engine::Clients;
+use mainstay_drivers::{engine::Clients, upgrade::order};
 use mainstay_model::{
     Error, ErrorCode, Result,
     backup::Backup,
@@ -35,7 +35,17 @@ pub async fn get(app: &App, name: &str) -> Result<EngineEntry> {
 /// The engine, and its latest installed version that matches the request. With `install`, else a build that its nodes will install.
 pub async fn choose(app: &App, name: &str, version: Option<&str>, mode: Mode, install: bool) -> Result<(EngineEntry, String)> {
     let entry = with_mode(app, name, mode).await?;
-    let version = match plan::hosts::builds::for_new(&entry, &Wanted::parse(version.unwrap_or_default())) {
+    let wanted = Wanted::parse(version.unwrap_or_default());
+    let choice = plan::hosts::builds::for_new(&entry, &wanted);
+    if choice.is_none()
+        && let Some(oldest) = facts(app, &entry.name).await?.and_then(|facts| facts.oldest_version)
+        && !wanted.has_version(&oldest)
+        && order(&wanted.version, &oldest).is_lt()
+    {
+        let sentence = format!("{} {} is not supported; choose version {oldest} or later", entry.title, shown(&wanted.version));
+        return Err(Error::invalid("version", sentence));
+    }
+    let version = match choice {
         Some(choice) if install => choice.version(),
         choice => installed(&entry, version, choice)?,
     };

@@ -70,6 +70,8 @@ impl Engine for MySql {
             wire: WIRE,
             client_family: "mysql",
             position_unit: PositionUnit::Transactions,
+            oldest_version: Some("8.4"),
+            volatile_tables: Some("MEMORY tables"),
             ..Info::DEFAULT
         }
     }

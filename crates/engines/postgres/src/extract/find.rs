@@ -46,12 +46,15 @@ pub(super) async fn kind(session: &Session, table: &Table) -> Result<Kind> {
     );
     let row = session.query_one(&query, &[&table.id]).await.map_err(sql("looking at the table"))?;
     match (row.cell::<Option<&str>>(0)?, row.cell(1)?, row.cell(2)?) {
-        (Some(unlogged), ..) => {
-            let why = format!("{unlogged} is unlogged, and backups do not contain the rows of such tables");
-            Err(Error::conflict(ErrorCode::NoRows, format!("table {} cannot be copied: {why}", table.full())))
-        }
+        (Some(unlogged), ..) => Err(no_rows(&table.full(), unlogged)),
         (None, _, true) => Ok(Kind::Hypertable),
         (None, true, false) => Ok(Kind::Inherited),
         (None, false, false) => Ok(Kind::Plain),
     }
+}
+
+/// `unlogged` is the table itself, or one that has rows of it.
+pub(super) fn no_rows(table: &str, unlogged: &str) -> Error {
+    let why = format!("{unlogged} is unlogged, and backups do not contain the rows of such tables");
+    Error::conflict(ErrorCode::NoRows, format!("table {table} cannot be copied: {why}"))
 }

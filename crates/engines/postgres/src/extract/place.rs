@@ -6,7 +6,7 @@
 use super::{
     super::connect::{Session, admin_named, ident, literal, sql},
     at_once, database, existing,
-    find::tables,
+    find::{no_rows, tables},
     links::{self, Parent},
     moves, note, only_table, qualified, rows,
 };
@@ -31,6 +31,9 @@ pub(super) async fn check(target: &Node, facts: &Facts, part: &Part, table: &str
     let then = part.database.as_deref().or_else(|| facts.names.get("database").map(String::as_str)).unwrap_or(database);
     let listed = listed(facts, then, table);
     let (schema, name) = listed.map_or(table, |(full, _)| full).split_once('.').unwrap_or(("public", table));
+    if facts.unlogged.iter().any(|unlogged| unlogged.name == format!("{then}.{schema}.{name}")) {
+        return Err(no_rows(&format!("{schema}.{name}"), "it"));
+    }
     let place = format!("{schema}.{}", part.rename.as_deref().unwrap_or(name));
     match tables(&session).await?.iter().find(|t| t.full() == place) {
         Some(_) if !part.replace => return Err(table_exists(&place)),
