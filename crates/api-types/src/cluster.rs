@@ -189,7 +189,7 @@ pub struct Recoverability {
 pub struct CreateCluster {
     /// Name of the cluster, unique in the project. It cannot be changed later.
     pub name: String,
-    /// Database engine, as listed by `GET /engines`.
+    /// Database engine, as listed by `GET /engines`, optionally followed by `@` and a version.
     pub engine: String,
     /// Version of the engine. Default: the newest installed version. Extensions or the ID of a build may follow, as in `18+postgis`.
     #[serde(default)]
@@ -307,7 +307,7 @@ pub struct PatchCluster {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AllowListEntry {
-    /// IPv4 or IPv6 address, or a network in CIDR notation, such as `10.0.0.0/8`.
+    /// IPv4 or IPv6 address, or a network in CIDR notation, such as `10.0.0.0/8`. A list of them becomes several entries.
     pub cidr: String,
     /// Note about this entry, at most 200 characters.
     #[serde(default)]
