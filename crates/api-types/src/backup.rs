@@ -24,6 +24,9 @@ pub struct Backup {
     pub method: String,
     /// Status of the backup, such as `completed`.
     pub status: BackupStatus,
+    /// Whether the backup was cancelled. Its `status` is then `failed`.
+    #[serde(default)]
+    pub cancelled: bool,
     /// Verification level of the backup: `none`, `verified`, `drilled` (a restore test passed) or `suspicious`.
     pub proof: Proof,
     /// Description given when the backup was created.

@@ -51,6 +51,9 @@ pub struct GroupBackup {
     pub group: String,
     /// `completed` if all parts are completed. `partial` if all parts can be restored but a copy is missing.
     pub status: GroupBackupStatus,
+    /// Whether the group backup was cancelled. Its `status` is then `failed`.
+    #[serde(default)]
+    pub cancelled: bool,
     /// Whether all parts exist and are verified, so that the group can be restored.
     pub restorable: bool,
     /// Description given when the backup was created.

@@ -34,6 +34,9 @@ pub struct Operation {
     pub finished_at: Option<Time>,
     /// Why the operation failed. `null` if there was no error.
     pub error: Option<OperationError>,
+    /// What failed and why, as one sentence for people. Absent unless the operation has failed or is stuck.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
     /// Steps of the operation, in order.
     pub steps: Vec<Step>,
     /// ID of the operation that started this one. `null` if there is none.

@@ -15,6 +15,9 @@ pub struct Restore {
     pub target_cluster: String,
     /// Status of the restore. `undone` means that the previous data was restored.
     pub status: RestoreStatus,
+    /// Whether the restore was cancelled. Its `status` is then `failed`.
+    #[serde(default)]
+    pub cancelled: bool,
     /// When the restore started.
     #[schema(value_type = String, format = DateTime)]
     pub started_at: Time,

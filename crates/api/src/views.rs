@@ -24,7 +24,7 @@ use mainstay_model::{
     project::Project,
     restore::Restore,
 };
-use mainstay_operations::{Status, View};
+use mainstay_operations::{Status, View, operation::CANCELLED};
 use mainstay_store::{storages::StorageRow, tokens::TokenRow};
 use std::collections::BTreeMap;
 
@@ -38,6 +38,7 @@ pub fn backup(b: Backup, why: Explained) -> dto::Backup {
         method: method(b.kind, &b.copies),
         schedule: b.schedule.as_ref().map(ToString::to_string),
         status: b.status,
+        cancelled: b.error.as_deref() == Some(CANCELLED),
         proof: b.proof,
         keep_reason: why.keep_reason,
         deleting_until: why.deleting_until,
@@ -125,6 +126,7 @@ pub fn group_backup(v: GroupBackupView) -> dto::GroupBackup {
         id: v.whole.id.to_string(),
         group: v.whole.group_name.to_string(),
         status: v.whole.status,
+        cancelled: v.whole.error.as_deref() == Some(CANCELLED),
         restorable,
         description: v.whole.description,
         schedule: v.whole.schedule.map(|s| s.to_string()),
@@ -142,6 +144,7 @@ pub fn restore(r: Restore) -> dto::Restore {
         backup: r.backup.to_string(),
         target_cluster: r.target_name,
         status: r.status,
+        cancelled: r.error.as_deref() == Some(CANCELLED),
         started_at: r.started_at,
         finished_at: r.finished_at,
         previous_data_until: r.previous_until,
@@ -179,6 +182,7 @@ pub fn plan(p: Planned) -> dto::RestorePlan {
 
 pub fn operation(v: View) -> dto::Operation {
     dto::Operation {
+        failure: v.failure(),
         id: v.id.to_string(),
         kind: v.kind,
         cluster: v.cluster,

@@ -30,6 +30,8 @@ pub struct Failure {
     pub exit: Exit,
     /// What happened, why, and what to do; empty if the output is closed.
     pub message: String,
+    /// The field of the API whose value was refused.
+    pub field: Option<String>,
 }
 
 pub type Outcome<T = Exit> = Result<T, Failure>;
@@ -58,7 +60,7 @@ impl Exit {
 
 impl Failure {
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Failure { exit, message: message.into() }
+        Failure { exit, message: message.into(), field: None }
     }
 
     pub fn usage(message: impl Into<String>) -> Self {
@@ -74,32 +76,26 @@ impl Failure {
     /// caller's, so most of them are plain failures whatever their kind.
     pub fn of_operation(o: &Operation) -> Self {
         let what = operation_title(&o.kind);
-        let cluster = o.cluster.as_ref().filter(|c| !c.is_empty()).map(|c| format!("cluster {c}: ")).unwrap_or_default();
-        let why = o.error.as_ref().map_or_else(|| o.sentence.clone(), |e| e.message.clone());
+        let why = o.error.as_ref().map_or(&o.sentence, |e| &e.message);
+        // An older server does not send the whole sentence.
+        let failure = o.failure.clone().unwrap_or_else(|| format!("{what} did not succeed: {why}"));
+        let id = &o.id;
         let exit = match &o.error {
             Some(e) if e.kind == Kind::Integrity => Exit::Integrity,
             _ => Exit::Failed,
         };
         let message = match o.status {
-            OperationStatus::Cancelled => format!("{cluster}{what} was cancelled (operation {})", o.id),
-            OperationStatus::Stuck => format!(
-                "{cluster}{what} is stuck at step {}: {why}; use `mainstay operation retry {id}`, `skip {id}` or `abandon {id}`",
-                o.step.as_deref().unwrap_or("?"),
-                id = o.id
-            ),
-            _ if o.kind == "drill" && exit != Exit::Integrity => format!("{cluster}the backup was not checked: {why} (operation {})", o.id),
-            _ => format!("{cluster}{what} failed: {why} (operation {})", o.id),
+            OperationStatus::Cancelled => format!("{what} was cancelled (operation {id})"),
+            OperationStatus::Stuck => format!("{failure}; use `mainstay operation retry {id}`, `skip {id}` or `abandon {id}`"),
+            _ => format!("{failure} (operation {id})"),
         };
-        Failure { exit, message }
+        Failure::new(exit, message)
     }
 }
 
 impl From<Error> for Failure {
     fn from(e: Error) -> Self {
         let mut message = e.message.clone();
-        if let Some(field) = e.field.as_ref().filter(|f| !message.contains(f.as_str())) {
-            message = format!("{}: {message}", shown(field));
-        }
         if let Some(operation) = &e.operation {
             message = format!("{message}; to follow the running operation: mainstay operation watch {}", shown(operation));
         }
@@ -114,7 +110,8 @@ impl From<Error> for Failure {
         } else if e.kind == Kind::Unauthenticated {
             message = format!("{message}; set a valid token with --token or MAINSTAY_TOKEN");
         }
-        Failure { exit: Exit::of(&e), message }
+        let field = e.field.clone().filter(|_| matches!(e.kind, Kind::Invalid | Kind::Malformed));
+        Failure { exit: Exit::of(&e), message, field }
     }
 }
 
@@ -154,7 +151,7 @@ mod tests {
     #[test]
     fn messages_name_the_field_and_the_holder() {
         let f = Failure::from(Error::invalid("replicas", "0 to 7"));
-        assert_eq!(f, Failure::usage("replicas: 0 to 7"));
+        assert_eq!((f.exit, f.field.as_deref()), (Exit::Usage, Some("replicas")));
         let f = Failure::from(Error::conflict("busy".into(), "another operation runs").with_operation("op_1"));
         assert!(f.exit == Exit::Conflict && f.message.ends_with("watch op_1"), "{}", f.message);
     }

@@ -6,6 +6,7 @@ mod cli;
 mod context;
 mod demo;
 mod exit;
+mod flags;
 mod follow;
 mod input;
 mod logins;
@@ -57,8 +58,12 @@ fn told(outcome: Outcome) -> Exit {
     match outcome {
         Ok(exit) => exit,
         Err(failure) => {
-            if !failure.message.is_empty() {
-                note(format!("error: {}", failure.message.replace('\n', " ")));
+            let message = match &failure.field {
+                Some(field) => flags::about_field(std::env::args_os(), field, &failure.message),
+                None => failure.message,
+            };
+            if !message.is_empty() {
+                note(format!("error: {}", message.replace('\n', " ")));
             }
             failure.exit
         }

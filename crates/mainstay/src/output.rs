@@ -168,6 +168,11 @@ pub fn word<T: Serialize>(value: &T) -> String {
     }
 }
 
+/// The API gives a cancelled backup or restore the status `failed`.
+pub fn status_word<T: Serialize>(status: &T, is_cancelled: bool) -> String {
+    if is_cancelled { "cancelled".into() } else { word(status) }
+}
+
 pub fn yes_no(value: bool) -> String {
     if value { "yes".into() } else { "no".into() }
 }

@@ -110,7 +110,7 @@ impl<W: Send + Sync + 'static> StepHandle<W> {
 /// Why a parent turns back with its child: one without an error of its own was cancelled.
 pub(crate) fn child_failed(kind: &str, id: &OperationId, error: Option<Error>) -> Error {
     let cancelled = || Error::conflict(ErrorCode::ChildCancelled, format!("{} ({id}) was cancelled", operation_title(kind)));
-    error.map_or_else(cancelled, |e| e.context(operation_title(kind)))
+    error.map_or_else(cancelled, |e| e.context(format!("{} failed", operation_title(kind))))
 }
 
 pub(crate) fn said_by(child: &View) -> String {
@@ -122,7 +122,6 @@ pub(crate) fn said_by(child: &View) -> String {
 pub(crate) const CHILD_STUCK: ErrorCode = ErrorCode::ChildStuck;
 
 pub(crate) fn child_stuck(child: &View) -> Error {
-    let step = child.step.as_ref().map(|s| format!(" at {s}")).unwrap_or_default();
-    let why = child.error.as_ref().map_or_else(|| child.sentence.clone(), |e| e.message.clone());
-    Error::failed(CHILD_STUCK, format!("{} ({}) is stuck{step}: {why}", child.kind, child.id)).with_operation(child.id.as_str())
+    Error::failed(CHILD_STUCK, format!("{} ({}) {}", operation_title(&child.kind), child.id, child.ending()))
+        .with_operation(child.id.as_str())
 }

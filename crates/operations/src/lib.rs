@@ -9,6 +9,7 @@ pub mod operation;
 
 mod choices;
 mod clock;
+mod failure;
 pub mod faults;
 mod handle;
 #[cfg(feature = "harness")]
@@ -37,6 +38,7 @@ pub use lock::{Lock, Subject};
 pub use operation::{
     Aside, Cx, DbOf, EffectOf, End, Ended, GivesWay, Listener, Operation, Registry, Step, StepKind, Tx, Undo, UndoDbOf, UndoEffectOf,
 };
+pub use run::ways_out;
 pub use runner::{Retry, Runner, RunnerOptions};
 pub use step_table::{Chain, StepEnum, StepTable};
 pub use submit::Submit;

@@ -170,13 +170,16 @@ pub enum End<'a> {
     Abandoned,
 }
 
+/// What a backup or a restore stores in place of an error if its operation was cancelled.
+pub const CANCELLED: &str = "cancelled";
+
 impl End<'_> {
     /// Why the operation did not succeed; `None` if it did.
     pub fn failure(&self) -> Option<String> {
         match self {
             End::Succeeded => None,
             End::Failed(e) | End::Stuck(e) => Some(e.message.clone()),
-            End::Cancelled => Some("cancelled".into()),
+            End::Cancelled => Some(CANCELLED.into()),
             End::Abandoned => Some("abandoned".into()),
         }
     }

@@ -310,7 +310,7 @@ pub(crate) fn stuck_sentence(id: &OperationId, spot: Spot, e: &Error) -> String 
 }
 
 /// What to type about an operation that is stuck.
-pub(crate) fn ways_out(id: &OperationId) -> String {
+pub fn ways_out(id: &OperationId) -> String {
     format!("to try again, run `mainstay operation retry {id}`; to give up, run `mainstay operation abandon {id}`")
 }
 

@@ -4,7 +4,7 @@ use super::{control_plane, download};
 use crate::{
     args::backup::{Create, Verb},
     exit::{Exit, Failure, Outcome},
-    output::{Format, Row, Show, bytes, card, clean, grid, local, note, or_dash, passed, seconds, word, yes_no},
+    output::{Format, Row, Show, bytes, card, clean, grid, local, note, or_dash, passed, seconds, status_word, word, yes_no},
     session::Session,
 };
 use mainstay_api_types::{Backup, Commands, Confirm, CopyBackup, CopyCommands, CreateBackup, Operation, request::Request, routes};
@@ -125,7 +125,7 @@ impl Row for Backup {
             self.id.clone(),
             self.cluster.clone(),
             kind(self),
-            word(&self.status),
+            status_word(&self.status, self.cancelled),
             verification(&self.proof),
             or_dash(self.data_bytes, bytes),
             local(self.data_as_of.unwrap_or(self.created_at)),
@@ -142,8 +142,8 @@ impl Show for Backup {
             ("id", self.id.clone()),
             ("cluster", self.cluster.clone()),
             ("description", self.description.clone()),
-            ("kind", format!("{} ({})", kind(self), self.method)),
-            ("status", word(&self.status)),
+            ("kind", kind(self)),
+            ("status", status_word(&self.status, self.cancelled)),
             ("verification", verification(&self.proof)),
             ("engine", super::engine::with_build(&self.engine, &self.engine_version, self.engine_build.as_deref())),
             ("position", self.position.clone().unwrap_or_else(|| "-".into())),
@@ -165,11 +165,11 @@ impl Show for Backup {
             let took = if d.seconds > 0.0 { format!(" in {}", seconds(d.seconds)) } else { String::new() };
             ("last restore test", format!("{result}{took} at {}", local(d.at)))
         }));
-        fields.extend(self.error.clone().map(|e| ("error", e)));
+        fields.extend(self.error.clone().filter(|_| !self.cancelled).map(|e| ("error", e)));
         let copy = |c: &mainstay_api_types::BackupCopy| {
             let unlocked = c.lock_error.as_ref().map(|e| format!("; not locked: {e}")).unwrap_or_default();
             let why = c.error.as_ref().or(c.keep_reason.as_ref()).map(|e| format!(": {e}")).unwrap_or_default() + &unlocked;
-            let status = format!("{}{why}", word(&c.status));
+            let status = if self.cancelled { "cancelled".into() } else { format!("{}{why}", word(&c.status)) };
             let snapshot = c.snapshot.as_deref().map_or("-".into(), |s| s.chars().take(12).collect());
             vec![
                 c.storage.clone(),

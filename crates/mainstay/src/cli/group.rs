@@ -4,7 +4,7 @@ use super::backup::verification;
 use crate::{
     args::group::{self as args, Verb},
     exit::{Exit, Failure, Outcome},
-    output::{Row, Show, bytes, card, clean, grid, local, note, or_dash, word, yes_no},
+    output::{Row, Show, bytes, card, clean, grid, local, note, or_dash, status_word, word, yes_no},
     session::Session,
 };
 use mainstay_api_types::{CreateBackup, CreateGroup, Group, GroupBackup, PatchGroup, RestoreGroup, request::Request, routes};
@@ -123,7 +123,7 @@ impl Row for Group {
             self.name.clone(),
             self.members.join(", "),
             or_dash(self.last_backup.as_ref().map(|b| b.created_at), local),
-            self.last_backup.as_ref().map_or("-".into(), |b| word(&b.status)),
+            self.last_backup.as_ref().map_or("-".into(), |b| status_word(&b.status, b.cancelled)),
             local(self.created_at),
         ]
     }
@@ -156,7 +156,7 @@ impl Row for GroupBackup {
         vec![
             self.id.clone(),
             self.group.clone(),
-            word(&self.status),
+            status_word(&self.status, self.cancelled),
             yes_no(self.restorable),
             self.parts.iter().map(|p| p.cluster.clone()).collect::<Vec<_>>().join(", "),
             local(self.created_at),
@@ -170,21 +170,21 @@ impl Show for GroupBackup {
         let mut fields = vec![
             ("id", self.id.clone()),
             ("group", self.group.clone()),
-            ("status", word(&self.status)),
+            ("status", status_word(&self.status, self.cancelled)),
             ("restorable", yes_no(self.restorable)),
             ("pinned", yes_no(self.pinned)),
             ("description", clean(&self.description)),
             ("created", local(self.created_at)),
             ("finished", or_dash(self.finished_at, local)),
         ];
-        fields.extend(self.error.as_deref().map(|e| ("error", clean(e))));
+        fields.extend(self.error.as_deref().filter(|_| !self.cancelled).map(|e| ("error", clean(e))));
         let part = |p: &mainstay_api_types::GroupPart| match &p.backup {
             Some(b) => {
                 let position = b.position.clone().unwrap_or_else(|| "-".into());
                 vec![
                     p.cluster.clone(),
                     p.backup_id.clone(),
-                    word(&b.status),
+                    status_word(&b.status, b.cancelled),
                     verification(&b.proof),
                     or_dash(b.data_bytes, bytes),
                     position,

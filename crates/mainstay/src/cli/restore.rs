@@ -5,7 +5,7 @@ use crate::{
     args::restore::{Verb, Wanted},
     exit::{Exit, Outcome},
     input,
-    output::{Row, Show, bytes, card, clean, in_local_time, local, note, or_dash, seconds, word},
+    output::{Row, Show, bytes, card, clean, in_local_time, local, note, or_dash, seconds, status_word},
     session::Session,
 };
 use mainstay_api_types::{Confirm, Restore, RestorePlan, RestoreRequest, routes};
@@ -120,7 +120,7 @@ impl Show for Undone {
         card(&[
             ("restore", self.restore.id.clone()),
             ("cluster", self.restore.target_cluster.clone()),
-            ("status", word(&self.restore.status)),
+            ("status", status_word(&self.restore.status, self.restore.cancelled)),
             ("duration of the undo", seconds(self.duration.as_secs_f64())),
             ("replaced data kept until", or_dash(self.restore.previous_data_until, local)),
         ])
@@ -135,7 +135,7 @@ impl Row for Restore {
             self.id.clone(),
             self.backup.clone(),
             self.target_cluster.clone(),
-            word(&self.status) + if self.undoes.is_some() { " (undo)" } else { "" },
+            status_word(&self.status, self.cancelled) + if self.undoes.is_some() { " (undo)" } else { "" },
             local(self.started_at),
             or_dash(self.finished_at, local),
             or_dash(self.previous_data_until, local),
@@ -149,7 +149,7 @@ impl Show for Restore {
             ("id", self.id.clone()),
             ("backup", self.backup.clone()),
             ("cluster", self.target_cluster.clone()),
-            ("status", word(&self.status)),
+            ("status", status_word(&self.status, self.cancelled)),
             ("started", local(self.started_at)),
             ("duration", or_dash(self.finished_at.map(|t| t.seconds_since(self.started_at)), seconds)),
             ("old data kept until", or_dash(self.previous_data_until, local)),
@@ -158,7 +158,7 @@ impl Show for Restore {
         fields.extend(self.undoes.clone().map(|id| ("undo of", id)));
         fields.extend(self.until.map(|t| ("point in time", local(t))));
         fields.extend(self.differences.iter().map(|difference| ("accepted difference", difference.clone())));
-        fields.extend(self.error.clone().map(|e| ("error", e)));
+        fields.extend(self.error.clone().filter(|_| !self.cancelled).map(|e| ("error", e)));
         card(&fields)
     }
 }

@@ -32,7 +32,7 @@ async fn a_failed_child_is_the_steps_error(store: Arc<Store>) {
     let view = bench.play("family").await;
     let error = view.error.unwrap();
     assert_eq!((view.status, error.code.as_str()), (Status::Failed, "away"));
-    assert_eq!(error.message, "draft: the toy is away");
+    assert_eq!(error.message, "draft failed: the toy is away");
     assert_eq!(bench.world.times("children"), 1, "the child had its own retries");
     assert_eq!(bench.world.times("raze"), 1, "an undo may run a child too");
     assert!(store.toys().await.is_empty() && bench.world.things().is_empty());

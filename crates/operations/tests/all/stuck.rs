@@ -76,7 +76,7 @@ async fn a_parent_is_stuck_with_its_child(store: Arc<Store>) {
     let error = parent.error.unwrap();
     assert_eq!((error.code.as_str(), bench.world.times("children")), ("child_stuck", 1), "nothing is tried again");
     let named = children.iter().find(|c| error.operation.as_deref() == Some(c.id.as_str())).unwrap();
-    for part in ["draft", named.id.as_str(), "at make", "the toy jammed"] {
+    for part in ["draft", named.id.as_str(), "Makes the thing", "the toy jammed"] {
         assert!(error.message.contains(part), "{part}: {error}");
     }
     assert!(parent.sentence.contains(&format!("operation retry {}", parent.id)), "{}", parent.sentence);

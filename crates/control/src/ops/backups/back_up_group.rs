@@ -20,7 +20,7 @@ use mainstay_model::{
     group::{GroupBackup, GroupBackupStatus, Part},
     output,
 };
-use mainstay_operations::{Cx, End, Operation, Status, Tx, View, steps};
+use mainstay_operations::{Cx, End, Operation, Status, Tx, steps};
 use mainstay_rpc::verbs::GroupBarrier;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -144,15 +144,7 @@ async fn outcome(cx: &Cx<App>, part: &Part) -> Result<()> {
         return Ok(());
     }
     let code = view.error.as_ref().map_or(ErrorCode::PartFailed, |e| e.code.clone());
-    Err(Error::failed(code, format!("the backup of {} {}: {}", part.cluster_name, word(&view), view.sentence)))
-}
-
-fn word(view: &View) -> &'static str {
-    match view.status {
-        Status::Stuck => "is stuck",
-        Status::Cancelled => "was cancelled",
-        _ => "failed",
-    }
+    Err(Error::failed(code, format!("the backup of {} {}", part.cluster_name, view.ending())))
 }
 
 /// Cancels all members and waits until they have ended.

@@ -81,13 +81,13 @@ pub(crate) async fn child(
             Err(e) => Err(e),
         };
         match made {
-            Err(e) if !cx.is_cancelled() => failed.push(e.context(format!("storage {}", row.name))),
+            Err(e) if !cx.is_cancelled() => failed.push(Error { message: format!("in storage {}, {}", row.name, e.message), ..e }),
             made => return made,
         }
     }
     let all: Vec<String> = failed.iter().map(|e| e.message.clone()).collect();
-    let last = failed.pop().unwrap_or_else(|| Error::conflict(ErrorCode::NoStorage, "no storage is available for the backup"));
-    Err(Error { message: format!("the backup failed: {}", all.join("; ")), ..last })
+    let last = failed.pop().ok_or_else(|| Error::conflict(ErrorCode::NoStorage, "no storage is available for the backup"))?;
+    Err(Error { message: format!("no backup was made; {}", all.join("; ")), ..last })
 }
 
 /// After the cluster's data was replaced by other data, which no earlier backup has. The cluster serves already, so a storage

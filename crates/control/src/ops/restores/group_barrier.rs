@@ -102,7 +102,7 @@ fn alive(view: &View) -> Result<()> {
         return Ok(());
     }
     let cluster = view.cluster.as_deref().unwrap_or("a member");
-    Err(Error::failed(ErrorCode::MemberFailed, format!("the restore into {cluster} ({}) failed: {}", view.id, view.sentence)))
+    Err(Error::failed(ErrorCode::MemberFailed, format!("the restore into {cluster} ({}) {}", view.id, view.ending())))
 }
 
 /// A restore to a new cluster has only the second of the two steps.

@@ -93,7 +93,7 @@ async fn outcome(cx: &Cx<App>, one: &One) -> Result<()> {
     if view.status == Status::Succeeded {
         return Ok(());
     }
-    let sentence = format!("the restore into {} ({}) failed: {}", one.target, one.operation, view.sentence);
+    let sentence = format!("the restore into {} ({}) {}", one.target, one.operation, view.ending());
     Err(Error::failed(ErrorCode::MemberFailed, sentence))
 }
 
@@ -102,9 +102,7 @@ async fn turn_back(cx: &Cx<App>, one: &One) -> Result<()> {
     if view.status != Status::Stuck {
         return Ok(());
     }
-    let sentence = format!(
-        "the restore into {} ({}) is stuck: {}; resolve that operation first, then retry this one",
-        one.target, one.operation, view.sentence
-    );
+    let sentence =
+        format!("the restore into {} ({}) {}; resolve that operation first, then retry this one", one.target, one.operation, view.ending());
     Err(Error::failed(ErrorCode::MemberStuck, sentence))
 }

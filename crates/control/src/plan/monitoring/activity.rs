@@ -1,6 +1,12 @@
 //! Recent events of a cluster.
 
-use mainstay_model::{AuditEntry, Time, alert::Alert};
+use mainstay_model::{
+    AuditEntry, Time,
+    alert::Alert,
+    error::shown,
+    output::{DatabaseSet, DbUserChange, DbUserSet, ExtensionSet},
+    text::operation_title,
+};
 use mainstay_operations::{Status, View};
 
 #[derive(Debug, Clone, PartialEq)]
@@ -37,9 +43,43 @@ fn of_operation(o: &View) -> Event {
     let status = serde_json::to_value(o.status).ok().and_then(|v| v.as_str().map(String::from)).unwrap_or_default();
     let seconds = o.finished_at.map(|end| end.seconds_since(o.created_at));
     let took = seconds.map(|s| format!(" in {s:.0} s")).unwrap_or_default();
-    let why = o.error.as_ref().filter(|_| o.status != Status::Succeeded).map(|e| format!(": {e}")).unwrap_or_default();
-    let sentence = format!("{} {status}{took}{why}", o.kind.replace('_', " "));
+    let state = match o.status {
+        Status::Succeeded => format!("succeeded{took}"),
+        Status::Cancelled => "was cancelled".into(),
+        Status::Unwinding => "is being rolled back".into(),
+        _ => format!("is {status}"),
+    };
+    let sentence = o.failure().or_else(|| named_result(o)).unwrap_or_else(|| format!("{} {state}", operation_title(&o.kind)));
     Event { at: o.finished_at.unwrap_or(o.created_at), noun: "operation", kind: o.kind.clone(), status, seconds, sentence }
+}
+
+/// What happened to a user, a database or an extension. Only an operation that has succeeded has a result.
+fn named_result(o: &View) -> Option<String> {
+    match o.kind.as_str() {
+        "set_db_user" => {
+            let done: DbUserSet = serde_json::from_value(o.output.clone()).ok()?;
+            let change = match done.change {
+                DbUserChange::Create => "was created",
+                DbUserChange::Set => "was changed",
+                DbUserChange::Rotate => "got a new password",
+                DbUserChange::EndOverlap => "can no longer use its old password",
+                DbUserChange::Disable => "was disabled",
+                DbUserChange::Enable => "was enabled",
+                DbUserChange::Delete => "was deleted",
+            };
+            Some(format!("database user {} {change}", shown(&done.user)))
+        }
+        "set_database" => {
+            let done: DatabaseSet = serde_json::from_value(o.output.clone()).ok()?;
+            let change = if done.created { "created" } else { "deleted" };
+            Some(format!("database {} was {change}", shown(&done.database)))
+        }
+        "set_extension" => {
+            let done: ExtensionSet = serde_json::from_value(o.output.clone()).ok()?;
+            Some(format!("extension {} was changed", shown(&done.extension)))
+        }
+        _ => None,
+    }
 }
 
 fn of_alert(a: &Alert) -> impl Iterator<Item = Event> {
@@ -96,6 +136,15 @@ mod tests {
     }
 
     #[test]
+    fn an_event_names_the_database_user() {
+        let output = json!({ "cluster": ClusterId::new(), "user": "web", "change": "create", "restart_needed": false });
+        let created = View { output, ..operation("set_db_user", None, Status::Succeeded, (0, Some(1))) };
+        assert_eq!(of_operation(&created).sentence, "database user web was created");
+        let cancelled = operation("back_up", None, Status::Cancelled, (0, Some(1)));
+        assert_eq!(of_operation(&cancelled).sentence, "backup was cancelled");
+    }
+
+    #[test]
     fn everything_is_in_its_order_and_parts_are_left_out() {
         let restore = operation("restore_in_place", None, Status::Succeeded, (10, Some(51)));
         let safety = operation("back_up", Some(&restore), Status::Succeeded, (11, Some(20)));
@@ -127,7 +176,7 @@ mod tests {
                 "alert resolved: the backup failed",
                 "shop-1 was terminated by signal 9",
                 "the backup failed",
-                "back up failed in 1 s: no space",
+                "could not back up shop: no space",
                 "restore in place succeeded in 41 s"
             ]
         );

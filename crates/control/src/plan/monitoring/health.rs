@@ -231,8 +231,8 @@ pub fn stuck(operations: &[View]) -> Vec<Condition> {
 }
 
 fn undecided(o: &View) -> Option<Condition> {
-    let of = o.cluster.as_ref().map(|name| format!(" of {name}")).unwrap_or_default();
-    let kind = o.kind.replace('_', " ");
+    let of = o.cluster.as_ref().filter(|name| !name.is_empty()).map(|name| format!(" of {name}")).unwrap_or_default();
+    let kind = mainstay_model::text::operation_title(&o.kind);
     let cluster = o.cluster_key.as_deref().and_then(ClusterId::parse);
     Some(Condition {
         project: ProjectId::parse(o.project.as_deref()?)?,
@@ -243,7 +243,7 @@ fn undecided(o: &View) -> Option<Condition> {
         cluster_name: o.cluster.clone().filter(|_| cluster.is_some()),
         cluster,
         clusters: vec![],
-        sentence: format!("the operation {kind}{of} needs attention: it is {}", o.sentence),
+        sentence: format!("{}; {}", o.failure()?, mainstay_operations::ways_out(&o.id)),
     })
 }
 
@@ -432,6 +432,6 @@ pub(crate) mod tests {
         assert_eq!(found.len(), 2);
         assert!(found[0].is(AlertKind::OperationStuck, whole.id.as_str()) && found[0].cluster_name.as_deref() == Some("shop"));
         let said = &found[0].sentence;
-        assert!(said.starts_with("the operation restart cluster of shop needs attention: it is stuck at") && said.contains("retry op_1"));
+        assert!(said.starts_with("could not restart shop: ") && said.contains(&format!("retry {}", whole.id)), "{said}");
     }
 }
