@@ -15,6 +15,9 @@ pub struct Backup {
     pub id: String,
     /// Name of the cluster.
     pub cluster: String,
+    /// ID of the cluster. A deleted cluster may have the same name as another one.
+    #[serde(default)]
+    pub cluster_id: String,
     /// Why the backup was made, such as `manual` or `scheduled`.
     pub kind: BackupKind,
     /// ID of the schedule that made the backup. If a `scheduled` backup has none, Mainstay made it for the reason in `description`.

@@ -99,6 +99,9 @@ pub struct Cluster {
     #[schema(value_type = Option<String>, format = DateTime)]
     #[serde(default)]
     pub deleted_until: Option<Time>,
+    /// Whether the cluster is in the recycle bin: deleted, but not permanently.
+    #[serde(default)]
+    pub in_recycle_bin: bool,
     /// How far back and how reliably the cluster can be restored.
     pub recoverability: Recoverability,
     /// Point-in-time recovery (PITR) of the cluster. `null` if PITR is off and no recovery window remains.

@@ -34,6 +34,7 @@ pub fn backup(b: Backup, why: Explained) -> dto::Backup {
         shards: b.shards(),
         id: b.id.to_string(),
         cluster: b.cluster_name.to_string(),
+        cluster_id: b.cluster.to_string(),
         kind: b.kind,
         method: method(b.kind, &b.copies),
         schedule: b.schedule.as_ref().map(ToString::to_string),

@@ -69,6 +69,7 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         require_tls: v.cluster.setup.require_tls,
         created_at: v.cluster.created_at,
         deleted_at: v.cluster.deleted_at,
+        in_recycle_bin: v.cluster.bin.is_some(),
         deleted_until: v.cluster.bin.and_then(|b| b.until),
         recoverability: recoverability(v.recoverability),
         point_in_time,

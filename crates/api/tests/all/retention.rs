@@ -96,6 +96,10 @@ async fn a_deleted_cluster_comes_back_from_the_bin() {
     assert_eq!((status, code.as_str()), (409, "name_taken"));
     assert!(problem["detail"].as_str().unwrap().contains("--as"), "{problem}");
     s.does("DELETE", "/clusters/shop", json!({ "confirm": "shop", "skip_final_backup": true })).await;
+    // The namesake had no backup, so it is not in the recycle bin.
+    let listed = s.get("/clusters?deleted=true").await["items"].clone();
+    assert!(listed[0]["id"] == last["cluster_id"] && listed[0]["in_recycle_bin"] == true, "{listed}");
+    assert_eq!(listed[1]["in_recycle_bin"], false);
 
     s.does("POST", "/clusters/shop/undelete", json!({})).await;
     let back = s.get("/clusters/shop").await;
@@ -118,6 +122,7 @@ async fn a_deleted_cluster_comes_back_from_the_bin() {
     assert_eq!(s.problem("DELETE", "/clusters/store", json!({ "now": true })).await.1, "confirmation_mismatch");
     s.does("DELETE", "/clusters/store", json!({ "now": true, "confirm": "store" })).await;
     assert_eq!(s.get("/backups").await["items"], json!([]));
+    assert_eq!(s.get("/clusters?deleted=true").await["items"][0]["in_recycle_bin"], false);
     assert!(s.world.as_ref().unwrap().storages.published().is_empty());
     assert_eq!(s.problem("POST", &format!("/clusters/{}/undelete", before["id"].as_str().unwrap()), json!({})).await.0, 409);
 }

@@ -21,7 +21,7 @@ impl Row for Deleted {
     const HEADER: &'static [&'static str] = &["name", "id", "engine", "version", "deleted", "undelete until", "last good backup"];
     fn cells(&self) -> Vec<String> {
         let c = &self.0;
-        let until = c.deleted_until.map_or_else(|| c.status_reason.clone().unwrap_or_default(), local);
+        let until = c.deleted_until.map_or_else(|| "no time limit".into(), local);
         vec![
             c.name.clone(),
             c.id.clone(),

@@ -107,7 +107,8 @@ fn shown(s: &Session, cluster: &Cluster) -> Outcome {
 async fn list(s: &Session, deleted: bool) -> Outcome {
     let query: &[(&str, &str)] = if deleted { &[("deleted", "true")] } else { &[] };
     let mut found = s.list(routes::list_clusters().with_query(query)).await?;
-    found.retain(|c| c.deleted_at.is_some() == deleted);
+    // An older server sends only `deleted_until`.
+    found.retain(|c| if deleted { c.in_recycle_bin || c.deleted_until.is_some() } else { c.deleted_at.is_none() });
     if deleted {
         s.show(&found.into_iter().map(bin::Deleted).collect::<Vec<_>>())?;
     } else {

@@ -27,7 +27,7 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
     };
     if found.len() > 1 {
         let ids: Vec<_> = found.iter().map(|c| c.id.to_string()).collect();
-        let why = format!("{} deleted clusters have the name {id_or_name}; use an id instead: {}", found.len(), ids.join(", "));
+        let why = format!("{} deleted clusters have the name {id_or_name}; use an ID instead: {}", found.len(), ids.join(", "));
         return Err(Error::conflict(ErrorCode::AmbiguousName, why));
     }
     match found.pop() {
@@ -37,7 +37,9 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
             ErrorCode::NotInBin,
             format!("cluster {id_or_name} is not in the recycle bin; `cluster list --deleted` lists deleted clusters"),
         )),
-        None => Err(Error::not_found("deleted cluster", id_or_name)),
+        None => {
+            Err(Error::not_found("deleted cluster", id_or_name).with_hint("the recycle bin holds only clusters that still have backups"))
+        }
     }
 }
 

@@ -219,9 +219,9 @@ async fn forget(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let endpoints: &[&str] = if cluster.bin.is_some() { &[] } else { &["rw", "ro"] };
     addresses::release(tx, &s.cluster, &s.nodes, endpoints).await?;
     let why = match &cluster.bin {
-        Some(_) => "deleted; `cluster undelete` restores it",
-        None if s.keep_backups => "deleted; it had no backup to restore it from",
-        None => "deleted, with all its backups",
+        Some(_) => "it is in the recycle bin; `cluster undelete` restores it",
+        None if s.keep_backups => "it had no backup to restore it from",
+        None => "its backups were deleted too",
     };
     (cluster.phase, cluster.phase_reason) = (Some(ClusterStatus::Deleted), Some(why.into()));
     store::clusters::update(tx, &cluster).await

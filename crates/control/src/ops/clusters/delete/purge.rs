@@ -108,6 +108,6 @@ async fn forget(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     if !undeletable::forget_all(tx, &s.cluster, cluster.name.as_str(), &s.stays, cx.world.now()).await? {
         store::secrets::delete_owner(tx, &repositories::keys_owner(&s.cluster)).await?;
     }
-    cluster.phase_reason = Some("deleted, with all its backups".into());
+    cluster.phase_reason = Some("its backups were deleted too".into());
     store::clusters::update(tx, &cluster).await
 }
