@@ -97,8 +97,8 @@ pub struct AddNotifier {
     pub events: Option<Vec<String>>,
 }
 
-/// Options of a notification channel to change. Options that are not given keep their value. To change the address, add
-/// a new notification channel.
+/// Options of a notification channel to change. Options that are not given keep their value. To change a mail server or
+/// the recipients, add a new notification channel.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PatchNotifier {
@@ -108,7 +108,10 @@ pub struct PatchNotifier {
     /// Enable or disable the notification channel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
-    /// For `webhook`: new secret for signing notifications, 16 to 256 bytes.
+    /// New URL that notifications are posted to. Not for `email`. If the channel has a secret, `secret` is required with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
+    /// For `webhook`: new secret for signing notifications, 16 to 256 bytes. For `ntfy`: new access token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
     /// For `email`: new password for the mail server.

@@ -24,6 +24,9 @@ pub struct NotifierRow {
     pub events: Events,
     /// Nothing new is given to one that is not; what waits, waits.
     pub enabled: bool,
+    /// Counts the changes of the URL and the secret, which are not in this row.
+    #[serde(default)]
+    pub revision: u64,
     pub created_at: Time,
     pub delivered_at: Option<Time>,
     /// What its newest attempt came to, where it failed.

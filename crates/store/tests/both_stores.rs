@@ -1111,6 +1111,7 @@ async fn stored_notifier(store: &Store, name: &str) -> notifiers::NotifierRow {
         created_at: NOW,
         delivered_at: None,
         failing: None,
+        revision: 0,
     };
     write!(store, |tx| notifiers::insert(&mut tx, &key(), &row, &Secret::new("https://hook/token")).await.unwrap());
     row

@@ -55,7 +55,7 @@ fn undelivered(d: Delivery) -> dto::Undelivered {
 
 /// ETag of a notification channel: changes with its settings, not with deliveries.
 fn tag(row: &NotifierRow) -> String {
-    etag(&(&row.id, &row.events, row.enabled))
+    etag(&(&row.id, &row.events, row.enabled, row.revision))
 }
 
 pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
@@ -137,7 +137,7 @@ pub async fn set(
         return Err(Error::invalid(other.0, format!("a notification channel of kind {} has no {}", row.kind, other.0)).into());
     }
     let events = b.events.as_deref().map(Events::parse).transpose()?;
-    let changes = Changes { events, enabled: b.enabled, secret: own.map(Secret::new) };
+    let changes = Changes { events, enabled: b.enabled, url: b.url, secret: own.map(Secret::new) };
     let row = notifiers::set(&s.app, &row, changes).await?;
     Ok(with_etag(&tag(&row), Json(view(notifiers::view(&s.app, row).await?))))
 }

@@ -77,8 +77,18 @@ async fn what_does_not_fit_is_named() {
     assert_eq!(s.admin("POST", "/notifiers", hook("ops", "ok")).await.0, 409);
     let (status, problem) = s.admin("PATCH", "/notifiers/ops", json!({ "password": "x" })).await;
     assert_eq!((status.as_u16(), problem["field"].as_str()), (422, Some("password")), "{problem}");
-    let (status, _) = s.admin("PATCH", "/notifiers/ops", json!({ "url": "http://elsewhere" })).await;
-    assert_eq!(status, 422, "another address is another notifier");
+}
+
+#[tokio::test]
+async fn a_url_changes_only_together_with_the_secret() {
+    let s = serve().await;
+    s.admin("POST", "/notifiers", hook("ops", "refuses")).await;
+    let (status, problem) = s.admin("PATCH", "/notifiers/ops", json!({ "url": "ok" })).await;
+    assert_eq!((status.as_u16(), problem["field"].as_str()), (422, Some("secret")), "{problem}");
+    assert_eq!(s.admin("POST", "/notifiers/ops/test", json!({})).await.1["ok"], false);
+    let (_, changed) = s.admin("PATCH", "/notifiers/ops", json!({ "url": "ok", "secret": SECRET })).await;
+    assert_eq!(changed["target"], "fake that is ok", "{changed}");
+    assert_eq!(s.admin("POST", "/notifiers/ops/test", json!({})).await.1["ok"], true);
 }
 
 #[tokio::test]

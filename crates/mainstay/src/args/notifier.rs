@@ -51,12 +51,13 @@ Examples:
     /// Send a test message and show the response
     #[command(after_help = "Exits with 1 if the message was not accepted.\n\nExample:\n  mainstay notifier test ops")]
     Test(OneNotifier),
-    /// Change the events, secret or password of a notification channel
+    /// Change the events, URL, secret or password of a notification channel
     #[command(after_help = "\
-The address cannot be changed: add another notification channel instead.
+If the channel has a secret, a new URL needs --secret-file too. To change a mail server or the recipients, add another channel.
 
 Examples:
   mainstay notifier set ops --events backup_failed,backup_overdue
+  mainstay notifier set team --url-file slack.url
   mainstay notifier set ops --pause")]
     Set(Set),
     /// Remove a notification channel and its unsent messages
@@ -122,7 +123,13 @@ pub struct Set {
     /// Enable this notification channel
     #[arg(long)]
     pub resume: bool,
-    /// For webhook: file with the new secret
+    /// New URL that receives the messages; not for email
+    #[arg(long)]
+    pub url: Option<String>,
+    /// File with that URL; use it where the URL is a secret, as with Slack, Discord and Teams
+    #[arg(long, value_name = "FILE", conflicts_with = "url")]
+    pub url_file: Option<PathBuf>,
+    /// For webhook: file with the new secret; for ntfy: with the new access token
     #[arg(long, value_name = "FILE", conflicts_with = "password_file")]
     pub secret_file: Option<PathBuf>,
     /// For email: file with the new password

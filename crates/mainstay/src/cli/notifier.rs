@@ -82,6 +82,7 @@ async fn set(s: &Session, a: Set) -> Outcome<()> {
     let body = PatchNotifier {
         events: a.events.map(|events| input::list(&events)),
         enabled: (a.pause || a.resume).then_some(a.resume),
+        url: secret(&a.url_file)?.or(a.url),
         secret: secret(&a.secret_file)?,
         password: secret(&a.password_file)?,
     };

@@ -38,6 +38,7 @@ pub struct NewNotifier {
 pub struct Changes {
     pub events: Option<Events>,
     pub enabled: Option<bool>,
+    pub url: Option<String>,
     pub secret: Option<Secret>,
 }
 
@@ -50,28 +51,34 @@ pub struct NotifierView {
     pub undelivered: Vec<Delivery>,
 }
 
-/// A server that does not respond may be added, but not an address that is not allowed.
+/// Returns where the channel sends to. A server that does not respond is accepted, but not an address that is not allowed.
+async fn check_target(app: &App, spec: &NotifierSpec) -> Result<String> {
+    let notifier = app.notifiers.open(spec, own_addresses(app).await?)?;
+    match notifier.check().await {
+        Err(e) if e.kind == Kind::Invalid => return Err(e),
+        Err(e) => tracing::info!("notification channel {} cannot send now: {e}", spec.name),
+        Ok(()) => {}
+    }
+    Ok(notifier.target())
+}
+
 pub async fn add(app: &App, project: &ProjectId, new: NewNotifier) -> Result<NotifierRow> {
     let name = Name::parse(&new.name)?;
     check_events(new.channel.kind(), &new.events)?;
     let spec = NotifierSpec { name: new.name, channel: new.channel, secret: new.secret };
-    let notifier = app.notifiers.open(&spec, own_addresses(app).await?)?;
-    match notifier.check().await {
-        Err(e) if e.kind == Kind::Invalid => return Err(e),
-        Err(e) => tracing::info!("notification channel {name} was added, but it cannot send now: {e}"),
-        Ok(()) => {}
-    }
+    let target = check_target(app, &spec).await?;
     let row = NotifierRow {
         id: NotifierId::new(),
         project: project.clone(),
         name,
         kind: spec.channel.kind().into(),
-        target: notifier.target(),
+        target,
         events: new.events,
         enabled: true,
         created_at: app.now(),
         delivered_at: None,
         failing: None,
+        revision: 0,
     };
     let mut tx = app.store.begin_write().await?;
     if store::notifiers::list(&mut tx, project).await?.len() >= MAX {
@@ -201,19 +208,47 @@ pub(crate) async fn wanting(app: &App, kind: NoticeKind) -> Result<Vec<NotifierR
     Ok(all)
 }
 
-/// The address cannot be changed, so that a secret is never sent to another server.
+/// The channel with its new URL or secret, or `None` if neither changes.
+async fn changed_spec(app: &App, row: &NotifierRow, changes: &Changes) -> Result<Option<NotifierSpec>> {
+    if changes.url.is_none() && changes.secret.is_none() {
+        return Ok(None);
+    }
+    let mut changed = spec(app, &row.id).await?;
+    if let Some(url) = &changes.url {
+        let Channel::Webhook(webhook) = &mut changed.channel else {
+            return Err(Error::invalid("url", "an e-mail channel has no URL; for another mail server, add a new channel"));
+        };
+        if changed.secret.is_some() && changes.secret.is_none() {
+            let why = "a stored secret is never used with another URL; give the same secret or a new one together with the URL";
+            return Err(Error::invalid("secret", why));
+        }
+        webhook.url.clone_from(url);
+    }
+    changed.secret.clone_from(&changes.secret);
+    Ok(Some(changed))
+}
+
+/// Notifications that are still queued go to the new URL.
 pub async fn set(app: &App, row: &NotifierRow, changes: Changes) -> Result<NotifierRow> {
     changes.events.iter().try_for_each(|events| check_events(&row.kind, events))?;
-    let spec = match changes.secret {
+    let spec = changed_spec(app, row, &changes).await?;
+    let target = match &spec {
+        Some(spec) if changes.url.is_some() => Some(check_target(app, spec).await?),
+        Some(spec) => Some(app.notifiers.open(spec, vec![])?.target()),
         None => None,
-        secret => Some(NotifierSpec { secret, ..spec(app, &row.id).await? }),
     };
-    if let Some(spec) = &spec {
-        app.notifiers.open(spec, vec![])?;
-    }
     let mut tx = app.store.begin_write().await?;
+    let seen_revision = row.revision;
     let mut row = store::notifiers::get(&mut tx, &row.id).await?;
+    if spec.is_some() {
+        if row.revision != seen_revision {
+            let why = format!("notification channel {} was changed by another request; reload and retry", row.name);
+            return Err(Error::new(Kind::Stale, ErrorCode::Stale, why));
+        }
+        row.revision += 1;
+    }
     row.events = changes.events.unwrap_or(row.events);
+    row.target = target.unwrap_or(row.target);
     row.enabled = changes.enabled.unwrap_or(row.enabled);
     at_once(app, &mut row);
     store::notifiers::update(&mut tx, &row).await?;
