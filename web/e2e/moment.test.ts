@@ -121,7 +121,7 @@ describe('any moment', () => {
     await ask.dialog.getByRole('radio', { name: 'The primary' }).check();
     await ask.dialog.getByRole('textbox', { name: /^Good backups to always keep/ }).fill('1');
     await ask.dialog.getByRole('textbox', { name: /^Manual backups to keep/ }).fill('2');
-    await ask.dialog.getByText(/deletes \d+ backup/i).waitFor();
+    await ask.dialog.getByText(/\d+ backups? will be deleted, including/).waitFor();
     await page.screenshot({ path: join(SHOTS, 'rules.png') });
     const typed = ask.dialog.getByRole('textbox', { name: 'Type moments to confirm' });
     if (await typed.count()) await ask.type('moments');

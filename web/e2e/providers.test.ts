@@ -124,7 +124,7 @@ describe.skipIf(!isRoot || isMissing('/usr/bin/sudo', '/usr/sbin/nft', '/usr/sbi
     const remove = new Asking(page, 'Remove shop-3');
     await remove.dialog.getByText(/is left without nodes, and costs/).waitFor();
     await remove.dialog.getByRole('checkbox', { name: 'Also destroy the machine' }).check();
-    await remove.dialog.getByText(/and its disk are destroyed/).waitFor();
+    await remove.dialog.getByText(/and its disk will be destroyed/).waitFor();
     await remove.type('shop-3');
     await shot(page, 'remove-node');
     await remove.button('Remove shop-3').click();
@@ -155,7 +155,7 @@ describe.skipIf(!isRoot || isMissing('/usr/bin/sudo', '/usr/sbin/nft', '/usr/sbi
     await shot(page, 'ssh-fingerprint');
     await add.dialog.getByRole('checkbox', { name: 'The fingerprints are the same' }).check();
     await add.button('Continue').click();
-    await add.dialog.getByText(/joins as host own/).waitFor();
+    await add.dialog.getByText(/will join as host own/).waitFor();
     await shot(page, 'ssh-plan');
     await add.button('Add host').click();
     await succeeds(page, 'Add host', 'ssh-added');
@@ -168,7 +168,7 @@ describe.skipIf(!isRoot || isMissing('/usr/bin/sudo', '/usr/sbin/nft', '/usr/sbi
 
     await mouse.press('Upgrade hosts…');
     const upgrade = new Asking(page, 'Upgrade hosts');
-    await upgrade.dialog.getByText(/^No host is upgraded/).waitFor();
+    await upgrade.dialog.getByText(/^No host will be upgraded/).waitFor();
     await shot(page, 'upgrade');
     await upgrade.confirm('Close');
     expect(cloud.state().violations).toEqual([]);

@@ -97,8 +97,12 @@ impl<'a> Would<'a> {
         };
         if let Some(h) = holder {
             self.warnings.push(match shared.app.runner.gives_way(&h.id).await? {
-                true => format!("operation {} ({}) is stuck and will be abandoned", operation_title(&h.kind), h.id),
-                false => format!("operation {} ({}) is running; this request is refused until it ends", operation_title(&h.kind), h.id),
+                true => format!("the operation \"{}\" ({}) is stuck and will be abandoned", operation_title(&h.kind), h.id),
+                false => format!(
+                    "the operation \"{}\" ({}) is running; this request will be refused until it ends",
+                    operation_title(&h.kind),
+                    h.id
+                ),
             });
         }
         let step = |s: &Step| dto::PlannedStep { name: s.name.into(), title: s.title.into(), point_of_no_return: s.point_of_no_return };

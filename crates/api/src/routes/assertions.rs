@@ -67,8 +67,8 @@ pub async fn set(
 fn planned(cluster: &Cluster, today: &[Assertion], all: &[Assertion]) -> Answer {
     let said = |a: &Assertion| format!("assertion {}: {}; expected result: {}", a.name, a.query, a.expect);
     let come = all.iter().filter(|a| !today.contains(a)).map(said);
-    let go = today.iter().filter(|a| !all.iter().any(|n| n.name == a.name)).map(|a| format!("assertion {} is removed", a.name));
-    let head = format!("the next restore test of {} runs {} assertions", cluster.name, all.len());
+    let go = today.iter().filter(|a| !all.iter().any(|n| n.name == a.name)).map(|a| format!("assertion {} will be removed", a.name));
+    let head = format!("the next restore test of {} will run {} assertions", cluster.name, all.len());
     let summary = std::iter::once(head).chain(come).chain(go).collect();
     Ok(Json(dto::Plan { kind: "assertions".into(), summary, steps: vec![], warnings: vec![], numbers: Default::default() }).into_response())
 }

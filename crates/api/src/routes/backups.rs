@@ -100,7 +100,7 @@ pub async fn create(
             true => retention::manual_default(&s.app, &cluster.id).await?,
             false => retention_days.map_or("until it is deleted".into(), |days| text::count(days, "day")),
         };
-        let would = Would::of::<back_up::BackUp>(format!("{} is backed up; the backup is kept {kept}", cluster.name));
+        let would = Would::of::<back_up::BackUp>(format!("cluster {} will be backed up; the backup will be kept {kept}", cluster.name));
         return would.warning(Vec::from_iter(note)).planned(&s).await;
     }
     let (backup, operation) = backups::create(&s.app, &c.actor, &cluster, new).await?;
@@ -117,7 +117,7 @@ pub async fn copy(
     let backup = get(&s, &c, &id).await?;
     if q.is_true("dry_run") {
         let storage = state::backups::copies::wanted(&s.app, &backup, &b.storage).await?;
-        let summary = format!("backup {} of {} is copied to storage {}", backup.id, backup.cluster_name, storage.name);
+        let summary = format!("backup {} of {} will be copied to storage {}", backup.id, backup.cluster_name, storage.name);
         return Would::of::<copy_backup::CopyBackup>(summary).locking(backup.id.as_str()).planned(&s).await;
     }
     accepted(
@@ -150,7 +150,7 @@ pub async fn delete(
     still(&headers, &[&tag(&backup)])?;
     if q.is_true("dry_run") {
         backups::unread(&s.app, &backup).await?;
-        let would = Would::of::<delete_backup::DeleteBackup>(format!("backup {} of {} is deleted", backup.id, backup.cluster_name));
+        let would = Would::of::<delete_backup::DeleteBackup>(format!("backup {} of {} will be deleted", backup.id, backup.cluster_name));
         let last = backups::is_last_good(&s.app, &backup).await?.then(|| backups::last_good_warning(&backup));
         let part = retention::whole_of(&s.app, &backup)
             .await?
@@ -181,7 +181,7 @@ pub async fn verify(
     let backup = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&backup)])?;
     if q.is_true("dry_run") {
-        let would = Would::of::<verify::Verify>(format!("all data of backup {} is read and checked", backup.id));
+        let would = Would::of::<verify::Verify>(format!("all data of backup {} will be read and checked", backup.id));
         return would.locking(backup.id.as_str()).planned(&s).await;
     }
     accepted(&s, &backups::verify(&s.app, &c.actor, &backup).await?, None).await
@@ -197,7 +197,8 @@ pub async fn drill(
     let backup = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&backup)])?;
     if q.is_true("dry_run") {
-        let would = Would::of::<restore_test::Drill>(format!("backup {} is restored into a temporary instance and checked", backup.id));
+        let would =
+            Would::of::<restore_test::Drill>(format!("backup {} will be restored into a temporary instance and checked", backup.id));
         return would.locking(backup.id.as_str()).planned(&s).await;
     }
     accepted(&s, &backups::drill(&s.app, &c.actor, &backup).await?, None).await

@@ -46,7 +46,7 @@ pub async fn install(State(s): State<Shared>, Extension(c): Extension<Caller>, q
     c.on("build", &specs.join(" "), &specs.join(" "));
     if q.is_true("dry_run") {
         let hosts: String = planned.hosts.iter().map(|(_, name)| format!(" and on {name}")).collect();
-        let would = Would::of::<InstallEngine>(format!("install on the first host{hosts}"));
+        let would = Would::of::<InstallEngine>(format!("these builds will be installed on the first host{hosts}"));
         let would = planned.builds.iter().fold(would, |would, build| would.also(describe(build)));
         let would = would.warning(planned.builds.iter().filter_map(EngineBuild::warning).collect());
         return would.without(if hosts.is_empty() { &["copy"] } else { &[] }).planned(&s).await;
@@ -59,7 +59,7 @@ pub async fn update(State(s): State<Shared>, Extension(c): Extension<Caller>, q:
     let ids = build_updates::plan(&s.app, b.engine.as_deref()).await?;
     c.on("build", &ids.join(" "), b.engine.as_deref().unwrap_or("all"));
     if q.is_true("dry_run") {
-        let mut would = Would::of::<UpdateEngines>("search the channel for newer builds; no cluster is changed");
+        let mut would = Would::of::<UpdateEngines>("the channel will be searched for newer builds; no cluster will be changed");
         if ids.is_empty() {
             would = would.also("no build of Mainstay is installed, so there is nothing to update; the distribution updates its packages");
         }
@@ -110,11 +110,11 @@ pub async fn verify(State(s): State<Shared>, Extension(c): Extension<Caller>, Pa
 pub async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let placed = find(&s, &c, &id).await?;
     let warnings: Vec<String> =
-        placed.unknown.iter().map(|(host, why)| format!("host {} keeps the build if it has it: {why}", host.name)).collect();
+        placed.unknown.iter().map(|(host, why)| format!("host {} will keep the build if it has it: {why}", host.name)).collect();
     if q.is_true("dry_run") {
         builds::refuse_in_use(&s.app, &placed.build).await?;
         let summary = format!(
-            "{} (build {}) is removed, which frees {} on each host",
+            "{} (build {}) will be removed, which frees {} on each host",
             placed.build.label(),
             placed.build.id,
             about(placed.build.disk_bytes)

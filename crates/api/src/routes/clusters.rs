@@ -203,11 +203,11 @@ async fn deletion_warnings(
     machines: Option<&Machines>,
 ) -> mainstay_model::Result<Vec<String>> {
     let note = engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| !b.skip_final_backup);
-    let lacks = note.map(|note| format!("the final backup is made of the running cluster. {note}"));
+    let lacks = note.map(|note| format!("the final backup will be made of the running cluster. {note}"));
     let groups = impact::broken_groups(&s.app, cluster).await?;
     let idle = match machines {
         Some(Machines { destroyed, kept }) if destroyed.is_empty() && kept.is_empty() => {
-            vec![format!("no machine is destroyed, as no node of {} is on one that Mainstay rents", cluster.name)]
+            vec![format!("no machine will be destroyed, as no node of {} is on one that Mainstay rents", cluster.name)]
         }
         Some(machines) => machines.kept.clone(),
         None => clusters::idle_machines(&s.app, cluster).await?,
@@ -222,7 +222,8 @@ async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster, mac
     let mut idle = vec![];
     idle.extend(b.skip_final_backup.then_some("final_backup"));
     idle.extend((!b.delete_backups).then_some("remove_backups"));
-    let what = if cluster.setup.attached { "is no longer backed up; it keeps running" } else { "and all its nodes are deleted" };
+    let what =
+        if cluster.setup.attached { "will no longer be backed up; it will keep running" } else { "and all its nodes will be deleted" };
     let summary = format!("cluster {} {what}", cluster.name);
     let destroyed = machines.map(destruction::summary).unwrap_or_default();
     let would = match destroyed.is_empty() {
@@ -253,32 +254,28 @@ async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster, mac
 
 fn what_is_made(b: &dto::DeleteCluster) -> &'static str {
     if b.skip_final_backup {
-        "no final backup is made"
+        "no final backup will be made"
     } else {
-        "clients are disconnected, and a final backup is made and verified; if that fails, nothing is deleted and clients can connect \
-         again"
+        "clients will be disconnected, and a final backup will be made and verified; if that fails, nothing is deleted and \
+         clients can connect again"
     }
 }
 
 fn what_stays(s: &Shared, b: &dto::DeleteCluster, left: u64, removed: u64) -> String {
     let days = s.app.options.final_backup_days;
-    let gone = if removed > 0 { format!("{} deleted; ", backups(removed, "is", "are")) } else { String::new() };
+    let gone = if removed > 0 { format!("{} will be deleted; ", count(removed, "backup")) } else { String::new() };
     match left {
-        0 => format!("{gone}no backup is left to restore the cluster from"),
+        0 => format!("{gone}no backup will be left to restore the cluster from"),
         _ if b.skip_final_backup && b.keep_backups => {
-            format!("{} until a user deletes them; `cluster undelete` restores the cluster", backups(left, "is kept", "are kept"))
+            format!("{} will be kept until a user deletes them; `cluster undelete` restores the cluster", count(left, "backup"))
         }
-        _ => format!("{gone}{} for {days} days; until then `cluster undelete` restores the cluster", backups(left, "is kept", "are kept")),
+        _ => format!("{gone}{} will be kept for {days} days; until then `cluster undelete` restores the cluster", count(left, "backup")),
     }
-}
-
-fn backups(n: u64, one: &str, many: &str) -> String {
-    if n == 1 { format!("1 backup {one}") } else { format!("{n} backups {many}") }
 }
 
 pub async fn stop(on: OnCluster) -> Answer {
     let check = async |cluster: &Cluster| alive(cluster).and(managed(cluster)).and_then(|()| unprotected(cluster, "stopped"));
-    on.run::<stop::StopCluster, _, _>("all nodes stop and client connections are closed", check, async |cluster| {
+    on.run::<stop::StopCluster, _, _>("all nodes will stop and client connections will be closed", check, async |cluster| {
         clusters::stop(&on.shared.app, &on.caller.actor, cluster).await
     })
     .await
@@ -286,30 +283,35 @@ pub async fn stop(on: OnCluster) -> Answer {
 
 pub async fn start(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::start(&on.shared.app, &on.caller.actor, cluster).await;
-    on.run::<start::StartCluster, _, _>("all nodes start", async |cluster| alive(cluster).and(managed(cluster)), act).await
+    on.run::<start::StartCluster, _, _>("all nodes will start", async |cluster| alive(cluster).and(managed(cluster)), act).await
 }
 
 pub async fn restart(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::restart(&on.shared.app, &on.caller.actor, cluster).await;
-    on.run::<restart::RestartCluster, _, _>("all nodes restart, one after the other", async |cluster| running(cluster), act).await
+    on.run::<restart::RestartCluster, _, _>("all nodes will restart, one after the other", async |cluster| running(cluster), act).await
 }
 
 pub async fn reindex(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::reindex(&on.shared.app, &on.caller.actor, cluster).await;
-    let summary = "indexes whose sort order has changed are rebuilt; queries of a table wait while one of its indexes is rebuilt";
+    let summary = "indexes whose sort order has changed will be rebuilt; queries of a table will wait while one of its indexes is rebuilt";
     on.run::<reindex::Reindex, _, _>(summary, async |cluster| running(cluster), act).await
 }
 
 pub async fn rotate(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::rotate(&on.shared.app, &on.caller.actor, cluster).await;
-    on.run::<rotate_password::Rotate, _, _>("the password is changed; the old one no longer works", async |cluster| running(cluster), act)
-        .await
+    on.run::<rotate_password::Rotate, _, _>(
+        "the password will be changed; the old one will no longer work",
+        async |cluster| running(cluster),
+        act,
+    )
+    .await
 }
 
 pub async fn move_endpoint(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::move_endpoint(&on.shared.app, &on.caller.actor, cluster).await;
     let may = async |cluster: &Cluster| clusters::may_move_endpoint(&on.shared.app, cluster);
-    on.run::<move_endpoint::MoveEndpoint, _, _>("the address of the endpoint changes and open connections are closed", may, act).await
+    on.run::<move_endpoint::MoveEndpoint, _, _>("the address of the endpoint will change and open connections will be closed", may, act)
+        .await
 }
 
 pub async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {

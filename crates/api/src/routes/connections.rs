@@ -55,12 +55,12 @@ pub async fn set_tls(on: OnCluster, Body(b): Body<dto::SetTls>) -> Answer {
     tls::check(&s.app, &cluster, b.require_tls).await?;
     let would = |summary: &str| Would::of::<SetTls>(format!("{}: {summary}", cluster.name)).locking(cluster.id.as_str());
     if !b.require_tls {
-        return would("clients can connect with or without TLS").planned(s).await;
+        return would("clients will be able to connect with or without TLS").planned(s).await;
     }
     let view = tls::show(&s.app, &cluster).await?;
     let clients = view.plain_text_clients;
     let is_complete = view.left_out.is_empty();
-    let mut would = would("every endpoint refuses clients without TLS; their open connections are closed");
+    let mut would = would("every endpoint will refuse clients without TLS; their open connections will be closed");
     if is_complete && clients.is_empty() {
         would = would.also(format!("the log of connections has no client without TLS in the last {RECENT_DAYS} days"));
     }

@@ -30,7 +30,7 @@ pub async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) -> Answer
     let (s, cluster) = (&on.shared, on.cluster().await?);
     db_users::check_new_database(&s.app, &cluster, &b.name).await?;
     if on.is_dry_run() {
-        let would = Would::of::<SetDatabase>(format!("database {} is created in {}", shown(&b.name), cluster.name));
+        let would = Would::of::<SetDatabase>(format!("database {} will be created in {}", shown(&b.name), cluster.name));
         return would.without(&["back_up", "delete"]).locking(cluster.id.as_str()).planned(s).await;
     }
     accepted(s, &db_users::create_database(&s.app, &on.caller.actor, &cluster, &b.name).await?, None).await
@@ -41,12 +41,17 @@ pub async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::De
     let (database, users) = db_users::removable_database(&s.app, &cluster, &name).await?;
     if on.is_dry_run() {
         let size = database.size_bytes.map(|bytes| format!(" ({})", about(bytes))).unwrap_or_default();
-        let would =
-            Would::of::<SetDatabase>(format!("database {}{size} of {} is deleted; its connections are closed", shown(&name), cluster.name));
+        let would = Would::of::<SetDatabase>(format!(
+            "database {}{size} of {} will be deleted; its connections will be closed",
+            shown(&name),
+            cluster.name
+        ));
         let would = match b.skip_backup {
-            true => would.without(&["back_up"]).warning(vec!["no backup is made: what was written since the last backup is lost".into()]),
+            true => would
+                .without(&["back_up"])
+                .warning(vec!["no backup will be made: what was written since the last backup will be lost".into()]),
             false => would
-                .also(format!("the cluster is backed up first; that backup is kept for {} days", s.app.options.final_backup_days))
+                .also(format!("the cluster will be backed up first; that backup will be kept for {} days", s.app.options.final_backup_days))
                 .warning(vec!["what is written to the database during that backup may be missing from it".into()]),
         };
         let would = would.warning(users.iter().map(|user| format!("user {} is limited to this database", shown(user))).collect());

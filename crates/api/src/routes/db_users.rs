@@ -94,7 +94,7 @@ async fn answer(on: &OnCluster, cluster: &Cluster, (state, notes): (set_db_user:
     }
     let mut warnings = notes;
     if state.configure.as_ref().is_some_and(|configure| configure.settings != cluster.settings) {
-        warnings.push("the settings for replication are turned on; they take effect after a restart".into());
+        warnings.push("the settings for replication will be turned on; they take effect after a restart".into());
     }
     let would = Would::of::<SetDbUser>(format!("user {} of {} {}", shown(&state.user.name), cluster.name, outcome(&state)));
     would.without(&state.idle_steps()).warning(warnings).locking(cluster.id.as_str()).planned(&on.shared).await
@@ -104,17 +104,17 @@ async fn answer(on: &OnCluster, cluster: &Cluster, (state, notes): (set_db_user:
 fn outcome(state: &set_db_user::State) -> String {
     let access = state.user.access.as_str();
     match (state.change, &state.overlap) {
-        (Change::Create, _) => format!("is created with {access} access"),
-        (Change::Set, _) if state.disconnects => format!("gets new rights, with {access} access; open connections are closed"),
-        (Change::Set, _) => "keeps its rights; its limits apply to new connections".into(),
-        (Change::Rotate, None) => "gets a new password; open connections are kept".into(),
+        (Change::Create, _) => format!("will be created with {access} access"),
+        (Change::Set, _) if state.disconnects => format!("will get new rights, with {access} access; open connections will be closed"),
+        (Change::Set, _) => "will keep its rights; its limits will apply to new connections".into(),
+        (Change::Rotate, None) => "will get a new password; open connections will be kept".into(),
         (Change::Rotate, Some(overlap)) => {
             let time = write_duration(u64::from(overlap.seconds) * 1000);
-            format!("gets a new password; the old one works for {time} more, and open connections are kept")
+            format!("will get a new password; the old one will work for {time} more, and open connections will be kept")
         }
-        (Change::EndOverlap, _) => "can log in with its current password only; open connections are kept".into(),
-        (Change::Disable, _) => "can no longer log in; open connections are closed".into(),
-        (Change::Enable, _) => "can log in again".into(),
-        (Change::Delete, _) => "is deleted; open connections are closed".into(),
+        (Change::EndOverlap, _) => "will be able to log in with its current password only; open connections will be kept".into(),
+        (Change::Disable, _) => "will no longer be able to log in; open connections will be closed".into(),
+        (Change::Enable, _) => "will be able to log in again".into(),
+        (Change::Delete, _) => "will be deleted; open connections will be closed".into(),
     }
 }

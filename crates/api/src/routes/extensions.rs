@@ -39,8 +39,8 @@ async fn set(on: OnCluster, change: Change<'_>) -> Answer {
     let (app, actor) = (&on.shared.app, &on.caller.actor);
     let place = change.database.map(|database| format!(" in database {}", shown(database))).unwrap_or_default();
     let summary = match change.wanted {
-        true => format!("extension {} is created{place}", change.name),
-        false => format!("extension {} and its database objects are removed{place}", change.name),
+        true => format!("extension {} will be created{place}", change.name),
+        false => format!("extension {} and its database objects will be removed{place}", change.name),
     };
     let check = async |cluster: &Cluster| extensions::check(app, cluster, change).await.map(drop);
     let act = async |cluster: &Cluster| extensions::set(app, actor, cluster, change).await;

@@ -101,7 +101,8 @@ pub async fn back_up(
     if q.is_true("dry_run") {
         let members = groups::show(&s.app, &c.project.id, &id).await?.members;
         let names: Vec<String> = members.iter().map(|m| m.name.to_string()).collect();
-        let summary = format!("{} are backed up at one consistent point in time; writes pause briefly", names.join(", "));
+        let summary =
+            format!("the clusters {} will be backed up at one consistent point in time; writes will pause briefly", names.join(", "));
         return Would::of::<BackUpGroup>(summary).locking(group.id.as_str()).planned(&s).await;
     }
     let (whole, operation) = groups::back_up(&s.app, &c.actor, &group, new).await?;
@@ -136,10 +137,11 @@ pub async fn restore(
     }
     let plans = groups::plan_restore(&s.app, &c.project.id, &found, &into).await?;
     if q.is_true("dry_run") {
-        let mut would = Would::of::<RestoreGroup>(format!("{} clusters are restored to one consistent point in time", plans.len()));
+        let mut would = Would::of::<RestoreGroup>(format!("{} clusters will be restored to one consistent point in time", plans.len()));
         for planned in plans {
-            would =
-                would.also(format!("backup {} is restored to {}", planned.plan.backup, planned.plan.target)).warning(planned.plan.loses);
+            would = would
+                .also(format!("backup {} will be restored to {}", planned.plan.backup, planned.plan.target))
+                .warning(planned.plan.loses);
         }
         return would.planned(&s).await;
     }

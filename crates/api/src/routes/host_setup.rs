@@ -58,7 +58,7 @@ pub async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Qu
             let mut ordered = machines::plan(&s.app, &order, 1, Some(&name), &machines::Apart::FromAll).await?;
             let state = add_host::State { labels: fleet::labels(labels)?, ..ordered.hosts.remove(0) };
             if q.is_true("dry_run") {
-                return would(&state, &[ordered.sentence, format!("it joins as host {}", state.name)])
+                return would(&state, &[ordered.sentence, format!("it will join as host {}", state.name)])
                     .warning(ordered.warnings)
                     .planned(&s)
                     .await;
@@ -82,10 +82,11 @@ pub async fn upgrade(State(s): State<Shared>, Extension(c): Extension<Caller>, q
     c.on("host", &names, &names);
     if q.is_true("dry_run") {
         let would = match names.is_empty() {
-            true => {
-                Would::of::<UpgradeHosts>("no host is upgraded: all that have a login run the first host's version").without(&["upgrade"])
+            true => Would::of::<UpgradeHosts>("no host will be upgraded: all that have a login run the first host's version")
+                .without(&["upgrade"]),
+            false => {
+                Would::of::<UpgradeHosts>(format!("Mainstay will be upgraded on {names}, one host at a time; databases will keep running"))
             }
-            false => Would::of::<UpgradeHosts>(format!("Mainstay is upgraded on {names}, one host at a time; databases keep running")),
         };
         return would.number("hosts", Some(planned.hosts.len() as u64)).warning(planned.warnings).planned(&s).await;
     }

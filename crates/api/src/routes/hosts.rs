@@ -144,13 +144,13 @@ pub async fn replace(
     if q.is_true("dry_run") {
         let HostView { nodes, seen, .. } = remove::plan_replace(&s.app, &old, &new, b.gone).await?;
         let one = |(cluster, node): &(Cluster, Node)| match seen.silent {
-            None => format!("{} moves to host {}", node.name, new.name),
+            None => format!("{} will move to host {}", node.name, new.name),
             Some(_) if cluster.depends_on(&node.id) => {
-                format!("{}, the primary of {}, loses its data", node.name, cluster.name)
+                format!("{}, the primary of {}, will lose its data", node.name, cluster.name)
             }
-            Some(_) => format!("{} loses its data and is rebuilt on host {}", node.name, new.name),
+            Some(_) => format!("{} will lose its data and be rebuilt on host {}", node.name, new.name),
         };
-        let removed = format!("host {} is removed, and its certificate is no longer accepted", old.name);
+        let removed = format!("host {} will be removed, and its certificate will no longer be accepted", old.name);
         let (summary, numbers) = (nodes.iter().map(one).chain([removed]).collect(), Default::default());
         return Ok(Json(dto::Plan { kind: "immediate".into(), summary, steps: vec![], warnings: vec![], numbers }).into_response());
     }
@@ -194,9 +194,9 @@ pub async fn remove(
     }
     let kept = machine.as_ref().filter(|_| !b.destroy).map(still_paid);
     if q.is_true("dry_run") {
-        let mut summary = vec![format!("host {} is removed, and its certificate is no longer accepted", host.name)];
-        summary.extend(host.ssh.as_ref().map(|login| format!("Mainstay's SSH key is removed from the authorized_keys of {login}")));
-        summary.extend(destroyed.map(|machine| format!("its machine and its disk are destroyed, which saves {}", machine.cost())));
+        let mut summary = vec![format!("host {} will be removed, and its certificate will no longer be accepted", host.name)];
+        summary.extend(host.ssh.as_ref().map(|login| format!("Mainstay's SSH key will be removed from the authorized_keys of {login}")));
+        summary.extend(destroyed.map(|machine| format!("its machine and its disk will be destroyed, which saves {}", machine.cost())));
         if b.destroy && host.standby {
             warnings.push("it is a standby: backups that it stored in its own directories as the first host are destroyed too".into());
         }

@@ -30,8 +30,8 @@ pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path
 
 pub async fn set(on: OnCluster, Body(b): Body<dto::SetPointInTime>) -> Answer {
     let summary = match b.on {
-        true => "point-in-time recovery (PITR) is enabled; the recovery window starts with the next backup",
-        false => "point-in-time recovery (PITR) is disabled; from now on, only backups can be restored",
+        true => "point-in-time recovery (PITR) will be enabled; the recovery window will start with the next backup",
+        false => "point-in-time recovery (PITR) will be disabled; from then on, only backups can be restored",
     };
     let wanted = wish(b);
     let check = async |cluster: &Cluster| pitr::wanted(&on.shared.app, cluster, &wanted).await.map(drop);

@@ -38,7 +38,7 @@ pub async fn set(on: OnCluster, Body(b): Body<dto::SetMaintenanceWindow>) -> Ans
 
 fn plan(cluster: &str, wanted: Option<&MaintenanceWindow>, is_open: bool) -> dto::Plan {
     let after = wanted.map_or("the cluster has no maintenance window".into(), maintenance_window::in_words);
-    let summary = vec![format!("would change the maintenance window of {cluster}"), format!("after that, {after}")];
+    let summary = vec![format!("the maintenance window of {cluster} will change"), format!("after that, {after}")];
     let warnings = if is_open { vec![OPEN_NOW.into()] } else { vec![] };
     dto::Plan { kind: "immediate".into(), summary, steps: vec![], warnings, numbers: Default::default() }
 }

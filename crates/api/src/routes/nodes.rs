@@ -98,7 +98,7 @@ pub async fn add(
         }
         let (state, sentence, warnings) = nodes::plan_on_machine(&s.app, &cluster, b.shard, &super::providers::order(&c, order)?).await?;
         if q.is_true("dry_run") {
-            let would = Would::of::<OnMachines<add_node::AddNode>>(format!("a node is added to {}, on a new machine", cluster.name));
+            let would = Would::of::<OnMachines<add_node::AddNode>>(format!("a node will be added to {}, on a new machine", cluster.name));
             return would.also(sentence).warning(warnings).locking(cluster.id.as_str()).planned(&s).await;
         }
         return accepted(&s, &nodes::add_on_machine(&s.app, &c.actor, &cluster, &state).await?, Some(("node", state.then.node.as_str())))
@@ -110,11 +110,11 @@ pub async fn add(
         let votes = mainstay_control::state::hosts::engines::votes(&s.app, &cluster.engine).await?;
         let kind = if cluster.is_multi_primary() || votes { "node that accepts writes" } else { "replica" };
         let shard = nodes::shard_for(&cluster, b.shard)?.map(|shard| format!("shard {} of ", shard.number)).unwrap_or_default();
-        let would = Would::of::<add_node::AddNode>(format!("a {kind} is added to {shard}{}", cluster.name));
+        let would = Would::of::<add_node::AddNode>(format!("a {kind} will be added to {shard}{}", cluster.name));
         let would = size.iter().fold(would, |would, size| {
-            would.also(format!("it has {}, and keeps that size if it becomes the primary", in_words(&size.plan)))
+            would.also(format!("it will have {}, and keep that size if it becomes the primary", in_words(&size.plan)))
         });
-        let would = if s.app.agent.is_alone() { would } else { would.also(format!("it runs on host {}", placed.names.join(", "))) };
+        let would = if s.app.agent.is_alone() { would } else { would.also(format!("it will run on host {}", placed.names.join(", "))) };
         return would.warning(placed.warnings).locking(cluster.id.as_str()).planned(&s).await;
     }
     let (node, operation) = nodes::add_on(&s.app, &c.actor, &cluster, (b.host.as_deref(), b.shard), size).await?;
@@ -135,16 +135,17 @@ pub async fn move_to(
     if q.is_true("dry_run") {
         let placed = nodes::plan_move(&s.app, &topology, names, to).await?;
         let would =
-            Would::of::<move_node::MoveNode>(format!("{} is replaced by a new node on host {}", node.name, placed.names.join(", ")));
+            Would::of::<move_node::MoveNode>(format!("{} will be replaced by a new node on host {}", node.name, placed.names.join(", ")));
         let votes = mainstay_control::state::hosts::engines::votes(&s.app, &cluster.engine).await?;
         let would = match topology.is_primary(node) {
             true if cluster.is_multi_primary() || votes => {
-                would.also("clients are sent to the new node; their open connections are closed")
+                would.also("clients will be sent to the new node; their open connections will be closed")
             }
             true if cluster.is_sharded() => {
-                would.also("it is the primary of its shard, so writes there wait while the new node is promoted")
+                would.also("it is the primary of its shard, so writes there will wait while the new node is promoted")
             }
-            true => would.also("it is the primary, so connections wait while the new node is promoted; those that cannot move are closed"),
+            true => would
+                .also("it is the primary, so connections will wait while the new node is promoted; those that cannot move will be closed"),
             false => would.without(&["check", "promote"]),
         };
         return would.warning(placed.warnings).locking(cluster.id.as_str()).planned(&s).await;
@@ -180,9 +181,9 @@ pub async fn remove(
         let left = impact::replicas_without(&topology, &node.id);
         let clients = impact::clients(&s.app, &topology, std::slice::from_ref(&node.id)).await;
         let alone = cluster.shard_of(&node.id).filter(|_| left == 0);
-        let alone = alone.map(|shard| format!("shard {} has no replica then, so nothing takes over if its primary fails", shard.number));
+        let alone = alone.map(|shard| format!("shard {} will have no replica, so nothing takes over if its primary fails", shard.number));
         let only_copy = nodes::lost_writes(&s.app, &node.id, &node.name);
-        let summary = format!("node {} and its data are deleted", node.name);
+        let summary = format!("node {} and its data will be deleted", node.name);
         let would = match &destroyed {
             Some(machines) => {
                 destruction::summary(machines).into_iter().fold(Would::of::<WithMachines<remove_node::RemoveNode>>(summary), Would::also)
@@ -245,30 +246,35 @@ pub async fn promote(
 }
 
 fn in_shard(node: &Node, how: &Promotion) -> Would<'static> {
-    let would = Would::of::<PromoteInShard>(format!("{} becomes the primary of its shard, and the old primary a replica", node.name))
-        .also("if one host has half of the primaries or more after that, Mainstay spreads them again");
+    let would = Would::of::<PromoteInShard>(format!("{} will become the primary of its shard, and the old primary a replica", node.name))
+        .also("if one host has half of the primaries or more after that, Mainstay will spread them again");
     match how {
         Promotion::Planned(_) => {
-            would.also("writes to the shard wait until it has caught up, so no data is lost").number("bytes_lost", Some(0))
+            would.also("writes to the shard will wait until it has caught up, so no data will be lost").number("bytes_lost", Some(0))
         }
-        Promotion::Forced(_) => would.warning(vec!["writes that only the old primary has are lost; how many is unknown".into()]),
+        Promotion::Forced(_) => would.warning(vec!["writes that only the old primary has will be lost; how many is unknown".into()]),
     }
 }
 
 fn handed_over(cluster: &Cluster, node: &Node, lag: u64, keeps_sessions: bool) -> Would<'static> {
-    let summary =
-        format!("{} becomes the primary of {}; it is {lag} bytes behind and catches up first, so no data is lost", node.name, cluster.name);
+    let summary = format!(
+        "{} will become the primary of {}; it is {lag} bytes behind and will catch up first, so no data will be lost",
+        node.name, cluster.name
+    );
     Would::of::<promote::Promote>(summary)
         .also(match keeps_sessions {
-            true => "the old primary becomes a replica; connections wait and then continue on the new primary; those that cannot move are closed",
-            false => "the old primary becomes a replica; new connections wait, open connections are closed",
+            true => {
+                "the old primary will become a replica; connections will wait and then continue on the new primary; \
+                 those that cannot move will be closed"
+            }
+            false => "the old primary will become a replica; new connections will wait, and open connections will be closed",
         })
         .number("bytes_lost", Some(0))
 }
 
 fn forced(topology: &Topology, node: &Node, loss: &Loss) -> Result<Would<'static>> {
     let old = &topology.primary()?.name;
-    let summary = format!("{} becomes the primary of {} without waiting for the old primary", node.name, topology.cluster.name);
+    let summary = format!("{} will become the primary of {} without waiting for the old primary", node.name, topology.cluster.name);
     let is_strict = topology.cluster.setup.replication == Some(Replication::Strict) && spans_hosts(&topology.nodes);
     let waits = (is_strict && !spans_hosts(topology.replicas())).then(|| {
         let name = &topology.cluster.name;
@@ -278,7 +284,7 @@ fn forced(topology: &Topology, node: &Node, loss: &Loss) -> Result<Would<'static
     });
     let unseen = loss.seconds.map(|s| s.round() as u64);
     Ok(Would::of::<forced::ForcePromote>(summary)
-        .also(format!("{old} is stopped and fenced; `cluster resync --rewind` makes it a replica"))
+        .also(format!("{old} will be stopped and fenced; `cluster resync --rewind` makes it a replica"))
         .warning(std::iter::once(loss.sentence(&node.name)).chain(waits).collect())
         // The primary may have taken writes since it was last seen.
         .number("bytes_lost", loss.bytes.filter(|bytes| *bytes > 0))
@@ -297,7 +303,10 @@ pub async fn reboot(
     if q.is_true("dry_run") {
         running(&cluster)?;
         let node = nodes::find(&topology, &node)?;
-        return Would::of::<restart_node::RestartNode>(format!("{} restarts", node.name)).locking(cluster.id.as_str()).planned(&s).await;
+        return Would::of::<restart_node::RestartNode>(format!("{} will restart", node.name))
+            .locking(cluster.id.as_str())
+            .planned(&s)
+            .await;
     }
     accepted(&s, &nodes::reboot(&s.app, &c.actor, &cluster, &node).await?, None).await
 }

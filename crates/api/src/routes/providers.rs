@@ -150,7 +150,7 @@ pub async fn destroy(
     c.on("machine", machine.id.as_str(), &machine.name);
     machines::plan_destroy(&s.app, &machine).await?;
     if q.is_true("dry_run") {
-        let summary = format!("machine {} and its disk are destroyed, which saves {}", machine.name, machine.cost());
+        let summary = format!("machine {} and its disk will be destroyed, which saves {}", machine.name, machine.cost());
         return Would::of::<DestroyMachine>(summary).planned(&s).await;
     }
     accepted(&s, &machines::destroy(&s.app, &c.actor, &c.project.id, &machine, b.confirm.as_deref()).await?, None).await

@@ -71,10 +71,14 @@ pub async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q
         let found = recovery::list(&s.app, &request.from, &request.key).await?;
         let (repository, backup) = recovery::choose(&found, &request.cluster, request.backup.as_deref())?;
         let name = request.name.unwrap_or_else(|| repository.name.clone());
-        let summary =
-            format!("backup {} of {}, made {}, is restored to a new cluster {name}", backup.backup, repository.name, backup.created_at);
-        let also =
-            format!("{} backups of that cluster are added to the project", repository.backups.iter().filter(|b| b.error.is_none()).count());
+        let summary = format!(
+            "backup {} of {}, made {}, will be restored to a new cluster {name}",
+            backup.backup, repository.name, backup.created_at
+        );
+        let also = format!(
+            "{} backups of that cluster will be added to the project",
+            repository.backups.iter().filter(|b| b.error.is_none()).count()
+        );
         if !request.use_installed {
             state::hosts::found_builds::learn_from_backup(&s.app, &backup.facts).await?;
         }

@@ -34,12 +34,13 @@ async fn planned(s: &Shared, cluster: &Cluster, size: dto::NodeSize) -> Result<P
 }
 
 fn would_resize(cluster: &Cluster, planned: Planned) -> Would<'static> {
-    let would = Would::of::<Resize>(format!("the nodes of {} get {}", cluster.name, in_words(&planned.size))).warning(planned.warnings);
-    let would = if planned.changes.is_empty() { would } else { would.also(format!("settings follow the size: {}", planned.changes)) };
+    let would =
+        Would::of::<Resize>(format!("the nodes of {} will get {}", cluster.name, in_words(&planned.size))).warning(planned.warnings);
+    let would = if planned.changes.is_empty() { would } else { would.also(format!("settings will follow the size: {}", planned.changes)) };
     match planned.needs_restart {
-        true if planned.is_single => would.also("the only node restarts; clients are disconnected until it is back"),
-        true => would.also("the nodes restart one by one; where a replica can take over, clients wait only for its promotion"),
-        false => would.also("no node restarts").without(&["restart"]),
+        true if planned.is_single => would.also("the only node will restart; clients will be disconnected until it is back"),
+        true => would.also("the nodes will restart one by one; where a replica can take over, clients will wait only for its promotion"),
+        false => would.also("no node will restart").without(&["restart"]),
     }
 }
 
@@ -69,11 +70,11 @@ pub async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> Answer 
         None => None,
     };
     if on.is_dry_run() {
-        let restart = || Would::of::<RestartCluster>(format!("the nodes of {} restart, one after the other", cluster.name));
+        let restart = || Would::of::<RestartCluster>(format!("the nodes of {} will restart, one after the other", cluster.name));
         let would = planned.map_or_else(restart, |planned| would_resize(&cluster, planned));
         let replaced = cluster.setup.maintenance.is_some().then(|| "this replaces the restart or resize that is planned now".into());
         return would
-            .also(format!("it waits for {}, for {} minutes", window.begins, window.minutes))
+            .also(format!("it will wait for {}, for {} minutes", window.begins, window.minutes))
             .warning(Vec::from_iter(replaced))
             .planned(s)
             .await;

@@ -49,14 +49,18 @@ pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path
 
 /// Dry run: backups that are deleted. There are no steps.
 fn planned(summary: String, preview: &Preview) -> Answer {
-    let going = preview.deletes.iter().map(|(b, why)| format!("{} of {} is deleted: {why}", b.id, b.created_at));
+    let going = preview.deletes.iter().map(|(b, why)| format!("backup {} of {} will be deleted: {why}", b.id, b.created_at));
     let copies = preview.copies.iter().map(|(b, c)| {
         let over = c.expires_at.map(|t| format!(" {t}")).unwrap_or_default();
-        format!("the copy of {} in storage {} is deleted: its retention there ended{over}; other copies are kept", b.id, c.storage_name)
+        format!(
+            "the copy of backup {} in storage {} will be deleted: its retention there ended{over}; other copies are kept",
+            b.id, c.storage_name
+        )
     });
-    let summary = std::iter::once(summary).chain(going).chain(copies).collect();
-    let warnings = if preview.is_empty() { vec![] } else { vec!["`backup undelete` can cancel this within 72 hours".into()] };
-    Ok(Json(dto::Plan { kind: "backup_policy".into(), summary, steps: vec![], warnings, numbers: Default::default() }).into_response())
+    let way_back = (!preview.is_empty()).then(|| "you can cancel a deletion within 72 hours with `backup undelete`".to_string());
+    let summary = std::iter::once(summary).chain(going).chain(copies).chain(way_back).collect();
+    Ok(Json(dto::Plan { kind: "backup_policy".into(), summary, steps: vec![], warnings: vec![], numbers: Default::default() })
+        .into_response())
 }
 
 fn how_many(preview: &Preview) -> String {
@@ -65,7 +69,7 @@ fn how_many(preview: &Preview) -> String {
         0 => String::new(),
         n => format!(", and {} of other backups", count(n, "copy")),
     };
-    format!("deletes {}, including {good} of {} good ones{copies}", count(preview.deletes.len(), "backup"), preview.of)
+    format!("{} will be deleted, including {good} of {} good ones{copies}", count(preview.deletes.len(), "backup"), preview.of)
 }
 
 pub async fn set(
@@ -129,13 +133,13 @@ pub async fn undelete(
     if q.is_true("dry_run") {
         let name = recycle_bin::name(&s.app, &cluster, b.r#as.as_deref()).await?;
         let backup = recycle_bin::source(&s.app, &cluster).await?;
-        let summary = format!("cluster {name} is restored from backup {} of {}", backup.id, backup.created_at);
+        let summary = format!("cluster {name} will be restored from backup {} of {}", backup.id, backup.created_at);
         let address = &cluster.read_write;
         let would = Would::of::<UndeleteCluster>(summary).locking(cluster.id.as_str());
         let would = match recycle_bin::keeps_address(&s.app, &cluster).await? {
-            true => would.also(format!("its address is still {address}")),
+            true => would.also(format!("its address will still be {address}")),
             false => would.warning(vec![format!(
-                "its address {address} is in use now: the cluster gets a new address, and clients need the new connection URL"
+                "its address {address} is in use now: the cluster will get a new address, and clients will need the new connection URL"
             )]),
         };
         return would.planned(&s).await;
@@ -150,7 +154,7 @@ pub(crate) async fn purge(s: &Shared, c: &Caller, id: &str, q: &Query, headers: 
     still(headers, &[&tag(&cluster)])?;
     if q.is_true("dry_run") {
         recycle_bin::may_purge(&s.app, &cluster).await?;
-        let would = Would::of::<PurgeCluster>(format!("cluster {} and all its backups are deleted permanently", cluster.name));
+        let would = Would::of::<PurgeCluster>(format!("cluster {} and all its backups will be deleted permanently", cluster.name));
         return would.locking(cluster.id.as_str()).planned(s).await;
     }
     accepted(s, &recycle_bin::purge(&s.app, &c.actor, &cluster, b.confirm.as_deref()).await?, None).await

@@ -32,8 +32,8 @@ pub async fn set_pooling(on: OnCluster, Body(b): Body<dto::SetPooling>) -> Answe
     let check = async |cluster: &Cluster| pooling::check(&on.shared.app, cluster, b.mode, b.size).await.map(drop);
     let act = async |cluster: &Cluster| pooling::set(&on.shared.app, &on.caller.actor, cluster, b.mode, b.size).await;
     let summary = match b.mode {
-        Some(_) => "a second port of the endpoint accepts pooled connections",
-        None => "the pooled port and its connections are closed",
+        Some(_) => "a second port of the endpoint will accept pooled connections",
+        None => "the pooled port and its connections will be closed",
     };
     on.run::<set_pooling::SetPooling, _, _>(summary, check, act).await
 }
@@ -62,7 +62,8 @@ pub async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettings>) ->
     let warnings = settings::data_warnings(&s.app, &planned).await;
     let mut names: Vec<&str> = change.settings.keys().map(String::as_str).collect();
     names.extend(change.recommended.then_some("the values recommended for this machine"));
-    let summary = format!("changes {}; parameters that need a restart take effect after `mainstay cluster restart`", names.join(", "));
+    let summary =
+        format!("{} will be changed; parameters that need a restart take effect after `mainstay cluster restart`", names.join(", "));
     if on.is_dry_run() {
         let mut would = Would::of::<configure::Configure>(format!("{}: {summary}", cluster.name)).locking(cluster.id.as_str());
         if !warnings.is_empty() {
@@ -89,9 +90,9 @@ pub async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowList>) -> 
     let list = entries(b.allow_list)?;
     let act = async |cluster: &Cluster| clusters::set_allow_list(&on.shared.app, &on.caller.actor, cluster, list.clone()).await;
     let summary = match list.len() {
-        0 => "any address that can reach the cluster can connect".into(),
-        1 => "only this address or range can connect; other open connections are closed".into(),
-        n => format!("only these {n} addresses or ranges can connect; other open connections are closed"),
+        0 => "any address that can reach the cluster will be able to connect".into(),
+        1 => "only this address or range will be able to connect; other open connections will be closed".into(),
+        n => format!("only these {n} addresses or ranges will be able to connect; other open connections will be closed"),
     };
     let mut own = on.caller.actor.from;
     let check = async |cluster: &Cluster| {

@@ -27,18 +27,18 @@ pub async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer {
 fn would(cluster: &Cluster, shards: u32, planned: Planned, is_alone: bool) -> Would<'static> {
     let (name, shards, slots) = (&cluster.name, count(shards, "shard"), count(planned.slots_to_move, "slot"));
     let mut would = match planned.converts {
-        true => Would::of::<ConvertToShards>(format!("cluster {name} gets {shards}, and has no read-only endpoint any more"))
-            .also("its primary restarts, and all connections are closed; clients without cluster support get errors from then on"),
-        false => Would::of::<Reshard>(format!("cluster {name} gets {shards}; clients keep working while {slots} move")),
+        true => Would::of::<ConvertToShards>(format!("cluster {name} will get {shards}, and will lose its read-only endpoint"))
+            .also("its primary will restart, and all connections will be closed; clients without cluster support will then get errors"),
+        false => Would::of::<Reshard>(format!("cluster {name} will get {shards}; clients will keep working while {slots} move")),
     };
     would = match planned.hosts.len() {
         0 => would.without(&["reserve", "add_nodes", "ready"]),
-        new if is_alone => would.also(format!("it gets {}", count(new, "new node"))),
+        new if is_alone => would.also(format!("it will get {}", count(new, "new node"))),
         _ => would.also(format!("hosts of the new nodes: {}", planned.hosts.join(", "))),
     };
     would = match planned.removed.is_empty() {
         true => would.without(&["retire", "forget"]),
-        false => would.also(format!("these nodes are deleted when they have no keys left: {}", planned.removed.join(", "))),
+        false => would.also(format!("these nodes will be deleted when they have no keys left: {}", planned.removed.join(", "))),
     };
     would.warning(planned.warnings).number("slots_to_move", Some(planned.slots_to_move)).number("keys_to_move", planned.keys_to_move)
 }

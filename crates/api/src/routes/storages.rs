@@ -212,8 +212,8 @@ pub async fn rekey(
 pub async fn repair(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let row = get(&s, &c, &id).await?;
     if q.is_true("dry_run") {
-        let does = format!("all backups and WAL archives in storage {} are read, and damaged ones are repaired where possible", row.name);
-        let cost = "all data in the storage is downloaded, which the provider may charge for".to_string();
+        let does = format!("all backups and WAL archives in storage {} will be read, and damaged ones repaired where possible", row.name);
+        let cost = "all data in the storage will be downloaded, which the provider may charge for".to_string();
         return Would::of::<RepairStorage>(does)
             .warning(Vec::from_iter((row.kind == "s3").then_some(cost)))
             .locking(row.id.as_str())
@@ -233,8 +233,8 @@ pub async fn undelete(
     let row = get(&s, &c, &id).await?;
     if q.is_true("dry_run") {
         let time = deleted::undelete_time(&s.app, &row, b.as_of.as_deref()).await?;
-        let does = format!("the objects that storage {} had at {time} become current again; newer objects stay", row.name);
-        let warning = "recovery keys that were removed since then open the backups again".to_string();
+        let does = format!("the objects that storage {} had at {time} will become current again; newer objects will stay", row.name);
+        let warning = "recovery keys that were removed since then will open the backups again".to_string();
         return Would::of::<UndeleteStorage>(does).warning(vec![warning]).locking(row.id.as_str()).planned(&s).await;
     }
     accepted(&s, &deleted::undelete(&s.app, &c.actor, &row, b.as_of.as_deref()).await?, None).await

@@ -64,20 +64,26 @@ async fn would_upgrade(s: &Shared, cluster: &Cluster, planned: Planned, rehearse
     let (name, from, to) = (&cluster.name, &cluster.version, &planned.to.version);
     // After a rehearsal, the upgrade waits until the cluster is free.
     let is_refused = matches!(planned.how, How::Restart);
-    let summary = format!("upgrade {name} from {from} to {to}");
+    let summary = format!("cluster {name} will be upgraded from {from} to {to}");
     let would = match planned.how {
         How::Restart if rehearse_only || window.is_some() => return Err(upgrades::nothing_to_rehearse(&planned.to).into()),
-        How::Restart => Would::of::<UpdateCluster>(summary).also("the nodes restart one by one"),
-        How::Copy { backup, .. } if rehearse_only => {
-            Would::of::<RehearseUpgrade>(format!("backup {} of {name} is upgraded to version {to} and deleted again", backup.id))
-        }
+        How::Restart => Would::of::<UpdateCluster>(summary).also("the nodes will restart one by one"),
+        How::Copy { backup, .. } if rehearse_only => Would::of::<RehearseUpgrade>(format!(
+            "a temporary copy of backup {} of {name} will be upgraded to version {to} and deleted again",
+            backup.id
+        )),
         How::Copy { backup, .. } => Would::of::<UpgradeCluster>(summary)
-            .also(format!("the upgrade is rehearsed with backup {} first; if that fails, nothing is changed", backup.id))
-            .also("clients wait while a copy of the data is upgraded; the rehearsal measures how long")
-            .also(format!("the old data is kept for {} days; return to it with `cluster upgrade --undo`", s.app.options.previous_days)),
+            .also(format!("the upgrade will be rehearsed with backup {} first; if that fails, nothing is changed", backup.id))
+            .also("clients will wait while a copy of the data is upgraded; the rehearsal measures how long")
+            .also(format!(
+                "the old data will be kept for {} days; return to it with `cluster upgrade --undo`",
+                s.app.options.previous_days
+            )),
     };
     let would = match window.filter(|_| !rehearse_only) {
-        Some(window) => would.also(format!("after the rehearsal, the upgrade waits for {}, for {} minutes", window.begins, window.minutes)),
+        Some(window) => {
+            would.also(format!("after the rehearsal, the upgrade will wait for {}, for {} minutes", window.begins, window.minutes))
+        }
         None => would,
     };
     let would = if is_refused { would.locking(cluster.id.as_str()) } else { would };
@@ -102,9 +108,9 @@ pub async fn undo(
     let old = upgrades::undoable(&s.app, &cluster).await?;
     if q.is_true("dry_run") {
         let since = old.since;
-        let summary = format!("{} returns to version {} with its data from {since}", cluster.name, old.release.version);
+        let summary = format!("cluster {} will return to version {} with its data from {since}", cluster.name, old.release.version);
         let lost = format!(
-            "the cluster loses all data written since {since}; it is kept for {} days, undo again to return to it",
+            "the cluster will lose all data written since {since}; that data will be kept for {} days, and another undo returns to it",
             s.app.options.previous_days
         );
         let lost_slots = slots::lost_with_data(&s.app, &cluster.id).await?;

@@ -33,7 +33,10 @@ async fn a_change_of_policy_is_shown_then_announced_and_can_be_undone() {
     let (status, plan) = s.admin("PUT", &format!("{policy}?dry_run=true"), change.clone()).await;
     assert_eq!(status, 200, "{plan}");
     let said = plan["summary"].to_string();
-    assert!(said.contains("deletes 2 backups, including 2 of 4 good ones") && said.contains(&made[0]) && said.contains(&made[1]), "{said}");
+    assert!(
+        said.contains("2 backups will be deleted, including 2 of 4 good ones") && said.contains(&made[0]) && said.contains(&made[1]),
+        "{said}"
+    );
     assert_eq!(s.get(policy).await, today);
     // Two of them would go, and nobody typed the name.
     assert_eq!(s.problem("PUT", policy, change.clone()).await.1, "confirmation_mismatch");

@@ -106,7 +106,9 @@ pub async fn plan_rebuild(
 
 /// The warning before a replica is removed that has more than its primary.
 pub fn lost_writes(app: &App, node: &mainstay_model::NodeId, name: &str) -> Option<String> {
-    app.observed(node).is_ahead.then(|| format!("{name} has writes that the primary lacks; they are lost unless another replica has them"))
+    app.observed(node)
+        .is_ahead
+        .then(|| format!("{name} has writes that the primary lacks; they will be lost unless another replica has them"))
 }
 
 /// Finds a node of the cluster by ID or name.

@@ -249,7 +249,7 @@ fn without_failover_no_command_gives_the_replica_up() {
     let resync = shop.m.say(&["cluster", "resync", "shop", "--yes"]);
     assert!(resync.code == 4 && resync.err.contains("has writes that the primary lacks"), "{resync:?}");
     let removal = shop.m.cli(&["node", "remove", "shop", "shop-2", "--dry-run"]).to_string();
-    assert!(removal.contains("shop-2 has writes that the primary lacks; they are lost"), "{removal}");
+    assert!(removal.contains("shop-2 has writes that the primary lacks; they will be lost"), "{removal}");
     shop.m.cli(&["cluster", "stop", "shop", "--yes"]);
     let start = shop.m.say(&["cluster", "start", "shop"]);
     assert!(start.code != 0 && start.err.contains("held back"), "{start:?}");

@@ -238,7 +238,7 @@ fn nodes_users_and_access_work_as_without_shards() {
     change(&m, &["node", "remove", NAME, &old, "--yes"]);
     assert_eq!(replica(&m, 2), "cache-7");
     assert!(m.say(&["node", "remove", NAME, &new, "--yes"]).err.contains("promote"));
-    assert!(m.cli(&["node", "remove", NAME, "cache-7", "--dry-run"])["warnings"].to_string().contains("shard 2 has no replica"));
+    assert!(m.cli(&["node", "remove", NAME, "cache-7", "--dry-run"])["warnings"].to_string().contains("shard 2 will have no replica"));
     change(&m, &["cluster", "restart", NAME, "--yes"]);
     assert!(!m.cli(&["alert", "list"]).to_string().contains("primary_lost"), "planned promotions are no failover");
     load.more(20);

@@ -49,8 +49,11 @@ pub fn lost(cluster: &str, before: &SeenSlots, now: &SeenSlots, copied: Option<&
 pub fn will_be_lost(names: &[String]) -> Option<String> {
     match names {
         [] => None,
-        [name] => Some(format!("the replication slot {name} is lost, so its consumer must start again from a new snapshot")),
-        _ => Some(format!("the replication slots {} are lost, so their consumers must start again from a new snapshot", names.join(", "))),
+        [name] => Some(format!("the replication slot {name} will be lost, so its consumer must start again from a new snapshot")),
+        _ => Some(format!(
+            "the replication slots {} will be lost, so their consumers must start again from a new snapshot",
+            names.join(", ")
+        )),
     }
 }
 
@@ -93,7 +96,7 @@ mod tests {
     #[test]
     fn a_plan_names_each_slot() {
         assert_eq!(will_be_lost(&[]), None);
-        assert!(will_be_lost(&names("a")).unwrap().contains("slot a is lost"));
-        assert!(will_be_lost(&names("a b")).unwrap().contains("slots a, b are lost"));
+        assert!(will_be_lost(&names("a")).unwrap().contains("slot a will be lost"));
+        assert!(will_be_lost(&names("a b")).unwrap().contains("slots a, b will be lost"));
     }
 }

@@ -288,7 +288,7 @@ pub async fn plan_backups(app: &App, project: &Project, deployment: &Deployment,
     let cluster = clusters::cluster_row(app, project, deployment);
     let mut sentences = vec![schedules::first_sentence(app, &cluster, new.schedule.clone()).await?];
     if let Some(Keeping { keep_days, .. }) = wal_archive(app, &cluster, new).await? {
-        sentences.push(format!("point-in-time recovery (PITR) is enabled; it covers at least the last {keep_days} days"));
+        sentences.push(format!("point-in-time recovery (PITR) will be enabled; it will cover at least the last {keep_days} days"));
     }
     Ok(sentences)
 }

@@ -14,7 +14,7 @@ pub async fn broken_groups(app: &App, cluster: &Cluster) -> Result<Vec<String>> 
     let mut groups = store::groups::list(&mut *app.store.read().await?, &cluster.project).await?;
     groups.retain(|group| group.members.contains(&cluster.id));
     let sentence = |group: &Group| {
-        format!("{} is a member of group {}, which cannot be backed up until you change its members", cluster.name, group.name)
+        format!("cluster {} is a member of group {}, which cannot be backed up until you change its members", cluster.name, group.name)
     };
     Ok(groups.iter().map(sentence).collect())
 }

@@ -121,11 +121,11 @@ pub async fn plan(app: &App, wish: Wish, access: Access) -> Result<Planned> {
     if installs_etcd {
         add_host::check_etcd(app, &*reached.remote).await?;
     }
-    let mut summary = vec![format!("Mainstay is installed on {} as a service, and joins as host {name}", access.login)];
+    let mut summary = vec![format!("Mainstay will be installed on {} as a service, and will join as host {name}", access.login)];
     summary.extend(
-        (!reached.has_own_key).then(|| "Mainstay's SSH key is added there; the key or password that you gave is not stored".into()),
+        (!reached.has_own_key).then(|| "Mainstay's SSH key will be added there; the key or password that you gave is not stored".into()),
     );
-    summary.extend(known.is_none().then(|| format!("other hosts reach the first host at {here} from now on")));
+    summary.extend(known.is_none().then(|| format!("other hosts will reach the first host at {here}")));
     let warnings = reached.facts.host.iter().map(|_| "the machine was a host before, here or in another installation".into()).collect();
     let state = add_host::State {
         host: HostId::new(),

@@ -65,7 +65,7 @@ async fn plan(app: &App, by: &Actor, nodes: &[Node], votes: Votes) -> Result<Mac
 /// The lines of a plan: one for each machine that is destroyed.
 pub fn summary(machines: &Machines) -> Vec<String> {
     let lines = machines.destroyed.iter().map(|machine| {
-        format!("machine {} and its disk are destroyed and its host is removed, which saves {}", machine.name, machine.cost())
+        format!("machine {} and its disk will be destroyed and its host removed, which saves {}", machine.name, machine.cost())
     });
     lines.collect()
 }

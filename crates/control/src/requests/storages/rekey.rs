@@ -24,17 +24,17 @@ pub async fn plan(app: &App, row: &StorageRow) -> Result<Plan> {
     rekey_storage::may(&mut conn, row).await?;
     let schedules = store::schedules::of_storage(&mut conn, &row.project, &row.id).await?.len();
     let old = rekey_storage::old_name(row)?;
-    let does = format!(
-        "new repositories with new master keys are created in storage {}, next to the existing ones; the existing ones are kept as \
+    let mut does = format!(
+        "new repositories with new master keys will be created in storage {}, next to the existing ones; those will be kept as \
          storage {old} until their backups have expired",
         row.name
     );
-    let mut warnings = vec![
-        format!("the next backup of every cluster to {} is a full backup: it shares no data with the old repositories", row.name),
+    let warnings = vec![
+        format!("the next backup of every cluster to {} will be a full backup: it shares no data with the old repositories", row.name),
         format!("the backups in {old} can still be opened with the old master keys; if this is a risk, delete them earlier"),
     ];
     if schedules > 0 {
-        warnings.push(format!("the new repositories are used by {}", count(schedules, "schedule")));
+        does = format!("{does}; {} will use the new repositories", count(schedules, "schedule"));
     }
     Ok(Plan { does, warnings })
 }

@@ -144,7 +144,7 @@ fn a_slot_that_a_failover_or_a_restore_loses_is_named() {
     let backups = m.cli(&["backup", "list", "shop"]);
     let backup = backups[0]["id"].as_str().unwrap();
     let plan = m.cli(&["restore", "plan", backup, "--to", "shop"]).to_string();
-    assert!(plan.contains("the replication slot feed is lost"), "{plan}");
+    assert!(plan.contains("the replication slot feed will be lost"), "{plan}");
     m.cli(&["restore", "run", backup, "--to", "shop", "--yes"]);
     until("the restore is named", || is_named("a restore replaced the data"));
     let alerts = m.cli(&["alert", "list", "shop"]);
