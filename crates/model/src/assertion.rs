@@ -67,7 +67,7 @@ impl FromStr for Expect {
     fn from_str(text: &str) -> Result<Expect> {
         let text = text.trim();
         if text.len() > LONGEST_EXPECT {
-            return Err(Error::invalid("expect", format!("must be at most {LONGEST_EXPECT} bytes")));
+            return Err(Error::invalid("expect", format!("the expected result must be at most {LONGEST_EXPECT} bytes")));
         }
         let number = |rest: &str| {
             let number = rest.parse::<f64>().ok().filter(|n| n.is_finite());
@@ -92,7 +92,7 @@ impl FromStr for Expect {
         if let Some(of) = after("matches ") {
             return regex(of).map(|_| Expect::Matches(of.into()));
         }
-        Err(Error::invalid("expect", format!("must be one of {FORMS}")))
+        Err(Error::invalid("expect", format!("the expected result must be one of {FORMS}")))
     }
 }
 

@@ -24,10 +24,10 @@ pub const NONE: &str = "none";
 impl Limits {
     pub fn check(&self) -> Result<()> {
         if self.bandwidth.is_some_and(|b| !BANDWIDTH.contains(&b)) {
-            return Err(Error::invalid("bandwidth", "must be 100 kB/s to 1 TB/s (100000 to 1000000000000 bytes per second)"));
+            return Err(Error::invalid("bandwidth", "the bandwidth must be 100 kB/s to 1 TB/s (100000 to 1000000000000 bytes per second)"));
         }
         match self.parallel.is_some_and(|n| !PARALLEL.contains(&n)) {
-            true => Err(Error::invalid("parallel", "must be 1 to 1000 backups at a time")),
+            true => Err(Error::invalid("parallel", "the limit must be 1 to 1000 backups at a time")),
             false => Ok(()),
         }
     }

@@ -91,7 +91,7 @@ pub fn name(text: &str) -> Result<String> {
     if fits {
         Ok(text.into())
     } else {
-        Err(Error::invalid("name", format!("must be 1 to {NAME_MAX} characters, without @ and control characters")))
+        Err(Error::invalid("name", format!("the name must be 1 to {NAME_MAX} characters, without @ and control characters")))
     }
 }
 
@@ -108,7 +108,7 @@ pub fn password(text: &str) -> Result<()> {
     if (PASSWORD_MIN..=PASSWORD_MAX).contains(&length) {
         return Ok(());
     }
-    Err(Error::invalid("password", format!("must be {PASSWORD_MIN} to {PASSWORD_MAX} characters")))
+    Err(Error::invalid("password", format!("the password must be {PASSWORD_MIN} to {PASSWORD_MAX} characters")))
 }
 
 pub fn preferences(map: Map<String, Value>) -> Result<Map<String, Value>> {

@@ -59,7 +59,7 @@ impl EmailNotifier {
     pub fn new(name: &str, spec: &Email, secret: Option<Secret>, outgoing: Outgoing) -> Result<Self> {
         let server = server(&spec.smtp)?;
         if spec.to.is_empty() || spec.to.len() > MAX_TO {
-            return Err(Error::invalid("to", format!("1 to {MAX_TO} addresses")));
+            return Err(Error::invalid("to", format!("the recipients must be 1 to {MAX_TO} addresses")));
         }
         let login = match (&spec.username, secret) {
             (Some(user), Some(password)) if !user.is_empty() && user.len() <= MAX_TEXT => Some((user.clone(), password)),

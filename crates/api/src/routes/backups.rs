@@ -75,7 +75,7 @@ pub async fn of_cluster(State(s): State<Shared>, Extension(c): Extension<Caller>
 
 pub(crate) fn new_backup(b: dto::CreateBackup) -> Result<NewBackup> {
     if b.keep && b.retention_days.is_some() {
-        return Err(Error::invalid("keep", "keep and retention_days cannot be combined"));
+        return Err(Error::invalid("keep", "a backup is kept either without a time limit or for a number of days; choose one"));
     }
     let by_policy = !b.keep && b.retention_days.is_none();
     let retention_days = if b.keep { None } else { Some(b.retention_days.unwrap_or(DEFAULT_RETENTION_DAYS)) };

@@ -130,7 +130,7 @@ pub async fn restore(
     let into = match (b.in_place, b.new_suffix) {
         (true, None) => Into::Members,
         (false, Some(suffix)) => Into::New { suffix },
-        _ => return Err(Error::invalid("in_place", "set either in_place or new_suffix").into()),
+        _ => return Err(Error::invalid("in_place", "choose either to restore in place, or a suffix for the names of new clusters").into()),
     };
     if into == Into::Members {
         c.require(Role::Admin)?;

@@ -45,7 +45,7 @@ pub async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Qu
     let dto::AddHost { name, ssh, machine, address, region, labels, no_etcd } = b;
     let (host, operation) = match (ssh, machine) {
         (Some(ssh), None) => {
-            let unread = |_| Error::invalid("address", "must be an IP address, such as 192.0.2.7");
+            let unread = |_| Error::invalid("address", "the address must be an IP address, such as 192.0.2.7");
             let address = address.map(|text| text.trim().parse().map_err(unread)).transpose()?;
             let planned = add::plan(&s.app, Wish { name, address, region, labels, no_etcd }, access(ssh)?).await?;
             if q.is_true("dry_run") {

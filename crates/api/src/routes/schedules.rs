@@ -112,7 +112,7 @@ pub async fn of_group(State(s): State<Shared>, Extension(c): Extension<Caller>, 
 /// Converts the request. Options that are not given stay `None`.
 pub(crate) fn wish(b: dto::SetSchedule) -> Result<SetSchedule> {
     let days = match (b.days, b.every_day) {
-        (Some(_), true) => return Err(Error::invalid("every_day", "days and every_day cannot be combined")),
+        (Some(_), true) => return Err(Error::invalid("every_day", "choose either some days or every day")),
         (None, true) => Some(Timing::every_day()),
         (days, false) => days.map(|days| days.into_iter().collect()),
     };
@@ -126,7 +126,7 @@ pub(crate) fn wish(b: dto::SetSchedule) -> Result<SetSchedule> {
         (hours, None, false) => hours.map(|hours| Times::Hours(hours.into_iter().collect())),
     };
     if b.retention.is_some() && (b.retention_days.is_some() || b.keep_last.is_some()) {
-        return Err(Error::invalid("retention", "retention cannot be combined with retention_days or keep_last"));
+        return Err(Error::invalid("retention", "retention rules cannot be combined with a number of days or of backups to keep"));
     }
     let (retention, retention_days, keep_last) = (b.retention, b.retention_days, b.keep_last);
     let (name, time_zone, storages, copy_retention, overlap) = (b.name, b.time_zone, b.storages, b.copy_retention, b.overlap);

@@ -61,7 +61,7 @@ pub fn new_storage(b: dto::AddStorage) -> Result<NewStorage> {
 fn s3_secret(key: Option<&Secret>, token: Option<&Secret>) -> Result<Option<Secret>> {
     match key {
         None if token.is_some() => Err(Error::invalid("secret_key", "a session token needs its secret key")),
-        Some(key) if key.reveal().contains('\n') => Err(Error::invalid("secret_key", "must be one line")),
+        Some(key) if key.reveal().contains('\n') => Err(Error::invalid("secret_key", "the secret key must be one line")),
         key => Ok(key.map(|key| S3Place::join_secret(key, token))),
     }
 }
@@ -70,7 +70,7 @@ fn s3_secret(key: Option<&Secret>, token: Option<&Secret>) -> Result<Option<Secr
 fn secret(secret_key: Option<Secret>, ssh_key: Option<Secret>, password: Option<Secret>) -> Result<Option<Secret>> {
     match (secret_key, ssh_key, password) {
         (_, Some(_), Some(_)) => Err(Error::invalid("password", "ssh_key and password cannot be combined")),
-        (Some(_), Some(_), _) => Err(Error::invalid("ssh_key", "secret_key and ssh_key cannot be combined")),
+        (Some(_), Some(_), _) => Err(Error::invalid("ssh_key", "a storage has either a secret key or an SSH key, not both")),
         (Some(_), _, Some(_)) => Err(Error::invalid("password", "secret_key and password cannot be combined")),
         (_, _, Some(password)) => Ok(Some(Secret::new(format!("{PASSWORD}{}", password.reveal())))),
         (secret_key, ssh_key, None) => Ok(secret_key.or(ssh_key)),
@@ -126,7 +126,7 @@ fn tag(row: &StorageRow) -> String {
 fn region(region: Option<String>) -> Result<Option<String>> {
     let fits = |r: &String| (1..=64).contains(&r.chars().count()) && !r.chars().any(char::is_control);
     match region {
-        Some(r) if !fits(&r) => Err(Error::invalid("region", "1 to 64 characters, no control characters")),
+        Some(r) if !fits(&r) => Err(Error::invalid("region", "a region must be 1 to 64 characters, no control characters")),
         region => Ok(region),
     }
 }

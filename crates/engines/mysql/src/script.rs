@@ -21,9 +21,10 @@ impl Scripts for MariaDb {
         // Nothing may follow the last semicolon but a statement.
         for statements in [script.trim_end(), "COMMIT"].into_iter().filter(|statements| !statements.is_empty()) {
             session.try_rows(statements).await.map_err(|e| match e {
-                sqlx::Error::Database(_) => {
-                    Error::failed(ErrorCode::ScriptFailed, format!("the script failed, so its data is not used: {}", connect::words(&e)))
-                }
+                sqlx::Error::Database(_) => Error::failed(
+                    ErrorCode::ScriptFailed,
+                    format!("the script failed, so the copied data was discarded: {}", connect::words(&e)),
+                ),
                 _ => Error::unavailable(
                     ErrorCode::EngineLost,
                     format!("the connection was lost while the script ran: {}", connect::words(&e)),
@@ -107,9 +108,10 @@ async fn drop_histograms(session: &mut Session) -> Result<()> {
     // A refusal of that statement is a row, not an error.
     match session.rows(doing, ALL).await?.is_empty() {
         true => Ok(()),
-        false => {
-            Err(Error::failed(ErrorCode::ScriptFailed, "a histogram with original values could not be deleted, so the data is not used"))
-        }
+        false => Err(Error::failed(
+            ErrorCode::ScriptFailed,
+            "a histogram with original values could not be deleted, so the copied data was discarded",
+        )),
     }
 }
 

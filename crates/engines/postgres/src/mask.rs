@@ -79,8 +79,10 @@ async fn drop_databases(node: &Node, keep: &[String]) -> Result<Vec<String>> {
         }
     }
     if !others.is_empty() {
-        notes
-            .push(format!("left out, as the script does not run there: database {}; --keep-database keeps one unchanged", names(&others)?));
+        notes.push(format!(
+            "the copy leaves out the databases in which the script does not run ({}); to copy one unmasked, use --keep-database",
+            names(&others)?
+        ));
     }
     Ok(notes)
 }

@@ -19,7 +19,7 @@ impl Scripts for Postgres {
                     }
                     _ => String::new(),
                 };
-                Error::failed(ErrorCode::ScriptFailed, format!("the script failed{line}, so its data is not used: {why} ({code})"))
+                Error::failed(ErrorCode::ScriptFailed, format!("the script failed{line}, so the copied data was discarded: {why} ({code})"))
             }
             None => Error::unavailable(ErrorCode::EngineLost, format!("the connection was lost while the script ran: {e}")),
         };

@@ -39,8 +39,9 @@ impl SizeWish {
                 Err(Error::invalid(field, format!("a node needs at least {}, not {}{hint}", about(least), about(amount))))
             }
         };
-        let cpus =
-            Some(self.cpus.unwrap_or(base.cpus)).filter(|cpus| *cpus > 0).ok_or_else(|| Error::invalid("cpus", "must be at least 1"))?;
+        let cpus = Some(self.cpus.unwrap_or(base.cpus))
+            .filter(|cpus| *cpus > 0)
+            .ok_or_else(|| Error::invalid("cpus", "the number of CPUs must be at least 1"))?;
         let memory = at_least("memory_bytes", self.memory_bytes.unwrap_or(base.memory_bytes), MIN_MEMORY_BYTES)?;
         Ok(sizes::sized(
             "custom",

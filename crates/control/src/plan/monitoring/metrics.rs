@@ -90,7 +90,7 @@ impl Range {
             "24h" => (DAY, BUCKET_SECONDS),
             "7d" => (7 * DAY, HOUR),
             "30d" => (30 * DAY, HOUR),
-            _ => return Err(Error::invalid("range", "must be 15m, 1h, 24h, 7d or 30d")),
+            _ => return Err(Error::invalid("range", "the period must be 15m, 1h, 24h, 7d or 30d")),
         };
         Ok(Range { seconds, step })
     }
@@ -98,7 +98,7 @@ impl Range {
     /// From `since` to `until`, in the finest steps that are known of that time.
     pub fn between(since: i64, until: i64, now: i64) -> Result<Range> {
         if since >= until.min(now) {
-            return Err(Error::invalid("since", "must be before until, and in the past"));
+            return Err(Error::invalid("since", "the start of the period must be before its end, and in the past"));
         }
         let (since, until) = (since.max(stored_since(now)), until.min(now));
         let step = match now - since {

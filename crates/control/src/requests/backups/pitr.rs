@@ -108,7 +108,7 @@ pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Opt
     let before = cluster.log.as_ref();
     let keep_days = wanted.keep_days.or(before.map(|k| k.keep_days)).unwrap_or(DEFAULT_KEEP_DAYS);
     if !(1..=3650).contains(&keep_days) {
-        return Err(Error::invalid("keep_days", "1 to 3650 days"));
+        return Err(Error::invalid("keep_days", "the recovery window must be 1 to 3650 days"));
     }
     let mut chosen: Vec<StorageId> = Vec::new();
     if let (true, Some(before)) = (wanted.storages.is_empty(), before) {

@@ -159,10 +159,10 @@ pub async fn manual_default(app: &App, cluster: &ClusterId) -> Result<String> {
 pub fn check(policy: &BackupPolicy) -> Result<()> {
     let range = 1..=1000;
     if policy.manual_keep_last.is_some_and(|n| !range.contains(&n)) {
-        return Err(Error::invalid("manual_keep_last", "must be 1 to 1000, or empty"));
+        return Err(Error::invalid("manual_keep_last", "the number of manual backups to keep must be 1 to 1000, or empty"));
     }
     if !range.contains(&policy.min_keep) {
-        return Err(Error::invalid("min_keep", "1 to 1000"));
+        return Err(Error::invalid("min_keep", "the number of backups that are always kept must be 1 to 1000"));
     }
     Ok(())
 }

@@ -177,7 +177,7 @@ async fn project_of(tx: &mut Tx, owner: &Owner) -> Result<ProjectId> {
 /// The next `count` runs of a schedule that is not saved.
 pub async fn preview(app: &App, owner: impl Into<Owner>, wish: SetSchedule, count: usize) -> Result<(Schedule, Vec<Time>)> {
     if !(1..=100).contains(&count) {
-        return Err(Error::invalid("count", "1 to 100 runs"));
+        return Err(Error::invalid("count", "a preview can show 1 to 100 runs"));
     }
     // This transaction is never committed.
     let owner = owner.into();
@@ -272,10 +272,10 @@ async fn ids(tx: &mut Tx, project: &ProjectId, named: &[String]) -> Result<Vec<S
 
 fn check(retention: &Retention) -> Result<()> {
     if retention.days.is_some_and(|d| !(1..=36_500).contains(&d)) {
-        return Err(Error::invalid("retention_days", "1 to 36500 days"));
+        return Err(Error::invalid("retention_days", "the retention must be 1 to 36500 days"));
     }
     if retention.keep_last.is_some_and(|n| !(1..=100_000).contains(&n)) {
-        return Err(Error::invalid("keep_last", "1 to 100000 backups"));
+        return Err(Error::invalid("keep_last", "the number to keep must be 1 to 100000 backups"));
     }
     if retention.gfs.is_some_and(|g| g == Gfs::default() || [g.hourly, g.daily, g.weekly, g.monthly, g.yearly].iter().any(|n| *n > 10_000))
     {
@@ -285,7 +285,7 @@ fn check(retention: &Retention) -> Result<()> {
         ));
     }
     if retention.max_bytes.is_some_and(|n| n < 1 << 20) {
-        return Err(Error::invalid("retention.max_bytes", "must be 1 MiB or more"));
+        return Err(Error::invalid("retention.max_bytes", "the size limit must be 1 MiB or more"));
     }
     Ok(())
 }

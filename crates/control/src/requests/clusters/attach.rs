@@ -99,7 +99,9 @@ async fn judge_addresses(app: &App, entry: &EngineEntry, settings: &BTreeMap<Str
             main = main.or((parameter.name == URL).then_some(SocketAddress { host, port }));
         }
     }
-    main.ok_or_else(|| Error::invalid("settings.url", format!("is missing; `mainstay engine show {}` lists the settings", entry.name)))
+    main.ok_or_else(|| {
+        Error::invalid("settings.url", format!("the setting url is missing; `mainstay engine show {}` lists the settings", entry.name))
+    })
 }
 
 pub async fn attach(app: &App, by: &Actor, project: &Project, wish: Attachment) -> Result<(Topology, OperationId)> {

@@ -82,7 +82,7 @@ async fn shape(app: &App, new: &NewCluster) -> Result<(Mode, u32)> {
     let several = if modes == [Mode::Single, Mode::MultiPrimary] { Mode::MultiPrimary } else { Mode::PrimaryReplica };
     let mode = new.mode.unwrap_or(if replicas > 0 { several } else { Mode::Single });
     if replicas > MAX_REPLICAS {
-        return Err(Error::invalid("replicas", format!("must be 0 to {MAX_REPLICAS}")));
+        return Err(Error::invalid("replicas", format!("the number of replicas must be 0 to {MAX_REPLICAS}")));
     }
     match (is_sharded, new.mode, new.auto_failover) {
         (false, ..) => {}

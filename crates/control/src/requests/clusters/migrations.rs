@@ -159,7 +159,7 @@ async fn judged(app: &App, target: &Topology, new: &NewSource) -> Result<Source>
         return Err(Error::invalid("ca", "not a certificate in PEM format"));
     }
     let port = match new.port {
-        Some(0) => return Err(Error::invalid("port", "1 to 65535")),
+        Some(0) => return Err(Error::invalid("port", "the port must be 1 to 65535")),
         Some(port) => port,
         None => engines::get(app, &target.cluster.engine).await?.default_port,
     };

@@ -45,7 +45,7 @@ impl Wish {
         }
         let max_machines = self.max_machines.unwrap_or(account.max_machines);
         if max_machines > MAX_MACHINES {
-            return Err(Error::invalid("max_machines", format!("must be 0 to {MAX_MACHINES}")));
+            return Err(Error::invalid("max_machines", format!("the limit of machines must be 0 to {MAX_MACHINES}")));
         }
         let image = self.image.map(|image| image.trim().to_string()).or(account.image).filter(|image| !image.is_empty());
         let ssh_keys = self.ssh_keys.map_or(Ok(account.ssh_keys), |keys| keys.iter().map(|key| public_key(key)).collect())?;

@@ -20,7 +20,7 @@ pub struct ConnectionFilter {
 /// The newest entries first, each with the name of its host, and warnings about hosts that did not answer.
 pub async fn log(app: &App, cluster: &Cluster, filter: ConnectionFilter) -> Result<(Vec<(String, LoggedConnections)>, Vec<String>)> {
     if !(1..=MAX_ENTRIES).contains(&filter.limit) {
-        return Err(Error::invalid("lines", format!("must be 1 to {MAX_ENTRIES}")));
+        return Err(Error::invalid("lines", format!("the number of lines must be 1 to {MAX_ENTRIES}")));
     }
     has_endpoints(cluster)?;
     let (reports, warnings) = gateways::connections(app, &cluster.id).await?;

@@ -97,7 +97,7 @@ pub async fn top_queries(
     hides_queries: bool,
 ) -> Result<(FoundQueries, Vec<String>)> {
     if since >= until {
-        return Err(Error::invalid("since", "must be before until, and in the past"));
+        return Err(Error::invalid("since", "the start of the period must be before its end, and in the past"));
     }
     let (replies, warnings) = ask_all(app, cluster, |plan| TopQueries { plan, since, until }).await?;
     let covers = replies.iter().filter_map(|found| found.covers).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
@@ -159,7 +159,7 @@ pub async fn logs(
     cursor: Option<String>,
 ) -> Result<(String, FoundEntries)> {
     if !(1..=MAX_LOG_ENTRIES).contains(&limit) {
-        return Err(Error::invalid("lines", format!("must be 1 to {MAX_LOG_ENTRIES}")));
+        return Err(Error::invalid("lines", format!("the number of lines must be 1 to {MAX_LOG_ENTRIES}")));
     }
     refuse_unfiltered(app, cluster, &filter).await?;
     let topology = Topology::load(app, &cluster.id).await?;

@@ -95,7 +95,7 @@ fn sftp(place: &SftpPlace, secret: Option<&Secret>) -> Result<()> {
     host::parse("host", &place.host)?;
     word("user", &place.user, 64)?;
     if place.port == 0 {
-        return Err(Error::invalid("port", "1 to 65535"));
+        return Err(Error::invalid("port", "the port must be 1 to 65535"));
     }
     below_home(&place.path)?;
     host_key(&place.host_key)?;
@@ -111,7 +111,7 @@ fn sftp(place: &SftpPlace, secret: Option<&Secret>) -> Result<()> {
 fn one_line(password: &str) -> Result<()> {
     match (1..=1024).contains(&password.len()) && !password.contains(char::is_control) {
         true => Ok(()),
-        false => Err(Error::invalid("password", "must be 1 to 1024 bytes on one line")),
+        false => Err(Error::invalid("password", "the password must be 1 to 1024 bytes on one line")),
     }
 }
 
@@ -168,7 +168,7 @@ fn borg(place: &BorgPlace, secret: Option<&Secret>) -> Result<()> {
     let login = address.split_once('/').filter(|(_, path)| !path.is_empty()).and_then(|(login, _)| login.rsplit_once('@'));
     let (_, at) = login
         .filter(|(user, _)| !user.is_empty() && !user.starts_with('-'))
-        .ok_or_else(|| Error::invalid("repository", "must be ssh://user@host[:port]/path or an absolute directory"))?;
+        .ok_or_else(|| Error::invalid("repository", "the repository must be ssh://user@host[:port]/path or an absolute directory"))?;
     host::with_port("repository", at)?;
     host_key(
         place.host_key.as_deref().ok_or_else(|| Error::invalid("host_key", "a repository over SSH needs the public key of the host"))?,

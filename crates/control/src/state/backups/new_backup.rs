@@ -37,10 +37,10 @@ pub struct NewBackup {
 impl NewBackup {
     fn check(&self) -> Result<()> {
         if self.description.chars().count() > 500 || self.description.chars().any(char::is_control) {
-            return Err(Error::invalid("description", "at most 500 characters, no control characters"));
+            return Err(Error::invalid("description", "a description can have at most 500 characters, and no control characters"));
         }
         if self.retention_days.is_some_and(|d| !(1..=36_500).contains(&d)) {
-            return Err(Error::invalid("retention_days", "must be 1 to 36500 days, or \"keep\""));
+            return Err(Error::invalid("retention_days", "the retention must be 1 to 36500 days, or \"keep\""));
         }
         Ok(())
     }

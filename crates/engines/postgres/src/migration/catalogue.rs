@@ -107,7 +107,7 @@ SELECT coalesce(json_agg(json_build_array(kind, name)), '[]') FROM (
        AND class NOT IN ('pg_proc'::regclass, 'pg_type'::regclass, 'pg_database'::regclass)
     UNION SELECT 'revoked privileges of PUBLIC', identity FROM grants WHERE class IN ('pg_proc'::regclass, 'pg_type'::regclass)
        AND identity NOT IN (SELECT identity FROM grantees WHERE grantee = 0)
-    UNION SELECT 'ownership of role ' || pg_get_userbyid(owner), identity FROM objects
+    UNION SELECT 'role ' || pg_get_userbyid(owner) || ' as the owner of these objects', identity FROM objects
      WHERE oid >= 16384 AND type NOT LIKE '%index' AND pg_get_userbyid(owner) <> current_user
     UNION SELECT 'settings of role ' || rolname, split_part(s, '=', 1) FROM pg_db_role_setting k JOIN pg_roles r ON r.oid = setrole,
            unnest(setconfig) s, pg_database d
