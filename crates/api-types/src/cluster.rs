@@ -62,6 +62,9 @@ pub struct Cluster {
     /// ID of the cluster that this one is a staging copy of. Absent if it is no copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<String>,
+    /// Masking, refresh schedule and expiry of a copy. Absent if the cluster is no copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<crate::ClusterCopy>,
     /// Current status of the cluster, such as `running`.
     pub status: ClusterStatus,
     /// Why the cluster has this status and what to do about it. `null` if the status needs no explanation.
@@ -301,9 +304,12 @@ pub struct PatchCluster {
     /// When writes are acknowledged if replicas are on other hosts. `sync` and `strict` need an engine with the capability `synchronous`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<mainstay_model::leader::Replication>,
-    /// For a cluster copy: when its data is refreshed from the newest backup: `daily`, `weekly`, days and times, or `off`.
+    /// For a cluster copy: when its data is refreshed from the newest backup: `hourly`, `daily`, `weekly`, days and times, or `off`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refresh: Option<String>,
+    /// For a cluster copy: the time from now after which it is deleted, such as `2d`, or `never`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
 }
 
 /// An IP address or network that can connect to a cluster.
@@ -453,28 +459,6 @@ pub struct UpgradeCluster {
     /// Name of the cluster, as confirmation. Required to upgrade to another major version, unless `dry_run` is set.
     #[serde(default)]
     pub confirm: Option<String>,
-}
-
-/// A copy of a cluster for tests, made from its newest backup.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CopyCluster {
-    /// Name of the new cluster.
-    pub name: String,
-    /// Whether to copy the present data instead of the newest backup, now and at each refresh. A backup is made first, and is kept for
-    /// one day. Default: `false`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub latest: bool,
-    /// SQL that changes the copied data, for example to remove personal data. The script runs before clients can connect, and again after
-    /// each refresh. If the script fails, the data is not used.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub script: Option<String>,
-    /// Databases to keep beside the cluster's own. With `script`, all others are left out, as they may have data that it does not change.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub keep_databases: Vec<String>,
-    /// When the copy is refreshed: `daily`, `weekly`, or days and times such as `mon-fri 06:00`. Default: only on request.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refresh: Option<String>,
 }
 
 /// A project. Every cluster, backup storage and member belongs to one project.

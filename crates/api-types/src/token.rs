@@ -11,8 +11,14 @@ pub struct Token {
     pub id: String,
     /// Name of the token.
     pub name: String,
-    /// Role of the token in its project.
+    /// Role of the token in its project. A token with `copies` has no rights from it, and ends when its creator no longer has this role.
     pub role: Role,
+    /// Limits of a token that works only on masked copies of one cluster. Absent for other tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copies: Option<crate::CopyLimits>,
+    /// Name of the project that the token belongs to. `null` for the administrator's token.
+    #[serde(default)]
+    pub project_name: Option<String>,
     /// ID of the project that the token belongs to. `null` for the administrator's token.
     pub project: Option<String>,
     /// Whether the token has full access to the whole installation.
@@ -37,8 +43,13 @@ pub struct Token {
 pub struct CreateToken {
     /// Name of the token.
     pub name: String,
-    /// Role of the token in the project.
-    pub role: Role,
+    /// Role of the token in the project. Required unless `copies` is given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub role: Option<Role>,
+    /// In place of a role: limits the token to masked copies of one cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copies: Option<crate::CopyLimits>,
     /// Name or ID of the project. Default: the project of the request.
     #[serde(default)]
     pub project: Option<String>,

@@ -83,7 +83,8 @@ fn operation(noun: &str, e: &Endpoint) -> utoipa::openapi::path::Operation {
         Need::Known => "Requires a signed-in user or an API token.".into(),
         Need::Open => "Requires no authentication, but the header `x-mainstay-csrf`.".into(),
     };
-    let description = format!("{} {need}", descriptions::of(&e.id)).trim_start().to_string();
+    let limited = if e.allows_copy_tokens { " A token that is limited to copies can also use it, within its limits." } else { "" };
+    let description = format!("{} {need}{limited}", descriptions::of(&e.id)).trim_start().to_string();
     let mut op =
         OperationBuilder::new().operation_id(Some(e.id.as_str())).tag(noun).summary(Some(e.summary)).description(Some(description));
     op = op.security(SecurityRequirement::new("token", Vec::<String>::new()));

@@ -58,6 +58,8 @@ pub struct Endpoint {
     pub discreet: bool,
     /// Whether the handler answers a dry run with a plan of its own.
     pub has_plan: bool,
+    /// Whether a token that is limited to copies can use the route. The handler then has to keep it to its own copies.
+    pub allows_copy_tokens: bool,
     pub schemas: Vec<(String, RefOr<Schema>)>,
 }
 
@@ -88,6 +90,7 @@ impl Endpoint {
             audited: method != Method::Get,
             discreet: false,
             has_plan: false,
+            allows_copy_tokens: false,
             schemas: vec![],
         };
         row.note::<mainstay_api_types::Problem>()
@@ -178,6 +181,9 @@ impl Endpoint {
     }
     pub fn discreet(self) -> Self {
         Endpoint { discreet: true, ..self }
+    }
+    pub fn for_copies(self) -> Self {
+        Endpoint { allows_copy_tokens: true, ..self }
     }
     pub fn silent(self) -> Self {
         Endpoint { audited: false, ..self }

@@ -36,6 +36,9 @@ pub async fn show(
     let mut found = projects::list(&s.app).await?;
     if headers.contains_key(header::AUTHORIZATION) || !peer.ip().to_canonical().is_loopback() || s.hosts.may_be_forwarded(&headers) {
         let actor = auth::authenticated(&s, &method, &headers, peer.ip()).await?;
+        if let Some(scope) = &actor.copies {
+            return Err(scope.refusal().into());
+        }
         found.retain(|project| actor.sees(&project.id));
     }
     let mut families = Families::default();

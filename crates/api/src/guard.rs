@@ -5,7 +5,7 @@ use crate::{
     audit::{self, Act, Outcome},
     auth::{self, Caller, Visitor},
     body::{self, Query},
-    dashboard, docs, dry_run, endpoint, exposition, idempotency, problem,
+    dashboard, docs, dry_run, endpoint, exposition, idempotency, limited, problem,
     rate::counted,
     routes,
     shared::{BASE, Shared},
@@ -160,11 +160,11 @@ async fn guarded(shared: &Shared, endpoint: &Endpoint, request: Request, next: N
     let is_stranger = act.actor.is_none() && act.became.get().is_none();
     let unheard = endpoint.audited && is_stranger && shared.strangers.note(counted(peer)).is_some();
     if !endpoint.audited || planned || unheard {
-        return response;
+        return limited::redact_refusal(act.actor.as_ref(), response);
     }
     let outcome = Outcome::of(&act, &response);
     match audit::write(&shared.app, &act, outcome).await {
-        Ok(()) => response,
+        Ok(()) => limited::redact_refusal(act.actor.as_ref(), response),
         Err(e) => carried(e.context("the request could not be written to the audit log")),
     }
 }
@@ -186,6 +186,9 @@ async fn admit(shared: &Shared, act: &mut Act<'_>, mut parts: Parts, content: Bo
         Some(actor) if !matches!(endpoint.need, Need::Known) => Some(caller(shared, act, actor, &query).await?),
         _ => None,
     };
+    if let Some(scope) = actor.as_ref().and_then(|actor| actor.copies.as_deref()).filter(|_| !endpoint.allows_copy_tokens) {
+        return Err(scope.refusal());
+    }
     query.check(endpoint)?;
     let bytes = if endpoint.method == endpoint::Method::Get { Default::default() } else { body::read(content).await? };
     if endpoint.body.is_none() {
@@ -228,7 +231,10 @@ async fn caller(shared: &Shared, act: &mut Act<'_>, mut actor: Actor, query: &Qu
     let project = auth::project(&shared.app, &actor, named).await?;
     actor.role = actor.role_in(&project.id).unwrap_or(actor.role);
     act.project = Some(project.clone());
-    auth::permitted(&actor, act.endpoint.need)?;
+    // A limited token has no role. `admit` keeps it to the routes that allow it.
+    if actor.copies.is_none() {
+        auth::permitted(&actor, act.endpoint.need)?;
+    }
     Ok(Caller { actor, project, object: act.object.clone() })
 }
 

@@ -19,6 +19,7 @@ mod hosts;
 mod idempotency;
 mod kit;
 mod limit_gauges;
+mod limited;
 mod problem;
 mod rate;
 mod routes;

@@ -259,11 +259,21 @@ fn location(place: &Place) -> String {
     }
 }
 
-pub fn token(row: TokenRow) -> dto::Token {
+pub fn token(row: TokenRow, projects: &[Project]) -> dto::Token {
     dto::Token {
         id: row.id.to_string(),
         name: row.name,
         role: row.role,
+        copies: row.copies.map(|scope| dto::CopyLimits {
+            cluster: scope.source_name,
+            script: scope.script,
+            prefix: Some(scope.prefix),
+            plan: scope.plan,
+            latest: scope.latest,
+            max_expires: Some(mainstay_model::amount::write_duration(scope.lifetime_seconds.unsigned_abs() * 1000)),
+            max_copies: Some(scope.max_copies),
+        }),
+        project_name: projects.iter().find(|p| Some(&p.id) == row.project.as_ref()).map(|p| p.name.to_string()),
         project: row.project.map(|p| p.to_string()),
         administrator: row.is_administrator,
         created_at: row.created_at,

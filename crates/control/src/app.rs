@@ -266,12 +266,23 @@ pub struct Actor {
     pub from: Option<IpAddr>,
     /// Set for a user with a session, not for a token.
     pub person: Option<Box<Person>>,
+    /// Set for a token that is limited to copies of one cluster.
+    pub copies: Option<Box<mainstay_model::copy::CopyScope>>,
 }
 
 impl Actor {
     /// For what Mainstay does by itself.
     pub fn mainstay() -> Self {
-        Actor { name: "mainstay".into(), token: None, administrator: true, project: None, role: Role::Owner, from: None, person: None }
+        Actor {
+            name: "mainstay".into(),
+            token: None,
+            administrator: true,
+            project: None,
+            role: Role::Owner,
+            from: None,
+            person: None,
+            copies: None,
+        }
     }
 
     /// `None` if the caller cannot see the project.

@@ -119,6 +119,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Only a copy can expire.
+    pub fn expires_at(&self) -> Option<Time> {
+        self.setup.copy.as_ref()?.expires_at
+    }
+
     /// Whether a user chose the value of this setting, and not Mainstay.
     pub fn is_chosen(&self, setting: &str) -> bool {
         self.settings.contains_key(setting) && !self.setup.reasons.contains_key(setting)
@@ -310,6 +315,19 @@ pub struct CopyOf {
     /// Why the last refresh that was due did not start.
     #[serde(default)]
     pub problem: Option<String>,
+    /// When Mainstay deletes the copy. A cluster that is restored from its backups has no `CopyOf`, and so never expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<Time>,
+    /// The name of the limited token that created the copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+}
+
+impl CopyOf {
+    /// Whether its expiry or a limited token can delete the copy, which both do without a final backup.
+    pub fn is_disposable(&self) -> bool {
+        self.expires_at.is_some() || self.token.is_some()
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -17,6 +17,7 @@ pub mod connection;
 pub mod console;
 pub mod contents;
 pub mod control_plane_key;
+pub mod copy;
 pub mod credentials;
 pub mod db_user;
 pub mod disk;

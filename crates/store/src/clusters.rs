@@ -6,7 +6,7 @@ use crate::{
     error::{error, taken},
     select::Select,
 };
-use mainstay_model::{ClusterId, Error, ErrorCode, ProjectId, Result, cluster::Cluster};
+use mainstay_model::{ClusterId, Error, ErrorCode, ProjectId, Result, Time, cluster::Cluster};
 use sqlx::AnyConnection;
 
 const LIST: &str = "clusters";
@@ -103,4 +103,21 @@ pub async fn remove_unborn(conn: &mut AnyConnection, id: &ClusterId) -> Result<(
         sqlx::query(sql).bind(id.as_str()).execute(&mut *conn).await.map_err(error)?;
     }
     Ok(())
+}
+
+/// Returns the clusters that were deleted before that time, and of which nothing is left in any storage.
+pub async fn deleted_without_data(conn: &mut AnyConnection, before: Time) -> Result<Vec<Cluster>> {
+    let sql = "SELECT doc FROM clusters WHERE deleted_at < $1
+        AND NOT EXISTS (SELECT 1 FROM backups b WHERE b.cluster = clusters.id)
+        AND NOT EXISTS (SELECT 1 FROM log_parts p WHERE p.cluster = clusters.id)
+        AND NOT EXISTS (SELECT 1 FROM left_behind l WHERE l.cluster = clusters.id)";
+    doc::read_all(&sqlx::query(sql).bind(before.micros()).fetch_all(conn).await.map_err(error)?)
+}
+
+/// Removes the row of a deleted cluster, and the notes that are stored under its ID.
+pub async fn remove_deleted(conn: &mut AnyConnection, id: &ClusterId) -> Result<()> {
+    for sql in ["DELETE FROM readings WHERE cluster = $1", "DELETE FROM kv WHERE name LIKE '%' || $1 || '%'"] {
+        sqlx::query(sql).bind(id.as_str()).execute(&mut *conn).await.map_err(error)?;
+    }
+    remove_unborn(conn, id).await
 }

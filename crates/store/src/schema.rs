@@ -27,6 +27,7 @@ const MIGRATIONS: &[Migration] = &[
     Migration { version: 10, name: "hosts", sql: include_str!("../migrations/0010_hosts.sql") },
     Migration { version: 11, name: "providers", sql: include_str!("../migrations/0011_providers.sql") },
     Migration { version: 12, name: "sso", sql: include_str!("../migrations/0012_sso.sql") },
+    Migration { version: 13, name: "copies", sql: include_str!("../migrations/0013_copies.sql") },
 ];
 
 /// Held while migrating, so that of two control planes that start at once one waits. The number

@@ -1,7 +1,10 @@
 //! API tokens, by the hash of what the caller shows.
 
-use crate::error::{error, taken};
-use mainstay_model::{Error, ErrorCode, ProjectId, Result, Time, TokenId, UserId, role::Role};
+use crate::{
+    doc,
+    error::{error, taken},
+};
+use mainstay_model::{Error, ErrorCode, ProjectId, Result, Time, TokenId, UserId, copy::CopyScope, role::Role};
 use sqlx::{AnyConnection, Row, any::AnyRow};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +22,8 @@ pub struct TokenRow {
     pub revoked_at: Option<Time>,
     /// The person who made it, where it was one: with the person it goes.
     pub made_by: Option<UserId>,
+    /// A token with these limits has no rights from `role`, which is then the role that its creator has to keep.
+    pub copies: Option<CopyScope>,
 }
 
 impl TokenRow {
@@ -48,12 +53,13 @@ fn read(row: &AnyRow) -> Result<TokenRow> {
         last_used_at: time(8)?,
         revoked_at: time(9)?,
         made_by: text(10)?.map(|t| UserId::parse(&t).ok_or_else(damaged)).transpose()?,
+        copies: text(11)?.map(|t| serde_json::from_str::<CopyScope>(&t).map_err(|_| damaged())).transpose()?,
     })
 }
 
 pub async fn insert(conn: &mut AnyConnection, token: &TokenRow) -> Result<()> {
-    let sql = "INSERT INTO tokens (id, name, project, role, is_administrator, hash, created_at, expires_at, last_used_at, revoked_at, made_by) \
-               VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)";
+    let sql = "INSERT INTO tokens (id, name, project, role, is_administrator, hash, created_at, expires_at, last_used_at, revoked_at, \
+               made_by, copies) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
     sqlx::query(sql)
         .bind(token.id.as_str())
         .bind(token.name.as_str())
@@ -66,6 +72,7 @@ pub async fn insert(conn: &mut AnyConnection, token: &TokenRow) -> Result<()> {
         .bind(token.last_used_at.map(Time::micros))
         .bind(token.revoked_at.map(Time::micros))
         .bind(token.made_by.as_ref().map(UserId::as_str))
+        .bind(token.copies.as_ref().map(doc::write).transpose()?)
         .execute(conn)
         .await
         .map(drop)
@@ -74,7 +81,7 @@ pub async fn insert(conn: &mut AnyConnection, token: &TokenRow) -> Result<()> {
 
 /// Whatever its state; see [`TokenRow::is_valid`].
 pub async fn by_hash(conn: &mut AnyConnection, hash: &str) -> Result<Option<TokenRow>> {
-    let sql = "SELECT id, name, project, role, is_administrator, hash, created_at, expires_at, last_used_at, revoked_at, made_by \
+    let sql = "SELECT id, name, project, role, is_administrator, hash, created_at, expires_at, last_used_at, revoked_at, made_by, copies \
                FROM tokens WHERE hash = $1";
     let row = sqlx::query(sql).bind(hash).fetch_optional(conn).await.map_err(error)?;
     row.as_ref().map(read).transpose()
@@ -82,7 +89,7 @@ pub async fn by_hash(conn: &mut AnyConnection, hash: &str) -> Result<Option<Toke
 
 /// All, oldest first, revoked ones included.
 pub async fn list(conn: &mut AnyConnection) -> Result<Vec<TokenRow>> {
-    let sql = "SELECT id, name, project, role, is_administrator, hash, created_at, expires_at, last_used_at, revoked_at, made_by \
+    let sql = "SELECT id, name, project, role, is_administrator, hash, created_at, expires_at, last_used_at, revoked_at, made_by, copies \
                FROM tokens ORDER BY created_at, id";
     sqlx::query(sql).fetch_all(conn).await.map_err(error)?.iter().map(read).collect()
 }

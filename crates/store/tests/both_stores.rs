@@ -665,6 +665,7 @@ async fn token_queries(p: Place) {
         last_used_at: None,
         revoked_at: None,
         made_by: None,
+        copies: None,
     };
     let (mut bound, free) = (row("h1", Some(project), false), row("h2", None, true));
     write!(p.store, |tx| {

@@ -12,7 +12,7 @@ macro_rules! with_sign_in_routes { ($callback:ident; $($others:tt)*) => { $callb
             "Accept an invitation, setup or password link", OPEN discreet => accept;
     }
     "me" in me {
-        show_me() -> reply<Me>: Get "/me", "Show the current user", KNOWN => show;
+        show_me() -> reply<Me>: Get "/me", "Show the current user", KNOWN for_copies => show;
         patch_me() with PatchMe -> reply<Me>: Patch "/me", "Change the current user's profile", KNOWN => patch;
         change_password() with ChangePassword -> reply<SessionsEnded>: Post "/me/password",
             "Change the current user's password", KNOWN discreet => password;

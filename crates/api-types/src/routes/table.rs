@@ -76,15 +76,15 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         list_plans() -> list<SizePlan>: Get "/plans", "List plans for new clusters", VIEWER => list;
     }
     "clusters" in clusters {
-        list_clusters() -> list<Cluster>: Get "/clusters", "List clusters", VIEWER query(WITH_DELETED) => list;
+        list_clusters() -> list<Cluster>: Get "/clusters", "List clusters", VIEWER query(WITH_DELETED) for_copies => list;
         create_cluster() with CreateCluster -> operation(OfCluster): Post "/clusters", "Create a cluster", ADMIN dry => create;
-        show_cluster(id) -> reply<Cluster>: Get "/clusters/{id}", "Show a cluster", VIEWER => show;
+        show_cluster(id) -> reply<Cluster>: Get "/clusters/{id}", "Show a cluster", VIEWER for_copies => show;
         show_activity(id) -> reply<ClusterEvents>: Get "/clusters/{id}/activity",
-            "List recent events of a cluster", VIEWER => show_activity;
+            "List recent events of a cluster", VIEWER for_copies => show_activity;
         patch_cluster(id) with PatchCluster -> reply<Cluster>: Patch "/clusters/{id}",
             "Change options of a cluster", ADMIN checked guarded => patch;
         delete_cluster(id) with DeleteCluster -> operation(ClusterDeleted): Delete "/clusters/{id}",
-            "Delete a cluster", OWNER dry guarded => delete;
+            "Delete a cluster", OWNER dry guarded for_copies => delete;
         stop_cluster(id) -> operation(OfCluster): Post "/clusters/{id}/stop", "Stop a cluster", ADMIN dry guarded => stop;
         start_cluster(id) -> operation(OfCluster): Post "/clusters/{id}/start", "Start a cluster", OPERATOR dry guarded => start;
         restart_cluster(id) -> operation(OfCluster): Post "/clusters/{id}/restart", "Restart a cluster", OPERATOR dry guarded => restart;
@@ -97,9 +97,9 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         resync_cluster(id) with Resync -> operation(Resynced): Post "/clusters/{id}/resync",
             "Rebuild replicas from the primary", ADMIN dry guarded => resync;
         show_credentials(id) -> reply<Credentials>: Get "/clusters/{id}/credentials",
-            "Show credentials of a cluster", ADMIN audited => credentials;
+            "Show credentials of a cluster", ADMIN audited for_copies => credentials;
         show_ca_certificate() -> file: Get "/ca-certificate",
-            "Show the CA certificate for verifying endpoints", KNOWN media("application/x-pem-file") => ca_certificate;
+            "Show the CA certificate for verifying endpoints", KNOWN media("application/x-pem-file") for_copies => ca_certificate;
     }
     "clusters" in attached {
         // Attaching makes Mainstay read directories of its host, which belong to no project.
@@ -200,7 +200,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
     "copies" in staging {
         // A script may contain secrets.
         copy_cluster(id) with CopyCluster -> operation(RestoredToNew): Post "/clusters/{id}/copy",
-            "Copy a cluster for tests", ADMIN dry discreet => copy;
+            "Copy a cluster for tests", ADMIN dry discreet for_copies => copy;
         refresh_copy(id) -> operation(RestoredInPlace): Post "/clusters/{id}/refresh",
             "Refresh the data of a cluster copy", ADMIN dry guarded => refresh;
     }
@@ -426,9 +426,9 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
     }
     "operations" in operations {
         list_operations() -> list<Operation>: Get "/operations", "List operations", VIEWER query(OPERATION_FILTERS) => list;
-        show_operation(id) -> reply<Operation>: Get "/operations/{id}", "Show an operation", VIEWER => show;
+        show_operation(id) -> reply<Operation>: Get "/operations/{id}", "Show an operation", VIEWER for_copies => show;
         watch_operation(id) -> reply<Operation>: Get "/operations/{id}/events",
-            "Follow an operation", VIEWER media("text/event-stream") => events;
+            "Follow an operation", VIEWER media("text/event-stream") for_copies => events;
         cancel_operation(id) -> reply<Operation>: Post "/operations/{id}/cancel", "Cancel an operation", OPERATOR guarded => cancel;
         retry_operation(id) -> reply<Operation>: Post "/operations/{id}/retry",
             "Retry the failed step of an operation", OPERATOR guarded => retry;

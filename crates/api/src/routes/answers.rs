@@ -3,6 +3,7 @@
 use crate::{
     audit::Begun,
     body::Query,
+    limited,
     problem::{Answer, Fault},
     shared::{self, Shared},
     views,
@@ -13,8 +14,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mainstay_api_types as dto;
+use mainstay_control::Actor;
 use mainstay_model::{Error, ErrorCode, Kind, OperationId, text::operation_title};
-use mainstay_operations::{Lock, Operation, Step};
+use mainstay_operations::{Lock, Operation, Step, View};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
@@ -23,12 +25,23 @@ type Made<'a> = Option<(&'static str, &'a str)>;
 
 /// 202 with the operation, its location and the object that it creates.
 pub(crate) async fn accepted(shared: &Shared, id: &OperationId, made: Made<'_>) -> Answer {
-    let mut view = views::operation(shared.app.runner.get(id).await?);
+    Ok(accepted_view(shared.app.runner.get(id).await?, made))
+}
+
+/// The same for a route that a limited token can use.
+pub(crate) async fn accepted_for(shared: &Shared, actor: &Actor, id: &OperationId, made: Made<'_>) -> Answer {
+    let operation = shared.app.runner.get(id).await?;
+    Ok(accepted_view(limited::redact_operation(actor, operation), made))
+}
+
+fn accepted_view(operation: View, made: Made<'_>) -> Response {
+    let id = operation.id.clone();
+    let mut view = views::operation(operation);
     view.object = made.map(|(kind, id)| dto::ObjectRef { kind: kind.into(), id: id.into() });
     let location = format!("{}/operations/{id}", shared::BASE);
     let mut answer = (StatusCode::ACCEPTED, [(header::LOCATION, location)], Json(view)).into_response();
     answer.extensions_mut().insert(Begun { operation: id.to_string(), made: made.map(|(kind, id)| (kind, id.to_string())) });
-    Ok(answer)
+    answer
 }
 
 /// The answer with these warnings, which the command line and the dashboard show.

@@ -3,12 +3,13 @@
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
+    limited,
     problem::Answer,
     routes::{
         answers::{Would, accepted, page, still, warned, with_etag},
         log,
         on_cluster::{self, OnCluster},
-        retention, schedules,
+        retention, schedules, staging,
     },
     shared::Shared,
     views,
@@ -37,7 +38,7 @@ use mainstay_control::{
     plan::monitoring::activity::Event,
     requests::{
         clusters::{
-            self, Deletion,
+            self, Deletion, copy_expiry,
             create::{self, NewCluster},
             impact, maintenance_window, settings, test_copies,
         },
@@ -57,12 +58,16 @@ use mainstay_model::{
     text::count,
 };
 
-async fn shown(s: &Shared, cluster: &Cluster) -> Answer {
+async fn shown(s: &Shared, c: &Caller, cluster: &Cluster) -> Answer {
     let view = clusters::show(&s.app, cluster).await?;
-    Ok(with_etag(&on_cluster::tag(cluster), Json(views::cluster(view, &on_cluster::host(s).await))))
+    let hosts = on_cluster::host(s).await;
+    Ok(with_etag(&on_cluster::tag(cluster), Json(limited::redact_cluster(&c.actor, views::cluster(view, &hosts)))))
 }
 
 pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+    if let Some(scope) = &c.actor.copies {
+        return staging::list_own(&s, &c, scope, &q).await;
+    }
     let found = clusters::list(&s.app, &c.project.id, q.is_true("deleted"), &q.paging()?).await?;
     let host = on_cluster::host(&s).await;
     Ok(page(found, |v| views::cluster(v, &host)).into_response())
@@ -128,11 +133,15 @@ pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q:
 
 pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
-    shown(&s, &cluster).await
+    shown(&s, &c, &cluster).await
 }
 
 pub async fn show_activity(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
+    if c.actor.copies.is_some() {
+        // The events quote failures, which a limited token must not read.
+        return Ok(Json(dto::ClusterEvents { events: vec![] }).into_response());
+    }
     let event = |e: Event| dto::ClusterEvent {
         at: e.at,
         noun: e.noun.into(),
@@ -157,16 +166,20 @@ pub async fn patch(
     if let Some(replication) = b.replication {
         mainstay_control::state::nodes::replication::allow(&s.app, &cluster, replication).await?;
     }
-    // First, as it may refuse.
+    let lifetime = b.expires.as_deref().map(mainstay_model::copy::parse_lifetime).transpose()?;
+    // These come first, as they may refuse.
     if let Some(refresh) = &b.refresh {
         cluster = test_copies::set_refresh(&s.app, &cluster, refresh).await?;
+    }
+    if let Some(seconds) = lifetime {
+        cluster = copy_expiry::set(&s.app, &cluster, seconds).await?;
     }
     let changed = clusters::set_switch(&s.app, &cluster, |row| {
         row.protected = b.protected.unwrap_or(row.protected);
         row.auto_failover = b.auto_failover.unwrap_or(row.auto_failover);
         row.setup.replication = b.replication.or(row.setup.replication);
     });
-    shown(&s, &changed.await?).await
+    shown(&s, &c, &changed.await?).await
 }
 
 pub async fn delete(
@@ -177,6 +190,9 @@ pub async fn delete(
     headers: HeaderMap,
     Body(b): Body<dto::DeleteCluster>,
 ) -> Answer {
+    if c.actor.copies.is_some() {
+        return staging::delete_own(&s, &c, &id, &q, &headers, b).await;
+    }
     if b.now && b.destroy {
         return Err(Error::invalid("destroy", "a cluster in the recycle bin has no machines; see `mainstay provider machines`").into());
     }
@@ -348,6 +364,9 @@ pub async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
 
 pub async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
+    if c.actor.copies.is_some() {
+        staging::check_masked(&cluster)?;
+    }
     Ok(Json(shown_credentials(clusters::credentials(&s.app, &cluster).await?)).into_response())
 }
 

@@ -13,13 +13,16 @@ use axum::{
     http::{HeaderMap, request::Parts},
     response::{IntoResponse, Response},
 };
-use mainstay_control::requests::clusters;
+use mainstay_control::requests::clusters::{self, copy_tokens};
 use mainstay_model::{OperationId, Result, cluster::Cluster, fleet::Host};
 use mainstay_operations::Operation;
 use serde::Deserialize;
 
 pub(crate) async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Cluster> {
-    let cluster = clusters::resolve(&s.app, &c.project.id, id).await?;
+    let cluster = match &c.actor.copies {
+        Some(scope) => copy_tokens::resolve_copy(&s.app, scope, &c.project.id, id).await?,
+        None => clusters::resolve(&s.app, &c.project.id, id).await?,
+    };
     c.on("cluster", cluster.id.as_str(), cluster.name.as_str());
     Ok(cluster)
 }

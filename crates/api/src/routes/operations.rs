@@ -3,6 +3,7 @@
 use crate::{
     auth::Caller,
     body::Query,
+    limited::redact_operation,
     problem::Answer,
     routes::{
         answers::{etag, still, with_etag},
@@ -22,22 +23,28 @@ use axum::{
 };
 use futures::{Stream, StreamExt};
 use mainstay_api_types as dto;
-use mainstay_model::{Error, OperationId, Result};
+use mainstay_model::{Error, OperationId, OptionalExtension, Result};
 use mainstay_operations::{Filter, Status, View};
 use std::{convert::Infallible, time::Duration};
 
 async fn get(s: &Shared, c: &Caller, id: &str) -> Result<View> {
     let missing = || Error::no_such_id("operation", id, "operation list");
-    let view = s.app.runner.get(&OperationId::parse(id).ok_or_else(missing)?).await?;
+    let view = s.app.runner.get(&OperationId::parse(id).ok_or_else(missing)?).await.optional()?.ok_or_else(missing)?;
     let is_here = match &view.project {
         Some(project) => project == c.project.id.as_str(),
         None => c.actor.administrator,
     };
-    if !is_here {
+    // A limited token does not see the backup of the source that its request has started.
+    let is_hidden = c
+        .actor
+        .copies
+        .as_deref()
+        .is_some_and(|scope| view.requested_by != scope.requester() || view.cluster_key.as_deref() == Some(scope.source.as_str()));
+    if !is_here || is_hidden {
         return Err(missing());
     }
     c.on("operation", view.id.as_str(), &view.kind);
-    Ok(view)
+    Ok(redact_operation(&c.actor, view))
 }
 
 /// ETag of an operation: changes with its status and steps, not with its progress.
@@ -73,6 +80,7 @@ pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path
 pub async fn events(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let view = get(&s, &c, &id).await?;
     let stream = until_over(s.app.runner.watch(&view.id)).take_until(s.shutdown.clone().cancelled_owned());
+    let stream = stream.map(move |view| redact_operation(&c.actor, view));
     let events = stream.map(|v| Ok::<_, Infallible>(Event::default().json_data(views::operation(v)).unwrap_or_default()));
     Ok(Sse::new(events).keep_alive(KeepAlive::new().interval(Duration::from_secs(15))).into_response())
 }

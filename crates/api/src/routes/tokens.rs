@@ -16,7 +16,16 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    requests::people::tokens::{self, NewToken},
+    requests::{
+        clusters::{
+            self,
+            copy_tokens::{self, NewScope},
+        },
+        people::{
+            projects,
+            tokens::{self, NewToken},
+        },
+    },
     state::people::sso,
 };
 use mainstay_model::{Error, ErrorCode, Kind, Role, TokenId};
@@ -29,7 +38,8 @@ fn sees(c: &Caller, row: &TokenRow) -> bool {
 
 pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let rows = tokens::list(&s.app).await?;
-    let items = rows.into_iter().filter(|r| sees(&c, r)).map(views::token).collect();
+    let projects = projects::list(&s.app).await?;
+    let items = rows.into_iter().filter(|r| sees(&c, r)).map(|row| views::token(row, &projects)).collect();
     Ok(part(&q, items, |t: &dto::Token| &t.id)?.into_response())
 }
 
@@ -43,8 +53,17 @@ pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Bo
         return Err(Error::forbidden(format!("this requires the role owner in project {}", project.name)).into());
     }
     let made_by = sso::token_creator(&s.app, &c.actor).await?;
-    let new = NewToken { name: b.name, role: b.role, project: Some(project.id), expires_days: b.expires, made_by };
-    let (row, secret) = tokens::create(&s.app, new).await?;
+    let (role, scope) = match (b.role, b.copies) {
+        (Some(role), None) => (role, None),
+        (None, Some(dto::CopyLimits { cluster, script, prefix, plan, latest, max_expires, max_copies })) => {
+            let source = clusters::resolve(&s.app, &project.id, &cluster).await?;
+            let limits = NewScope { script, prefix, plan, latest, max_expires, max_copies };
+            (Role::Admin, Some(copy_tokens::new_scope(&s.app, &b.name, &source, limits).await?))
+        }
+        _ => return Err(Error::invalid("role", "a token needs either a role or a cluster to copy, but not both").into()),
+    };
+    let new = NewToken { name: b.name, role, project: Some(project.id), expires_days: b.expires, made_by };
+    let (row, secret) = tokens::create_with_scope(&s.app, new, scope).await?;
     c.on("token", row.id.as_str(), &row.name);
     Ok((StatusCode::CREATED, Json(dto::TokenCreated { id: row.id.to_string(), token: secret.reveal().into() })).into_response())
 }

@@ -11,7 +11,7 @@ use mainstay_control::{
 use mainstay_model::{
     NodeId,
     build::{plain, split},
-    cluster::{PreviousVersion, SocketAddress},
+    cluster::{CopyOf, PreviousVersion, SocketAddress},
     fleet::Host,
     node::NodeRole,
     shard::Shard,
@@ -51,7 +51,8 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         last_maintenance,
         pending_updates: v.pending_updates,
         end_of_life: v.end_of_life,
-        copy_of: v.cluster.setup.copy.map(|copy| copy.source.to_string()),
+        copy_of: v.cluster.setup.copy.as_ref().map(|copy| copy.source.to_string()),
+        copy: v.cluster.setup.copy.map(cluster_copy),
         status: v.status,
         status_reason: v.status_reason,
         protected: v.cluster.protected,
@@ -77,6 +78,17 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         warnings,
         notes,
         alerts: v.alerts.into_iter().map(alert).collect(),
+    }
+}
+
+fn cluster_copy(copy: CopyOf) -> dto::ClusterCopy {
+    dto::ClusterCopy {
+        masked: copy.script.is_some(),
+        latest: copy.latest,
+        refresh: copy.refresh.map(|timing| timing.to_string()),
+        next_refresh_at: copy.next_at,
+        expires_at: copy.expires_at,
+        token: copy.token,
     }
 }
 

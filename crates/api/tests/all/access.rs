@@ -303,6 +303,7 @@ async fn tokens_that_ended_open_nothing() {
         last_used_at: None,
         revoked_at: None,
         made_by: None,
+        copies: None,
     };
     let mut tx = s.app.store.begin_write().await.unwrap();
     mainstay_store::tokens::insert(&mut tx, &past).await.unwrap();

@@ -3,6 +3,7 @@
 
 mod access;
 mod cli_logins;
+mod copy_tokens;
 mod doctor;
 mod documents;
 mod dry_runs;

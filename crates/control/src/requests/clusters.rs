@@ -1,6 +1,8 @@
 //! Clusters: validation in front of the verbs, and how a cluster looks now.
 
 pub mod attach;
+pub mod copy_expiry;
+pub mod copy_tokens;
 pub mod create;
 pub mod db_users;
 pub mod deletion;

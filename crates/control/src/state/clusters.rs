@@ -15,7 +15,7 @@ pub mod updates;
 use crate::{App, app, plan::hosts::placement::Placement, state::hosts::placement};
 use mainstay_model::{
     ClusterId, ClusterName, Error, ErrorCode, HostId, NodeId, Result,
-    cluster::{Cluster, ClusterStatus, Mode, Setup, SocketAddress, Wanted},
+    cluster::{Cluster, ClusterStatus, CopyOf, Mode, Setup, SocketAddress, Wanted},
     credentials::{Accounts, Credentials},
     node::{Node, NodeStatus},
     project::Project,
@@ -155,7 +155,7 @@ pub(crate) async fn new_accounts(app: &App, cluster: &Cluster) -> Result<Account
 /// An error if the cluster was changed since it was read.
 pub(crate) async fn unchanged(tx: &mut mainstay_operations::Tx, cluster: &Cluster) -> Result<()> {
     let now = store::clusters::get(tx, &cluster.id).await?;
-    let decisive = |c: &Cluster| (c.wanted, c.primary.clone(), c.protected);
+    let decisive = |c: &Cluster| (c.wanted, c.primary.clone(), c.protected, c.expires_at());
     if decisive(&now) == decisive(cluster) {
         return Ok(());
     }
@@ -212,4 +212,51 @@ pub fn unprotected(cluster: &Cluster, what: &str) -> Result<()> {
         return Err(Error::conflict(ErrorCode::DeletionProtected, why));
     }
     Ok(())
+}
+
+/// Refuses data that no script masks, if the cluster is a copy that a limited token can read. `from` is the cluster that had the data.
+pub(crate) fn accepts_unmasked(cluster: &Cluster, from: Option<&ClusterId>) -> Result<()> {
+    match cluster.setup.copy.as_ref().and_then(|copy| copy.token.as_ref()) {
+        Some(token) if from != Some(&cluster.id) => {
+            let why = format!("the limited token {token} can read {}, and this data would not be masked", cluster.name);
+            Err(Error::invalid("to", why).with_hint("choose another cluster"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a restore after which a disposable copy would have the data of another cluster than its source.
+pub(crate) fn accepts_backup_of(cluster: &Cluster, from: &ClusterId) -> Result<()> {
+    if *from == cluster.id || cluster.setup.copy.as_ref().is_none_or(|copy| copy.source == *from) {
+        return Ok(());
+    }
+    accepts_unmasked(cluster, Some(from))?;
+    accepts_other_data(cluster)
+}
+
+/// Refuses data that the expiry of a copy would delete, although its source does not have it.
+pub(crate) fn accepts_other_data(cluster: &Cluster) -> Result<()> {
+    let Some(at) = cluster.expires_at() else { return Ok(()) };
+    let name = &cluster.name;
+    let why =
+        format!("{name} is a copy that will be deleted at {at}; choose another cluster, or run `mainstay cluster expire {name} never`");
+    Err(Error::invalid("to", why))
+}
+
+/// An error unless the cluster is a copy of another one.
+pub(crate) fn copy_of(cluster: &Cluster) -> Result<&CopyOf> {
+    let name = &cluster.name;
+    let none = || Error::conflict(ErrorCode::NoCopy, format!("cluster {name} is not a copy; `mainstay cluster copy` makes one"));
+    cluster.setup.copy.as_ref().ok_or_else(none)
+}
+
+pub(crate) async fn change_copy(app: &App, cluster: &Cluster, change: impl FnOnce(&mut CopyOf)) -> Result<Cluster> {
+    let mut tx = app.store.begin_write().await?;
+    let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
+    if let Some(copy) = &mut row.setup.copy {
+        change(copy);
+    }
+    store::clusters::update(&mut tx, &row).await?;
+    store::commit(tx).await?;
+    Ok(row)
 }

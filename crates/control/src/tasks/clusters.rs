@@ -1,6 +1,7 @@
 //! Background tasks for clusters: their life, settings, versions, databases and users.
 
 pub mod certificates;
+pub mod expire_copies;
 pub mod keep_running;
 pub mod maintenance;
 pub mod maintenance_window;

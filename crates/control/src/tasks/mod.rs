@@ -101,6 +101,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("task_alerts", Duration::from_secs(60), |app| async move { supervisor::settle_alerts(&app).await });
     tasks.every("upgrade", Duration::from_secs(60), |app| async move { clusters::upgrade::all(&app).await });
     tasks.every("refresh", Duration::from_secs(60), |app| async move { clusters::refresh_copies::all(&app).await });
+    tasks.every("expire_copies", Duration::from_secs(60), |app| async move { clusters::expire_copies::all(&app).await });
     tasks.every("expire_wal", Duration::from_secs(600), |app| async move { backups::archive_wal::expire(&app).await });
     tasks.every("tidy", Duration::from_secs(600), |app| async move { restores::delete_replaced_data::all(&app).await });
     tasks.every("disk_use_alerts", Duration::from_secs(600), |app| async move { hosts::disk_use::clear_alerts(&app).await });

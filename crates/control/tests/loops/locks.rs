@@ -26,7 +26,7 @@ const HOUR: i64 = 3600;
 
 /// As much later than it is as was said.
 #[derive(Default)]
-struct Later(AtomicI64);
+pub struct Later(pub AtomicI64);
 
 impl Clock for Later {
     fn now(&self) -> Time {

@@ -11,6 +11,7 @@ mod clusters;
 mod collations;
 mod comes_up;
 mod copies;
+mod copy_expiry;
 mod db_users;
 mod dry_run;
 mod extract;

@@ -82,6 +82,7 @@ Example:
     Upgrade(super::upgrade::Upgrade),
     Copy(super::copy::Copy),
     Refresh(super::copy::Refresh),
+    Expire(super::copy::Expire),
     Allow(Allow),
     Tls(super::connections::Tls),
     Connections(super::connections::Connections),

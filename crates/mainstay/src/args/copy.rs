@@ -1,4 +1,4 @@
-//! `mainstay cluster copy` and `mainstay cluster refresh`
+//! `mainstay cluster copy`, `refresh` and `expire`, and the limits of a token for copies
 
 use clap::Args;
 use std::path::PathBuf;
@@ -15,9 +15,12 @@ the script fails during a refresh, the copy keeps its previous data.
 With --run, other databases are left out, other logins are disabled, and statistics and materialized views are
 computed anew, so that they do not show the original values.
 
+With --expires, the command is safe to repeat: a copy that it has made before keeps its data, and its expiry is extended.
+
 Examples:
   mainstay cluster copy shop --new shop-staging
   mainstay cluster copy shop --new shop-now --latest
+  mainstay cluster copy shop --new shop-pr-42 --expires 2d --plan small
   mainstay cluster copy shop --new shop-staging --refresh daily --run mask.sql")]
 pub struct Copy {
     /// Cluster name or ID
@@ -29,7 +32,7 @@ pub struct Copy {
     /// Copy the present data, now and at each refresh; a backup is made first and kept for one day [default: the newest backup]
     #[arg(long)]
     pub latest: bool,
-    /// When to refresh the data of the copy: daily, weekly, or days and times such as 'mon-fri 06:00' [default: only manually]
+    /// When to refresh the data of the copy: hourly, daily, weekly, or days and times such as 'mon-fri 06:00' [default: only manually]
     #[arg(long, value_name = "WHEN")]
     pub refresh: Option<String>,
     /// File with SQL to run on the copied data; use - for standard input
@@ -38,6 +41,12 @@ pub struct Copy {
     /// Keep this database too, with whatever the script leaves in it; can be repeated [default with --run: only the cluster's own]
     #[arg(long = "keep-database", value_name = "NAME", requires = "script")]
     pub keep_databases: Vec<String>,
+    /// Plan of the copy, as listed by `mainstay plan list` [default: the plan of the cluster]
+    #[arg(long, value_name = "PLAN")]
+    pub plan: Option<String>,
+    /// Delete the copy after this time, such as 12h or 2d, without a final backup [default: never, or the limit of the token]
+    #[arg(long, value_name = "DURATION")]
+    pub expires: Option<String>,
 }
 
 /// Refresh a cluster copy with the newest data, or change its refresh schedule
@@ -53,7 +62,49 @@ pub struct Refresh {
     /// Name or ID of the copy
     #[arg(value_name = "CLUSTER")]
     pub name: String,
-    /// Change the refresh schedule instead of refreshing now: daily, weekly, days and times such as 'mon-fri 06:00', or off
+    /// Change the refresh schedule instead of refreshing now: hourly, daily, weekly, days and times such as 'mon-fri 06:00', or off
     #[arg(long, value_name = "WHEN")]
     pub every: Option<String>,
+}
+
+/// Change when a cluster copy is deleted
+#[derive(Debug, Args)]
+#[command(after_help = "\
+An expired copy is deleted without a final backup, unless it has termination protection.
+
+Examples:
+  mainstay cluster expire shop-pr-42 7d
+  mainstay cluster expire shop-pr-42 never")]
+pub struct Expire {
+    /// Name or ID of the copy
+    #[arg(value_name = "CLUSTER")]
+    pub name: String,
+    /// Time from now, such as 12h or 7d, or never
+    #[arg(value_name = "DURATION")]
+    pub expires: String,
+}
+
+#[derive(Debug, Args)]
+pub struct TokenLimits {
+    /// In place of a role: the token can only create, read and delete masked copies of this cluster
+    #[arg(long, value_name = "CLUSTER", requires = "script", conflicts_with = "role")]
+    pub copies_of: Option<String>,
+    /// File with the SQL that masks each copy; use - for standard input
+    #[arg(long = "run", value_name = "FILE", conflicts_with = "role")]
+    pub script: Option<PathBuf>,
+    /// Text that the names of the copies must begin with [default: CLUSTER-pr-]
+    #[arg(long, value_name = "TEXT", conflicts_with = "role")]
+    pub prefix: Option<String>,
+    /// Plan of all copies [default: the token can choose any plan]
+    #[arg(long, value_name = "PLAN", conflicts_with = "role")]
+    pub plan: Option<String>,
+    /// Give each copy the present data, from a new backup of the cluster [default: the newest backup]
+    #[arg(long, conflicts_with = "role")]
+    pub latest: bool,
+    /// Longest expiry of a copy that the token can ask for [default: 7d]
+    #[arg(long, value_name = "DURATION", conflicts_with = "role")]
+    pub max_expires: Option<String>,
+    /// Number of copies that the token can have at a time [default: 20]
+    #[arg(long, value_name = "NUMBER", conflicts_with = "role")]
+    pub max_copies: Option<u32>,
 }

@@ -357,6 +357,12 @@ pub struct Token {
     pub verb: TokenVerb,
 }
 
+fn whole_days(text: &str) -> std::result::Result<i64, &'static str> {
+    const DAY_MS: u64 = 86_400_000;
+    let with_unit = mainstay_model::amount::duration(text).filter(|ms| ms.is_multiple_of(DAY_MS)).map(|ms| (ms / DAY_MS) as i64);
+    text.trim().parse().ok().or(with_unit).ok_or("give a whole number of days, such as 90, 90d or 12w")
+}
+
 pub(super) fn roles() -> PossibleValuesParser {
     PossibleValuesParser::new(Role::ALL.map(Role::as_str))
 }
@@ -364,16 +370,21 @@ pub(super) fn roles() -> PossibleValuesParser {
 #[derive(Debug, Subcommand)]
 pub enum TokenVerb {
     /// Create an API token; it is shown only once
-    #[command(after_help = "Example:\n  mainstay token create nightly --role operator --expires 90")]
+    #[command(after_help = "\
+Examples:
+  mainstay token create nightly --role operator --expires 90d
+  mainstay token create ci --copies-of shop --run mask.sql --plan small")]
     Create {
         /// Name: 2 to 40 lower-case letters, digits and dashes
         name: String,
         /// Role of the token; each role has all permissions of the roles listed before it
-        #[arg(long, value_parser = roles())]
-        role: String,
-        /// Days until the token expires [default: never]
-        #[arg(long, value_name = "DAYS", allow_negative_numbers = true)]
+        #[arg(long, value_parser = roles(), required_unless_present = "copies_of")]
+        role: Option<String>,
+        /// Days until the token expires, such as 90, 90d or 12w [default: never]
+        #[arg(long, value_name = "DAYS", allow_negative_numbers = true, value_parser = whole_days)]
         expires: Option<i64>,
+        #[command(flatten)]
+        limits: Box<super::copy::TokenLimits>,
     },
     /// List API tokens, without their secrets
     #[command(after_help = "Example:\n  mainstay token list")]

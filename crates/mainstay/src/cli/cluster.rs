@@ -65,6 +65,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Upgrade(a) => upgrade::run(s, a).await,
         Verb::Copy(a) => staging::copy(s, a).await,
         Verb::Refresh(a) => staging::refresh(s, a).await,
+        Verb::Expire(a) => staging::expire(s, a).await,
         Verb::Allow(a) => access::allow(s, a).await,
         Verb::Tls(a) => super::connections::tls(s, a).await,
         Verb::Connections(a) => super::connections::log(s, a).await,
@@ -319,6 +320,7 @@ impl Show for Cluster {
         let receiver = self.nodes.iter().find(|n| n.receives_clients && self.mode == Mode::MultiPrimary);
         fields.extend(receiver.map(|n| ("clients are sent to", n.name.clone())));
         fields.extend(super::node_limits::fields(&self.nodes));
+        fields.extend(self.copy.iter().filter(|_| self.deleted_at.is_none()).flat_map(staging::fields));
         fields.extend(super::maintenance::fields(self));
         fields.extend(self.point_in_time.as_ref().map(|p| ("point-in-time recovery", log::line(p))));
         fields.extend(self.recoverability.last_drill_seconds.map(|d| ("last restore test", seconds(d))));

@@ -1,14 +1,14 @@
-//! `mainstay cluster copy` and `mainstay cluster refresh`
+//! `mainstay cluster copy`, `refresh` and `expire`
 
 use super::{cluster, restore::tell_notes};
 use crate::{
-    args::copy::{Copy, Refresh},
+    args::copy::{Copy, Expire, Refresh},
     exit::{Exit, Outcome},
     input,
-    output::{bytes, note},
+    output::{bytes, local, note, yes_no},
     session::Session,
 };
-use mainstay_api_types::{CopyCluster, PatchCluster, routes};
+use mainstay_api_types::{ClusterCopy, CopyCluster, PatchCluster, routes};
 use mainstay_model::restore::DeltaBytes;
 
 pub async fn copy(s: &Session, a: Copy) -> Outcome {
@@ -18,6 +18,8 @@ pub async fn copy(s: &Session, a: Copy) -> Outcome {
         script: input::optional(a.script)?,
         keep_databases: a.keep_databases,
         refresh: a.refresh,
+        plan: a.plan,
+        expires: a.expires,
     };
     let Some(done) = s.result(routes::copy_cluster(&a.name, &body)).await? else { return Ok(Exit::Done) };
     s.show(&cluster::get(s, done.cluster.as_str()).await?)?;
@@ -39,6 +41,12 @@ pub async fn refresh(s: &Session, a: Refresh) -> Outcome {
         return Ok(Exit::Done);
     }
     let ask = routes::refresh_copy(&found.id);
+    if !s.common.yes && !s.is_dry_run() {
+        // A refusal comes before the question. The offer to install an engine is part of the question.
+        if let Some(refusal) = s.try_plan(&ask).await.err().filter(|e| e.install.is_none()) {
+            return Err(refusal.into());
+        }
+    }
     s.confirm(&ask, &found.name).await?;
     if let Some(done) = s.result(ask).await? {
         s.show(&cluster::get(s, &found.id).await?)?;
@@ -47,6 +55,23 @@ pub async fn refresh(s: &Session, a: Refresh) -> Outcome {
         tell_notes(&done.notes);
     }
     Ok(Exit::Done)
+}
+
+pub async fn expire(s: &Session, a: Expire) -> Outcome {
+    let body = PatchCluster { expires: Some(a.expires), ..PatchCluster::default() };
+    if let Some(changed) = s.at_once(routes::patch_cluster(&a.name, &body), &format!("change when {} expires", a.name)).await? {
+        s.show(&changed)?;
+    }
+    Ok(Exit::Done)
+}
+
+/// The lines that `cluster show` has for a copy.
+pub fn fields(copy: &ClusterCopy) -> [(&'static str, String); 3] {
+    [
+        ("masked copy", yes_no(copy.masked)),
+        ("next refresh", copy.next_refresh_at.map_or_else(|| "only on request".into(), local)),
+        ("expires", copy.expires_at.map_or_else(|| "never".into(), local)),
+    ]
 }
 
 fn tell_shared(delta: Option<DeltaBytes>) {

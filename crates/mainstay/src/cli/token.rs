@@ -1,27 +1,35 @@
 //! `mainstay token …`
 
 use crate::{
-    args::nouns::TokenVerb,
-    exit::{Exit, Failure, Outcome},
+    args::{copy::TokenLimits, nouns::TokenVerb},
+    exit::{Exit, Outcome},
+    input,
     output::{Row, Show, card, local, note, or_dash, yes_no},
     session::Session,
 };
-use mainstay_api_types::{CreateToken, Token, TokenCreated, routes};
+use mainstay_api_types::{CopyLimits, CreateToken, Token, TokenCreated, routes};
 use mainstay_model::role::Role;
 
 pub async fn run(s: &Session, verb: TokenVerb) -> Outcome {
     match verb {
-        TokenVerb::Create { name, role, expires } => create(s, name, &role, expires).await?,
+        TokenVerb::Create { name, role, expires, limits } => {
+            create(s, name, role.as_deref().and_then(Role::parse), expires, *limits).await?
+        }
         TokenVerb::List => s.show(&s.list(routes::list_tokens()).await?)?,
         TokenVerb::Revoke { id } => revoke(s, &id).await?,
     }
     Ok(Exit::Done)
 }
 
-async fn create(s: &Session, name: String, role: &str, expires: Option<i64>) -> Outcome<()> {
-    let role = Role::parse(role).ok_or_else(|| Failure::usage(format!("unknown role {role}")))?;
-    let would = format!("create token {name} with the role {}", role.as_str());
-    let body = CreateToken { name, role, project: s.common.project.clone(), expires };
+async fn create(s: &Session, name: String, role: Option<Role>, expires: Option<i64>, limits: TokenLimits) -> Outcome<()> {
+    let TokenLimits { copies_of, script, prefix, plan, latest, max_expires, max_copies } = limits;
+    let would = match role {
+        Some(role) => format!("create token {name} with the role {}", role.as_str()),
+        None => format!("create token {name} for masked copies of {}", copies_of.as_deref().unwrap_or_default()),
+    };
+    let script = input::optional(script)?.unwrap_or_default();
+    let copies = copies_of.map(|cluster| CopyLimits { cluster, script, prefix, plan, latest, max_expires, max_copies });
+    let body = CreateToken { name, role, copies, project: s.common.project.clone(), expires };
     if let Some(created) = s.at_once(routes::create_token(&body), &would).await? {
         s.show(&created)?;
         note("the token is shown only once; use it with MAINSTAY_TOKEN or --token");
@@ -41,6 +49,15 @@ async fn revoke(s: &Session, id: &str) -> Outcome<()> {
     Ok(())
 }
 
+fn rights(token: &Token) -> String {
+    token.copies.as_ref().map_or_else(|| token.role.as_str().into(), |limits| format!("copies of {}", limits.cluster))
+}
+
+/// Older servers send only the ID.
+fn project(token: &Token) -> String {
+    token.project_name.as_deref().or(token.project.as_deref()).unwrap_or("all").into()
+}
+
 impl Row for Token {
     const NONE: &'static str = "no tokens";
     const HEADER: &'static [&'static str] = &["id", "name", "role", "project", "created", "expires", "last used", "revoked"];
@@ -48,8 +65,8 @@ impl Row for Token {
         vec![
             self.id.clone(),
             self.name.clone(),
-            if self.administrator { "administrator".into() } else { self.role.as_str().into() },
-            self.project.clone().unwrap_or_else(|| "all".into()),
+            if self.administrator { "administrator".into() } else { rights(self) },
+            project(self),
             local(self.created_at),
             or_dash(self.expires_at, local),
             or_dash(self.last_used_at, local),
@@ -63,8 +80,8 @@ impl Show for Token {
         card(&[
             ("id", self.id.clone()),
             ("name", self.name.clone()),
-            ("role", self.role.as_str().into()),
-            ("project", self.project.clone().unwrap_or_else(|| "all".into())),
+            ("role", rights(self)),
+            ("project", project(self)),
             ("administrator", yes_no(self.administrator)),
             ("expires", or_dash(self.expires_at, local)),
             ("revoked", or_dash(self.revoked_at, local)),

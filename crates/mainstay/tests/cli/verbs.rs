@@ -61,6 +61,7 @@ const VERBS: &[&str] = &[
     "cluster resync abc --yes",
     "cluster upgrade abc --to 17 --yes",
     "cluster copy abc --new copy",
+    "cluster expire abc 2d",
     "cluster refresh abc --yes",
     "cluster activity abc",
     "cluster browse abc",

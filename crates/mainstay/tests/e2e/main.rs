@@ -61,6 +61,7 @@ mod prometheus;
 mod proof;
 mod providers;
 mod proxies;
+mod pull_requests;
 mod recover;
 mod released;
 mod repair;

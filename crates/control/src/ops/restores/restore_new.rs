@@ -21,7 +21,7 @@ use crate::{
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
-    BackupId, ClusterId, NodeId, RestoreId, Result, StorageId, Time,
+    BackupId, ClusterId, ErrorCode, NodeId, RestoreId, Result, StorageId, Time,
     backup::{Backup, COLLATIONS, Check},
     output,
     restore::{DeltaBytes, RestoreStatus},
@@ -229,6 +229,7 @@ pub(crate) async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
         checks.extend(done.checks);
     }
     s.notes = findings(checks, &mut s.accepted);
+    s.notes.extend(topology.cluster.setup.copy.as_ref().map(|_| data_age(&backup)));
     s.notes.extend(run_script(cx, &topology, &backup, verb.plan, LABEL.into()).await?);
     Ok(())
 }
@@ -245,10 +246,17 @@ pub(crate) fn findings(checks: Vec<Check>, accepted: &mut Option<Vec<String>>) -
 /// as it is. Returns what was left out.
 pub(crate) async fn run_script(cx: &Cx<App>, topology: &Topology, backup: &Backup, plan: NodePlan, label: String) -> Result<Vec<String>> {
     let copy = topology.cluster.setup.copy.as_ref().filter(|copy| copy.source == backup.cluster);
-    match copy.and_then(|copy| Some((copy.script.clone()?, copy.keep_databases.clone()))) {
-        Some((script, keep_databases)) => act(cx, MaskBeside { plan, label, script, keep_databases }).await,
-        None => Ok(vec![]),
+    let Some((copy, script)) = copy.and_then(|copy| Some((copy, copy.script.clone()?))) else { return Ok(vec![]) };
+    match act(cx, MaskBeside { plan, label, script, keep_databases: copy.keep_databases.clone() }).await {
+        Err(e) if e.code == ErrorCode::ScriptFailed && !copy.latest => {
+            Err(e.with_hint(format!("{}, so make a new backup first if the script needs newer tables", data_age(backup))))
+        }
+        done => done,
     }
+}
+
+fn data_age(backup: &Backup) -> String {
+    format!("the data comes from the backup of {} from {}", backup.cluster_name, backup.data_as_of())
 }
 
 /// The name for the new node's empty directory, which the restored data replaces.

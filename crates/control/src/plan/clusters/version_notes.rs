@@ -9,9 +9,10 @@ use mainstay_model::{
 
 /// `installed` are the versions of its engine on the host.
 pub fn notes(cluster: &Cluster, installed: &[String], now: Time) -> Vec<String> {
-    [package(cluster, installed), planned(cluster, now), maintenance(cluster, now), previous(cluster), copy(cluster), stale(cluster)]
+    [package(cluster, installed), planned(cluster, now), maintenance(cluster, now), previous(cluster), stale(cluster)]
         .into_iter()
         .flatten()
+        .chain(overdue(cluster, now))
         .collect()
 }
 
@@ -58,12 +59,9 @@ fn previous(cluster: &Cluster) -> Option<String> {
     Some(format!("{kept}; to return to it: mainstay cluster upgrade {} --undo", cluster.name))
 }
 
-fn copy(cluster: &Cluster) -> Option<String> {
-    let (copy, name) = (cluster.setup.copy.as_ref()?, &cluster.name);
-    Some(match copy.next_at {
-        Some(at) => format!("a copy whose data is replaced at {at}; to change that: mainstay cluster refresh {name} --every WHEN"),
-        None => format!("a copy of another cluster; for the newest data: mainstay cluster refresh {name}"),
-    })
+fn overdue(cluster: &Cluster, now: Time) -> Option<String> {
+    let at = cluster.expires_at().filter(|at| cluster.protected && *at <= now)?;
+    Some(format!("this copy expired at {at}, and will be deleted as soon as its termination protection is turned off"))
 }
 
 fn stale(cluster: &Cluster) -> Option<String> {

@@ -69,6 +69,8 @@ pub struct Checked {
 pub async fn check(app: &App, project: &ProjectId, request: &MigrationRequest) -> Result<Checked> {
     let cluster = clusters::resolve(app, project, &request.cluster).await?;
     running(&cluster)?;
+    crate::state::clusters::accepts_unmasked(&cluster, None).map_err(|e| e.with_field("cluster"))?;
+    crate::state::clusters::accepts_other_data(&cluster).map_err(|e| e.with_field("cluster"))?;
     crate::state::nodes::shards::refuse(
         &cluster,
         "it cannot import data",

@@ -105,6 +105,37 @@ pub async fn resize(app: &App, by: &Actor, cluster: &Cluster, planned: Planned) 
     submit::<resize::Resize>(app, by, cluster, &planned.state).await
 }
 
+/// Returns the source as a copy with this plan inherits it. Settings that depend on the size follow the plan, also if a user chose them.
+pub(crate) async fn for_copy(app: &App, source: &Cluster, plan: &str) -> Result<Cluster> {
+    let size = plans::choose(app, Some(plan)).await?;
+    let engine = source.engine.as_str();
+    let old = settings::recommended(app, (engine, source.version.as_str(), source.setup.plan.as_ref()), &[None], false).await?;
+    let new = settings::recommended(app, (engine, source.version.as_str(), size.as_ref()), &[None], true).await?;
+    let mut sized = source.clone();
+    // No recommendation means that the engine's default fits.
+    sized.settings.retain(|name, _| {
+        let becomes_default = old.iter().any(|r| r.name == *name) && !new.iter().any(|r| r.name == *name);
+        source.is_chosen(name) && !becomes_default
+    });
+    sized.setup.reasons.clear();
+    for RecommendedSetting { name, value, reason, .. } in new {
+        let depends_on_size = !old.iter().any(|other| other.name == name && other.value == value);
+        if depends_on_size || source.setup.reasons.contains_key(&name) {
+            sized.settings.insert(name.clone(), value);
+            sized.setup.reasons.insert(name, reason);
+        }
+    }
+    if let Some(size) = size.as_ref().filter(|_| running(source).is_ok()) {
+        // A source that does not answer can still be copied from its backup.
+        let checked = check(app, &Topology::load(app, &source.id).await?, size, &sized.settings).await;
+        if let Some(too_small) = checked.err().filter(|e| e.code == ErrorCode::DoesNotFit) {
+            return Err(too_small);
+        }
+    }
+    sized.setup.plan = size;
+    Ok(sized)
+}
+
 /// For one more node. `None` if it is like the others.
 pub async fn of_new_node(app: &App, cluster: &Cluster, wish: &SizeWish) -> Result<Option<NodeSize>> {
     if wish.is_empty() {

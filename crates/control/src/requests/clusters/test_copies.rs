@@ -2,26 +2,32 @@
 
 use crate::{
     Actor, App,
-    ops::backups::child_backup,
+    ops::{
+        backups::child_backup,
+        restores::{latest::CopyLatest, restore_new::RestoreNew},
+    },
     plan::backups::schedule,
     requests::{
         backups::{may_create, schedules},
+        clusters::{copy_expiry, resize},
         restores::{self, Planned, Prepared, RestoreRequest, planning},
     },
     state::{
         backups::{self, copies},
-        clusters::running,
+        clusters::{change_copy, copy_of, running},
         storages,
     },
 };
 use mainstay_drivers::storage::SNAPSHOT;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, OperationId, Result, Time,
+    ClusterId, Error, ErrorCode, OperationId, OptionalExtension, Result, Time,
     backup::{Backup, BackupKind},
     cluster::{Cluster, CopyOf},
+    copy::CopyScope,
     error::shown,
     schedule::Timing,
 };
+use mainstay_operations::{Filter, Operation, Tx};
 use mainstay_store as store;
 use mainstay_store::storages::StorageRow;
 
@@ -33,8 +39,14 @@ pub struct NewCopy {
     pub latest: bool,
     pub script: Option<String>,
     pub keep_databases: Vec<String>,
-    /// `daily`, `weekly`, or days with times.
+    /// `hourly`, `daily`, `weekly`, or days with times.
     pub refresh: Option<String>,
+    /// With `None`, the copy gets the plan of its source.
+    pub plan: Option<String>,
+    /// With `None`, the copy does not expire.
+    pub lifetime_seconds: Option<i64>,
+    /// The name of the limited token that asks for it.
+    pub token: Option<String>,
 }
 
 /// How `refresh` says that a copy keeps its data.
@@ -46,7 +58,7 @@ const BACKUP_DAYS: i64 = 1;
 fn timing(refresh: Option<&str>) -> Result<Option<Timing>> {
     let Some(text) = refresh.filter(|text| *text != OFF) else { return Ok(None) };
     let bad = |_| {
-        let examples = "daily, weekly, mon-fri 06:00, off";
+        let examples = "hourly, daily, weekly, mon-fri 06:00, off";
         Error::invalid("refresh", format!("\"{}\" is not a valid time to refresh a copy; examples: {examples}", shown(text)))
     };
     Timing::parse(text, &schedules::default_timing().time_zone).map(Some).map_err(bad)
@@ -97,19 +109,39 @@ async fn submit(app: &App, by: &Actor, source: &Cluster, new_backup: Option<Back
         None => prepared,
     };
     let operation = prepared.write(app, &mut tx).await?;
+    if let Some(scope) = &by.copies {
+        check_quota(&mut tx, scope).await?;
+    }
     store::commit(tx).await?;
     app.runner.wake();
     Ok(operation)
 }
 
+/// The new copy is counted in its own transaction, so that simultaneous requests cannot exceed the limit.
+async fn check_quota(tx: &mut Tx, scope: &CopyScope) -> Result<()> {
+    let count = store::clusters::all_alive(tx).await?.iter().filter(|cluster| scope.owns(cluster)).count();
+    if count <= scope.max_copies as usize {
+        return Ok(());
+    }
+    let sentence = format!("this token has reached its limit of copies, which is {}; delete one first", scope.max_copies);
+    Err(Error::conflict(ErrorCode::TooManyCopies, sentence))
+}
+
+pub(crate) async fn check_scripts(app: &App, source: &Cluster) -> Result<()> {
+    let engine = crate::state::hosts::engines::get(app, &source.engine).await?;
+    if engine.capabilities.iter().any(|c| c == "scripts") {
+        return Ok(());
+    }
+    Err(Error::conflict(
+        ErrorCode::NoScripts,
+        format!("{} does not support scripts on a copy, so its copies cannot be masked", engine.title),
+    ))
+}
+
 /// What the copy would be, and a plan of its restore.
 pub async fn plan(app: &App, source: &Cluster, new: &NewCopy) -> Result<(Planned, CopyOf)> {
-    let engine = crate::state::hosts::engines::get(app, &source.engine).await?;
-    if new.script.is_some() && !engine.capabilities.iter().any(|c| c == "scripts") {
-        return Err(Error::conflict(
-            ErrorCode::NoScripts,
-            format!("{} does not support scripts on a copy; create it without one", engine.title),
-        ));
+    if new.script.is_some() {
+        check_scripts(app, source).await?;
     }
     if new.script.is_none() && !new.keep_databases.is_empty() {
         return Err(Error::invalid("keep_databases", "a copy without a script has all databases; give a script, or name no database"));
@@ -124,12 +156,60 @@ pub async fn plan(app: &App, source: &Cluster, new: &NewCopy) -> Result<(Planned
         refresh,
         next_at,
         problem: None,
+        expires_at: new.lifetime_seconds.map(|seconds| app.now().plus_seconds(seconds)),
+        token: new.token.clone(),
     };
     let request = RestoreRequest { new: Some(new.name.clone()), is_copy: true, ..RestoreRequest::default() };
-    Ok((plan_restore(app, source, &new.name, new.latest, request).await?, copy))
+    let mut planned = plan_restore(app, source, &new.name, new.latest, request).await?;
+    if let Some(plan) = &new.plan {
+        planned.origin = Some(Box::pin(resize::for_copy(app, source, plan)).await?);
+    }
+    Ok((planned, copy))
 }
 
+/// Finds the copy that the same request has made before. Only a request with an expiry can be repeated.
+pub async fn find_repeated(app: &App, source: &Cluster, new: &NewCopy) -> Result<Option<Cluster>> {
+    let found = store::clusters::by_name(&mut *app.store.read().await?, &source.project, &new.name).await.optional()?;
+    let Some(cluster) = found.filter(|_| new.lifetime_seconds.is_some()) else { return Ok(None) };
+    let has_same_data = cluster.setup.copy.as_ref().is_some_and(|copy| {
+        (&copy.source, &copy.script, &copy.keep_databases, &copy.token, copy.latest)
+            == (&source.id, &new.script, &new.keep_databases, &new.token, new.latest)
+    });
+    if has_same_data {
+        return Ok(Some(cluster));
+    }
+    let sentence = format!("a cluster {} already exists, and was not made by the same request; choose another name", cluster.name);
+    Err(Error::conflict(ErrorCode::NameTaken, sentence).with_field("new"))
+}
+
+/// Creates the copy. A repeated request extends the copy's life instead, and gets the operation of the first request.
 pub async fn create(app: &App, by: &Actor, source: &Cluster, new: &NewCopy) -> Result<(ClusterId, OperationId)> {
+    if let Some(cluster) = find_repeated(app, source, new).await? {
+        return repeat(app, &cluster, new).await;
+    }
+    match Box::pin(create_first(app, by, source, new)).await {
+        // The same request may have been faster.
+        Err(e) if e.code == ErrorCode::NameTaken => {
+            let cluster = find_repeated(app, source, new).await?.ok_or(e)?;
+            repeat(app, &cluster, new).await
+        }
+        done => done,
+    }
+}
+
+async fn repeat(app: &App, cluster: &Cluster, new: &NewCopy) -> Result<(ClusterId, OperationId)> {
+    running(cluster)?;
+    let kind = if new.latest { CopyLatest::KIND } else { RestoreNew::KIND };
+    let filter = Filter { cluster_key: Some(cluster.id.to_string()), kind: Some(kind.into()), ..Filter::default() };
+    let Some(first) = app.runner.list(filter, None, 1).await?.items.pop() else {
+        let sentence = format!("the copy {} is too old for its request to be repeated; delete it, and create it again", cluster.name);
+        return Err(Error::conflict(ErrorCode::NameTaken, sentence));
+    };
+    copy_expiry::extend(app, cluster, new.lifetime_seconds.unwrap_or_default()).await?;
+    Ok((cluster.id.clone(), first.id))
+}
+
+async fn create_first(app: &App, by: &Actor, source: &Cluster, new: &NewCopy) -> Result<(ClusterId, OperationId)> {
     let (planned, copy) = plan(app, source, new).await?;
     let new_backup = new.latest.then(|| planned.backup.clone());
     let prepared = restores::prepare(app, by, &source.project, planned, None).await?.into_copy(copy);
@@ -139,9 +219,7 @@ pub async fn create(app: &App, by: &Actor, source: &Cluster, new: &NewCopy) -> R
 
 /// The cluster that this one is a copy of.
 pub async fn source(app: &App, cluster: &Cluster) -> Result<Cluster> {
-    let name = &cluster.name;
-    let none = || Error::conflict(ErrorCode::NoCopy, format!("cluster {name} is not a copy; `mainstay cluster copy` makes one"));
-    let copy = cluster.setup.copy.as_ref().ok_or_else(none)?;
+    let copy = copy_of(cluster)?;
     store::clusters::get(&mut *app.store.read().await?, &copy.source).await
 }
 
@@ -162,7 +240,7 @@ pub async fn refresh(app: &App, by: &Actor, cluster: &Cluster) -> Result<Operati
 
 /// Shows why the data of the copy is older than it should be.
 pub(crate) async fn tell(app: &App, cluster: &Cluster, problem: Option<String>) -> Result<()> {
-    change(app, cluster, |copy| copy.problem = problem).await.map(drop)
+    change_copy(app, cluster, |copy| copy.problem = problem).await.map(drop)
 }
 
 /// Changes when the copy is refreshed.
@@ -170,22 +248,11 @@ pub async fn set_refresh(app: &App, cluster: &Cluster, wanted: &str) -> Result<C
     source(app, cluster).await?;
     let refresh = timing(Some(wanted))?;
     let next_at = next(refresh.as_ref(), app.now())?;
-    change(app, cluster, |copy| (copy.refresh, copy.next_at) = (refresh, next_at)).await
+    change_copy(app, cluster, |copy| (copy.refresh, copy.next_at) = (refresh, next_at)).await
 }
 
 /// Notes that a refresh was due now, whatever comes of it.
 pub(crate) async fn pass(app: &App, cluster: &Cluster) -> Result<()> {
     let next_at = next(cluster.setup.copy.as_ref().and_then(|copy| copy.refresh.as_ref()), app.now())?;
-    change(app, cluster, |copy| copy.next_at = next_at).await.map(drop)
-}
-
-async fn change(app: &App, cluster: &Cluster, change: impl FnOnce(&mut CopyOf)) -> Result<Cluster> {
-    let mut tx = app.store.begin_write().await?;
-    let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
-    if let Some(copy) = &mut row.setup.copy {
-        change(copy);
-    }
-    store::clusters::update(&mut tx, &row).await?;
-    store::commit(tx).await?;
-    Ok(row)
+    change_copy(app, cluster, |copy| copy.next_at = next_at).await.map(drop)
 }

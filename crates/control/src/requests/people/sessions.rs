@@ -98,6 +98,7 @@ pub async fn authenticate(app: &App, secret: &str, from: Option<IpAddr>) -> Resu
         role: Role::Viewer,
         from,
         person: Some(Box::new(Person { user, session, memberships })),
+        copies: None,
     })
 }
 

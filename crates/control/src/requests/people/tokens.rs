@@ -1,7 +1,7 @@
 //! API tokens: shown once, kept as a hash.
 
 use crate::{Actor, App, state::people::sso};
-use mainstay_model::{Error, ErrorCode, Name, ProjectId, Result, Secret, TokenId, UserId, role::Role};
+use mainstay_model::{Error, ErrorCode, Name, ProjectId, Result, Secret, TokenId, UserId, copy::CopyScope, role::Role};
 use mainstay_store as store;
 use mainstay_store::tokens::TokenRow;
 use sha2::{Digest, Sha256};
@@ -9,11 +9,17 @@ use std::net::IpAddr;
 
 /// Lets users and scanners for leaked secrets recognize a token.
 const PREFIX: &str = "mst_";
+const LIMITED_PREFIX: &str = "mst_copies_";
 /// The name of the token in the data directory's file.
 pub(crate) const FILE: &str = "administrator";
 
 pub fn hash(token: &str) -> String {
     hex::encode(Sha256::digest(token.as_bytes()))
+}
+
+/// An older control plane that has the store open already does not find a limited token, whose limits it would ignore.
+fn stored_hash(token: &str) -> String {
+    if token.starts_with(LIMITED_PREFIX) { format!("copies:{}", hash(token)) } else { hash(token) }
 }
 
 #[derive(Debug, Clone)]
@@ -27,23 +33,28 @@ pub struct NewToken {
 }
 
 pub async fn create(app: &App, new: NewToken) -> Result<(TokenRow, Secret)> {
+    create_with_scope(app, new, None).await
+}
+
+pub async fn create_with_scope(app: &App, new: NewToken, copies: Option<CopyScope>) -> Result<(TokenRow, Secret)> {
     let name = Name::parse(&new.name)?;
     if new.expires_days.is_some_and(|d| !(1..=3650).contains(&d)) {
-        return Err(Error::invalid("expires", "1 to 3650 days"));
+        return Err(Error::invalid("expires", "a token can expire after 1 to 3650 days"));
     }
-    let secret = draw(PREFIX);
+    let secret = draw(if copies.is_some() { LIMITED_PREFIX } else { PREFIX });
     let row = TokenRow {
         id: TokenId::new(),
         name: name.as_str().into(),
         project: new.project,
         role: new.role,
         is_administrator: false,
-        hash: hash(secret.reveal()),
+        hash: stored_hash(secret.reveal()),
         created_at: app.now(),
         expires_at: new.expires_days.map(|d| app.now().plus_days(d)),
         last_used_at: None,
         revoked_at: None,
         made_by: new.made_by,
+        copies,
     };
     insert(app, &row).await?;
     Ok((row, secret))
@@ -81,6 +92,7 @@ pub async fn ensure_administrator(app: &App, existing: Option<&str>) -> Result<O
         last_used_at: None,
         revoked_at: None,
         made_by: None,
+        copies: None,
     };
     insert(app, &row).await?;
     Ok(Some(secret))
@@ -91,7 +103,7 @@ pub async fn authenticate(app: &App, token: &str, from: Option<IpAddr>) -> Resul
     let refused =
         || Error::new(mainstay_model::Kind::Unauthenticated, ErrorCode::Unauthenticated, "the token is unknown, revoked or expired");
     let mut conn = app.store.read().await?;
-    let row = store::tokens::by_hash(&mut conn, &hash(token)).await?.ok_or_else(refused)?;
+    let row = store::tokens::by_hash(&mut conn, &stored_hash(token)).await?.ok_or_else(refused)?;
     if row.revoked_at.is_some() || row.expires_at.is_some_and(|t| t <= app.now()) {
         return Err(refused());
     }
@@ -106,9 +118,10 @@ pub async fn authenticate(app: &App, token: &str, from: Option<IpAddr>) -> Resul
         token: Some(row.id),
         administrator: row.is_administrator,
         project: row.project,
-        role: row.role,
+        role: if row.copies.is_some() { Role::Viewer } else { row.role },
         from,
         person: None,
+        copies: row.copies.map(Box::new),
     })
 }
 

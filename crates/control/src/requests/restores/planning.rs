@@ -47,7 +47,7 @@ pub struct Planned {
     pub(super) until: Option<Time>,
     pub(crate) target: Option<Cluster>,
     /// The cluster that was backed up, if this installation has it. A new cluster gets its settings.
-    pub(super) origin: Option<Cluster>,
+    pub(crate) origin: Option<Cluster>,
     pub(super) accept_differences: bool,
     /// The version that the target gets together with the data.
     pub(super) upgrade: Option<Release>,
@@ -172,6 +172,7 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     let target = requests::clusters::resolve(app, project, to).await?;
     state::clusters::alive(&target)?;
     state::clusters::managed(&target)?;
+    state::clusters::accepts_backup_of(&target, &backup.cluster)?;
     let topology = Topology::load(app, &target.id).await?;
     let upgrade = if request.follow_version { newer_release(app, &topology, backup).await? } else { None };
     if upgrade.is_none() {

@@ -39,6 +39,9 @@ use std::{
     sync::Arc,
 };
 
+/// The key for the time when Mainstay's own database was last restored.
+pub(crate) const RECOVERED_AT: &str = "recovered_at";
+
 const WHY: &str = "interrupted by a recovery of Mainstay's own database";
 
 /// Where the backup of the database came from.
@@ -72,7 +75,7 @@ pub async fn settle(opened: &Store, storages: &dyn Storages, origin: &Origin<'_>
     settled.hosts = store::hosts::all(&mut tx).await?.into_iter().filter(|host| host.member.is_some()).map(|host| host.name).collect();
     // This host's member of etcd has lost its data, and primaries may have changed since the copy was made.
     crate::state::nodes::leaders::change_in(&mut tx, |stored| stored.is_rebuilding |= stored.coordination.has_etcd()).await?;
-    store::kv::put(&mut tx, "recovered_at", &now.to_string()).await?;
+    store::kv::put(&mut tx, RECOVERED_AT, &now.to_string()).await?;
     store::commit(tx).await?;
     let seen = look_for_copies(opened, storages, origin.local, &mut settled).await?;
     adopt::all(opened, storages, &seen, believe, now, &mut settled).await?;

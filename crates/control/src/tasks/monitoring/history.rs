@@ -6,13 +6,15 @@ use crate::{
     state::{clusters::topology::census, storages::repositories},
     tasks::backups::store_test_results,
 };
-use mainstay_model::{ClusterId, OperationId, OptionalExtension, Result};
+use mainstay_model::{ClusterId, OperationId, OptionalExtension, Result, cluster::CopyOf};
 use mainstay_store as store;
 
 /// How long operations, restores, and group backups without parts are listed.
 pub const KEPT_DAYS: i64 = 90;
 /// These stay however old they are, also if the clock is wrong.
 pub const KEPT_OPERATIONS: u32 = 200;
+/// How long a deleted disposable copy can still be found by its ID.
+const DELETED_COPY_DAYS: i64 = 1;
 /// The key for the number of the latest change at the previous run.
 const LAST_CHANGE: &str = "history/last_change";
 
@@ -26,8 +28,24 @@ pub async fn prune(app: &App) -> Result<()> {
     store::drills::prune(&mut tx, before).await?;
     store::idempotency::forget_old(&mut tx, now).await?;
     store::commit(tx).await?;
+    prune_copies(app).await?;
     prune_keys(app).await?;
     prune_changes(app).await
+}
+
+/// Other deleted clusters keep their rows, but there may be a disposable copy for every pull request.
+async fn prune_copies(app: &App) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let deleted = store::clusters::deleted_without_data(&mut tx, app.now().plus_days(-DELETED_COPY_DAYS)).await?;
+    for cluster in deleted {
+        let is_disposable = cluster.bin.is_none() && cluster.setup.copy.as_ref().is_some_and(CopyOf::is_disposable);
+        if !is_disposable || store::groups::list(&mut tx, &cluster.project).await?.iter().any(|group| group.members.contains(&cluster.id)) {
+            continue;
+        }
+        store::secrets::delete_owner(&mut tx, &repositories::keys_owner(&cluster.id)).await?;
+        store::clusters::remove_deleted(&mut tx, &cluster.id).await?;
+    }
+    store::commit(tx).await
 }
 
 /// Deletes the notes of operations and clusters that were deleted.

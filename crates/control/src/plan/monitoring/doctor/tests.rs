@@ -75,8 +75,17 @@ fn check_clusters(cases: &[ClusterCase]) {
 
 fn make_copy(cluster: &mut Cluster) {
     let source = ClusterId::new();
-    cluster.setup.copy =
-        Some(CopyOf { source, latest: false, script: None, keep_databases: vec![], refresh: None, next_at: None, problem: None });
+    cluster.setup.copy = Some(CopyOf {
+        source,
+        latest: false,
+        script: None,
+        keep_databases: vec![],
+        refresh: None,
+        next_at: None,
+        problem: None,
+        expires_at: None,
+        token: None,
+    });
 }
 
 fn only_local(facts: &mut ClusterFacts) {

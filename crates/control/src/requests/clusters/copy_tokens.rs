@@ -1,0 +1,123 @@
+//! The requests of a token that is limited to masked copies of one cluster.
+
+use crate::{
+    Actor, App,
+    requests::clusters::test_copies::{self, NewCopy},
+    state::clusters::{alive, managed, plans},
+};
+use mainstay_model::{
+    ClusterId, ClusterName, Error, OptionalExtension, ProjectId, Result, amount,
+    cluster::Cluster,
+    copy::{CopyScope, parse_lifetime},
+};
+use mainstay_store as store;
+
+const DEFAULT_LIFETIME: &str = "7d";
+const DEFAULT_MAX_COPIES: u32 = 20;
+
+/// The limits of a new token, as they were given.
+pub struct NewScope {
+    pub script: String,
+    pub prefix: Option<String>,
+    pub plan: Option<String>,
+    pub latest: bool,
+    pub max_expires: Option<String>,
+    pub max_copies: Option<u32>,
+}
+
+/// Checks the limits of a new token, and fills in the defaults.
+pub async fn new_scope(app: &App, token: &str, source: &Cluster, new: NewScope) -> Result<CopyScope> {
+    alive(source)?;
+    managed(source)?;
+    test_copies::check_scripts(app, source).await?;
+    if new.script.trim().is_empty() {
+        return Err(Error::invalid("script", "the masking script is empty, so the token could read all data"));
+    }
+    let prefix = new.prefix.unwrap_or_else(|| format!("{}-pr-", source.name));
+    if ClusterName::parse(&format!("{prefix}1")).is_err() {
+        return Err(Error::invalid(
+            "prefix",
+            "choose a prefix of at most 39 lower-case letters, digits and dashes that starts with a letter",
+        ));
+    }
+    plans::choose(app, new.plan.as_deref()).await?;
+    let lifetime = parse_lifetime(new.max_expires.as_deref().unwrap_or(DEFAULT_LIFETIME)).map_err(|e| e.with_field("max_expires"))?;
+    let lifetime_seconds = lifetime.ok_or_else(|| Error::invalid("max_expires", "the copies of a limited token always expire"))?;
+    let max_copies = new.max_copies.unwrap_or(DEFAULT_MAX_COPIES);
+    if !(1..=1000).contains(&max_copies) {
+        return Err(Error::invalid("max_copies", "a token can have 1 to 1000 copies at a time"));
+    }
+    Ok(CopyScope {
+        token: token.into(),
+        source: source.id.clone(),
+        source_name: source.name.to_string(),
+        script: new.script,
+        prefix,
+        plan: new.plan,
+        latest: new.latest,
+        lifetime_seconds,
+        max_copies,
+    })
+}
+
+/// Returns the actor under whose name operations are submitted. A limited token recognizes its own operations by that name.
+pub fn requester(by: &Actor) -> Actor {
+    let name = by.copies.as_deref().map_or_else(|| by.name.clone(), CopyScope::requester);
+    Actor { name, ..by.clone() }
+}
+
+/// Returns the cluster that the token may copy, if the request names that one.
+pub async fn resolve_source(app: &App, scope: &CopyScope, id_or_name: &str) -> Result<Cluster> {
+    let source = store::clusters::get(&mut *app.store.read().await?, &scope.source).await?;
+    if id_or_name != source.id.as_str() && id_or_name != source.name.as_str() {
+        return Err(scope.refusal());
+    }
+    alive(&source)?;
+    Ok(source)
+}
+
+/// Finds one of the token's copies. Any other cluster is reported like one that does not exist, and no similar name is suggested.
+pub async fn resolve_copy(app: &App, scope: &CopyScope, project: &ProjectId, id_or_name: &str) -> Result<Cluster> {
+    let mut conn = app.store.read().await?;
+    let found = match ClusterId::parse(id_or_name) {
+        Some(id) => store::clusters::get(&mut conn, &id).await,
+        None => store::clusters::by_name(&mut conn, project, id_or_name).await,
+    };
+    let missing = || Error::not_found("cluster", id_or_name).with_hint("this token sees only the copies that it has created");
+    found.optional()?.filter(|cluster| scope.owns(cluster)).ok_or_else(missing)
+}
+
+pub async fn list_copies(app: &App, scope: &CopyScope) -> Result<Vec<Cluster>> {
+    let all = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    Ok(all.into_iter().filter(|cluster| scope.owns(cluster)).collect())
+}
+
+/// Returns the copy that the token gets for this request. What goes beyond its limits is refused, and not changed silently.
+pub fn restrict(scope: &CopyScope, asked: NewCopy) -> Result<NewCopy> {
+    let NewCopy { name, latest, script, keep_databases, refresh, plan, lifetime_seconds, .. } = asked;
+    let lifetime_seconds = lifetime_seconds.unwrap_or(scope.lifetime_seconds);
+    let longest = amount::write_duration(scope.lifetime_seconds.unsigned_abs() * 1000);
+    let has_other_plan = plan.as_ref().zip(scope.plan.as_ref()).is_some_and(|(asked, fixed)| !asked.eq_ignore_ascii_case(fixed));
+    let refusals = [
+        (!name.starts_with(&scope.prefix), format!("can only create copies whose names begin with {}", scope.prefix)),
+        (script.is_some(), "always runs its own masking script, and accepts no other".into()),
+        (!keep_databases.is_empty(), "cannot keep other databases, as they would not be masked".into()),
+        (refresh.is_some(), "cannot schedule refreshes; delete the copy and create it again for newer data".into()),
+        (latest && !scope.latest, "can only copy the newest backup, not the present data".into()),
+        (has_other_plan, format!("can only create copies with the plan {}", scope.plan.as_deref().unwrap_or_default())),
+        (lifetime_seconds > scope.lifetime_seconds, format!("can only create copies that expire within {longest}")),
+    ];
+    if let Some((_, why)) = refusals.into_iter().find(|(applies, _)| *applies) {
+        return Err(Error::forbidden(format!("this token {why}")));
+    }
+    Ok(NewCopy {
+        name,
+        latest: scope.latest,
+        script: Some(scope.script.clone()),
+        keep_databases: vec![],
+        refresh: None,
+        plan: scope.plan.clone().or(plan),
+        lifetime_seconds: Some(lifetime_seconds),
+        token: Some(scope.token.clone()),
+    })
+}

@@ -1,0 +1,39 @@
+//! Deletes copies of clusters that have expired.
+
+use crate::{
+    Actor, App,
+    requests::{
+        clusters::{self, Deletion},
+        restores::reconcile::RECOVERED_AT,
+    },
+    state::clusters::topology::census,
+};
+use mainstay_model::{Kind, Result, Time};
+use mainstay_store as store;
+
+/// A restored database of Mainstay may have an expiry that was extended or removed later. Users get this long to repeat that.
+const DAYS_AFTER_RECOVERY: i64 = 3;
+
+pub async fn all(app: &App) -> Result<()> {
+    let recovered_at = store::kv::get(&mut *app.store.read().await?, RECOVERED_AT).await?;
+    if recovered_at.as_deref().and_then(Time::parse).is_some_and(|at| app.now() < at.plus_days(DAYS_AFTER_RECOVERY)) {
+        return Ok(());
+    }
+    let mut result = Ok(());
+    for topology in census(app).await?.staying() {
+        let cluster = &topology.cluster;
+        let is_due = cluster.expires_at().is_some_and(|at| at <= app.now());
+        if !is_due || cluster.protected || app.runner.holder(cluster.id.as_str()).await?.is_some() {
+            continue;
+        }
+        // Backups that somebody made of the copy go to the recycle bin with it.
+        let how = Deletion { skip_final_backup: true, confirm: Some(cluster.name.to_string()), ..Deletion::default() };
+        match clusters::delete(app, &Actor::mainstay(), cluster, how).await {
+            Ok(_) => tracing::info!(cluster = %cluster.name, "the copy has expired and is being deleted"),
+            // It was extended, protected or locked just now.
+            Err(e) if e.kind == Kind::Conflict => {}
+            Err(e) => result = Err(e.context(format!("the expired copy {} could not be deleted", cluster.name))),
+        }
+    }
+    result
+}
