@@ -2,6 +2,7 @@ import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query
 import { api, ask, askTagged } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
+import { wholeList } from '~/api/pages';
 import type { AddNotifier, Alert, PatchNotifier } from '~/api/schema';
 
 export const alertsQuery = (project: string, state?: 'cleared') =>
@@ -37,7 +38,7 @@ export function usePatchThresholds(project: string) {
 export const notifiersQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'notifiers'),
-    queryFn: () => ask(api.GET('/api/v1/notifiers', { params: { query: { project, limit: '100' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/notifiers', { params: { query: { project, ...paging } } }))),
     refetchInterval: pace(10_000),
   });
 

@@ -2,13 +2,14 @@ import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query
 import { api, ask, askTagged } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
+import { wholeList } from '~/api/pages';
 import type { Backup, Cluster, Operation, Plan } from '~/api/schema';
 import { began } from '~/features/operations';
 
 export const deletedClustersQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'clusters', { deleted: true }),
-    queryFn: () => ask(api.GET('/api/v1/clusters', { params: { query: { project, deleted: 'true', limit: '500' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/clusters', { params: { query: { project, deleted: 'true', ...paging } } }))),
     refetchInterval: pace(),
     meta: { belongs: () => true },
   });
@@ -16,7 +17,7 @@ export const deletedClustersQuery = (project: string) =>
 export const goingBackupsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'backups', { going: true }),
-    queryFn: () => ask(api.GET('/api/v1/backups', { params: { query: { project, status: 'deleting', limit: '200' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/backups', { params: { query: { project, status: 'deleting', ...paging } } }))),
     refetchInterval: pace(),
     meta: { belongs: (b: Backup) => b.status === 'deleting' },
   });

@@ -2,6 +2,7 @@ import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query
 import { api, ask, askTagged, askWarned } from '~/api/client';
 import { connection } from '~/api/connection';
 import { keys } from '~/api/keys';
+import { wholeList } from '~/api/pages';
 import type { AttachCluster, Backup, Cluster, CopyCluster, CreateBackup, CreateCluster, DeleteCluster, Operation, PatchCluster, Plan, Schedule, SetShards, UpgradeCluster } from '~/api/schema';
 import { began } from '~/features/operations';
 
@@ -11,7 +12,7 @@ const pace = () => (connection().link === 'live' ? (false as const) : 3000);
 export const clustersQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN),
-    queryFn: () => ask(api.GET('/api/v1/clusters', { params: { query: { project, limit: '500' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/clusters', { params: { query: { project, ...paging } } }))),
     refetchInterval: pace,
     meta: { belongs: (c: Cluster) => c.status !== 'deleted' },
   });
@@ -257,7 +258,7 @@ export function useBackUp(project: string, name: string) {
 export const storageNamesQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'storages'),
-    queryFn: () => ask(api.GET('/api/v1/storages', { params: { query: { project, limit: '100' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/storages', { params: { query: { project, ...paging } } }))),
     select: (page) => page.items.map((s) => s.name),
   });
 

@@ -3,6 +3,7 @@ import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/r
 import { api, ask, askTagged } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
+import { wholeList } from '~/api/pages';
 import type { CreateBackup, CreateGroup, Group, Operation, Plan, RestoreGroup } from '~/api/schema';
 import { began } from '~/features/operations';
 
@@ -11,14 +12,14 @@ const NOUN = 'groups';
 export const groupsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN),
-    queryFn: () => ask(api.GET('/api/v1/groups', { params: { query: { project, limit: '100' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/groups', { params: { query: { project, ...paging } } }))),
     refetchInterval: pace(),
   });
 
 const groupBackupsQuery = (project: string, group: string) =>
   queryOptions({
     queryKey: keys.list(project, 'group_backups', { group }),
-    queryFn: () => ask(api.GET('/api/v1/groups/{id}/backups', { params: { path: { id: group }, query: { project, limit: '100' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/groups/{id}/backups', { params: { path: { id: group }, query: { project, ...paging } } }))),
     refetchInterval: pace(),
   });
 

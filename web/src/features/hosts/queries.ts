@@ -1,6 +1,7 @@
 import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
 import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
+import { wholeList } from '~/api/pages';
 import type { ChangeHost, Host, Plan, RemoveHost } from '~/api/schema';
 import { began } from '~/features/operations';
 
@@ -10,7 +11,7 @@ const NOUN = 'hosts';
 export const hostsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN),
-    queryFn: () => ask(api.GET('/api/v1/hosts', { params: { query: { project, limit: '500' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/hosts', { params: { query: { project, ...paging } } }))),
     refetchInterval: 3000,
     staleTime: 3000,
   });

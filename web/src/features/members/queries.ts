@@ -2,14 +2,15 @@ import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query
 import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
-import type { Invite, Role, User } from '~/api/schema';
+import { allPages, wholeList } from '~/api/pages';
+import type { Invite, Role } from '~/api/schema';
 
 const NOUN = 'members';
 
 export const membersQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN),
-    queryFn: () => ask(api.GET('/api/v1/projects/{id}/members', { params: { path: { id: project }, query: { limit: '200' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/projects/{id}/members', { params: { path: { id: project }, query: paging } }))),
     refetchInterval: pace(15_000),
     retry: false,
   });
@@ -17,7 +18,7 @@ export const membersQuery = (project: string) =>
 export const invitationsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN, { invited: true }),
-    queryFn: () => ask(api.GET('/api/v1/projects/{id}/invitations', { params: { path: { id: project }, query: { limit: '200' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/projects/{id}/invitations', { params: { path: { id: project }, query: paging } }))),
     refetchInterval: pace(15_000),
     retry: false,
   });
@@ -74,16 +75,7 @@ export function usePasswordLink() {
 /** The users of the installation. Their key begins with something that no project can be named. */
 export const peopleQuery = queryOptions({
   queryKey: ['/users', 'all'],
-  queryFn: async () => {
-    const users: User[] = [];
-    let cursor: string | undefined;
-    do {
-      const page: { items: User[]; next: string | null } = await ask(api.GET('/api/v1/users', { params: { query: { limit: '500', cursor } } }));
-      users.push(...page.items);
-      cursor = page.next ?? undefined;
-    } while (cursor);
-    return users;
-  },
+  queryFn: () => allPages((paging) => ask(api.GET('/api/v1/users', { params: { query: paging } }))),
   refetchInterval: pace(15_000),
   retry: false,
 });

@@ -2,6 +2,7 @@ import { useEffect } from 'react';
 import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
 import { api, ask, askResult, askWarned } from '~/api/client';
 import { keys } from '~/api/keys';
+import { allPages } from '~/api/pages';
 import { isProblem } from '~/api/problem';
 import type { AddProvider, ChangeProvider, Machine, Operation, Plan, Provider } from '~/api/schema';
 import { began } from '~/features/operations';
@@ -11,17 +12,6 @@ import { rentedOf, type MachineDraft, type Rented } from './model';
 /** In place of a project in keys, so that what reloads a project does not ask the providers' rate-limited APIs. */
 const SHARED = '*';
 const SPARING = { staleTime: 300_000, retry: false, refetchOnWindowFocus: false } as const;
-
-async function allPages<T>(page: (paging: { limit: string; cursor?: string }) => Promise<{ items: T[]; next?: string | null }>): Promise<T[]> {
-  const all: T[] = [];
-  let cursor: string | undefined;
-  do {
-    const { items, next } = await page({ limit: '500', cursor });
-    all.push(...items);
-    cursor = next ?? undefined;
-  } while (cursor);
-  return all;
-}
 
 export const providersQuery = (project: string) =>
   queryOptions({

@@ -2,6 +2,7 @@ import { infiniteQueryOptions, queryOptions, useMutation, useQueryClient } from 
 import { api, ask, askTagged } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
+import { wholeList } from '~/api/pages';
 import type { Operation, Plan, Restore, RestorePlan, RestoreRequest } from '~/api/schema';
 import { began } from '~/features/operations';
 
@@ -21,7 +22,7 @@ export const restoresQuery = (project: string, cluster: string) =>
 export const tableRestoresQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.list(project, 'operations', { cluster, kind: 'extract' }),
-    queryFn: () => ask(api.GET('/api/v1/operations', { params: { query: { project, cluster, kind: 'extract', limit: '100' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/operations', { params: { query: { project, cluster, kind: 'extract', ...paging } } }))),
     // What is begun in this browser gets into every list of the cluster's operations.
     select: (page) => page.items.filter((o) => o.kind === 'extract'),
     refetchInterval: pace(),

@@ -1,5 +1,6 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, ask } from '~/api/client';
+import { wholeList } from '~/api/pages';
 import type { FinishSso, MapGroup, SetSso, SsoRedirect, StartSso } from '~/api/schema';
 import { tellSession } from '~/api/session';
 
@@ -17,7 +18,7 @@ export const ssoQuery = queryOptions({ queryKey: [KEY, 'settings'], queryFn: () 
 
 export const accountsQuery = queryOptions({
   queryKey: [KEY, 'accounts'],
-  queryFn: () => ask(api.GET('/api/v1/sso/accounts', { params: { query: { limit: '500' } } })),
+  queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/sso/accounts', { params: { query: paging } }))),
   refetchInterval: POLL_MS,
   retry: false,
 });

@@ -2,6 +2,7 @@ import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query
 import { api, ask, askResult, askTagged } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
+import { wholeList } from '~/api/pages';
 import type { AddStorage, Backup, Operation, PatchStorage, Plan, StorageCheck } from '~/api/schema';
 import { began } from '~/features/operations';
 import type { User } from './use';
@@ -11,7 +12,7 @@ const NOUN = 'storages';
 export const storagesQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN),
-    queryFn: () => ask(api.GET('/api/v1/storages', { params: { query: { project, limit: '100' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/storages', { params: { query: { project, ...paging } } }))),
     refetchInterval: pace(15_000),
     meta: { belongs: () => true },
   });

@@ -2,12 +2,13 @@ import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query
 import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
+import { wholeList } from '~/api/pages';
 import type { CreateToken } from '~/api/schema';
 
 export const tokensQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'tokens'),
-    queryFn: () => ask(api.GET('/api/v1/tokens', { params: { query: { project, limit: '200' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/tokens', { params: { query: { project, ...paging } } }))),
     refetchInterval: pace(30_000),
     retry: false,
   });

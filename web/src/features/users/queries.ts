@@ -2,6 +2,7 @@ import { useEffect } from 'react';
 import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
 import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
+import { allPages } from '~/api/pages';
 import type { CreateDbUser, Operation, PatchDbUser, Plan } from '~/api/schema';
 import { began, clusterOperationsQuery } from '~/features/operations';
 import { active } from '~/shared/ui/OperationBar';
@@ -13,29 +14,17 @@ export interface Place {
   cluster: string;
 }
 
-/** All pages of a list. */
-async function all<T>(page: (query: { limit: string; cursor?: string }) => Promise<{ items: T[]; next?: string | null }>): Promise<T[]> {
-  const items: T[] = [];
-  let cursor: string | undefined;
-  do {
-    const found = await page({ limit: '200', cursor });
-    items.push(...found.items);
-    cursor = found.next ?? undefined;
-  } while (cursor);
-  return items;
-}
-
 export const usersQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'users'),
-    queryFn: () => all((page) => ask(api.GET('/api/v1/clusters/{id}/users', { params: { path: { id }, query: { project, ...page } } }))),
+    queryFn: () => allPages((page) => ask(api.GET('/api/v1/clusters/{id}/users', { params: { path: { id }, query: { project, ...page } } }))),
     staleTime: 0,
   });
 
 export const databasesQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'databases'),
-    queryFn: () => all((page) => ask(api.GET('/api/v1/clusters/{id}/databases', { params: { path: { id }, query: { project, ...page } } }))),
+    queryFn: () => allPages((page) => ask(api.GET('/api/v1/clusters/{id}/databases', { params: { path: { id }, query: { project, ...page } } }))),
     staleTime: 0,
     gcTime: 0,
   });
@@ -43,7 +32,7 @@ export const databasesQuery = (project: string, id: string) =>
 export const slotsQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'slots'),
-    queryFn: () => all((page) => ask(api.GET('/api/v1/clusters/{id}/slots', { params: { path: { id }, query: { project, ...page } } }))),
+    queryFn: () => allPages((page) => ask(api.GET('/api/v1/clusters/{id}/slots', { params: { path: { id }, query: { project, ...page } } }))),
     refetchInterval: 10_000,
     staleTime: 0,
   });

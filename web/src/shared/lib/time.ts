@@ -103,3 +103,8 @@ export function inputValue(at: number): string {
   const local = new Date(at - new Date(at).getTimezoneOffset() * MINUTE);
   return local.toISOString().slice(0, 19);
 }
+
+/** Returns the milliseconds between two moments, if both are known. */
+export function between(from: string | null | undefined, to: string | null | undefined): number | undefined {
+  return from && to ? Date.parse(to) - Date.parse(from) : undefined;
+}

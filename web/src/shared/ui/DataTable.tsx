@@ -1,22 +1,19 @@
 import { memo, useEffect, useLayoutEffect, useMemo, useRef, useState, type ReactNode, type RefObject } from 'react';
 import { ActionIcon, Menu, Tooltip } from '@mantine/core';
 import { useMediaQuery } from '@mantine/hooks';
-import { IconArrowDown, IconArrowUp, IconDots, IconSelector } from '@tabler/icons-react';
+import { IconDots } from '@tabler/icons-react';
 import { usePreference } from '~/shared/lib/preferences';
 import { pieces, usePiece, type Piece } from './chunks';
-import { sorted, useFlash, useSteady, type Sort } from './table';
+import { useListView, type ListOptions } from './ListView';
+import { ariaSort, SortButton } from './SortButton';
+import { isSortable, useFlash, useSteady, type Field } from './table';
 import { useRowKeys } from './rowKeys';
 import classes from './DataTable.module.css';
 
 export type { Sort } from './table';
 
-export interface Column<T> {
-  id: string;
-  head: string;
+export interface Column<T> extends Field<T> {
   cell: (row: T) => ReactNode;
-  /** What it is sorted by; without it the column cannot be. */
-  sort?: (row: T) => string | number | null | undefined;
-  number?: boolean;
   /** A name: it is never broken at one of its hyphens. */
   name?: boolean;
   /** Least width in px. */
@@ -34,20 +31,15 @@ export interface MenuItem {
   divided?: boolean;
 }
 
-interface Props<T> {
+interface Props<T> extends ListOptions<T> {
   /** Names the table for who does not see it. */
   caption: string;
-  rows: readonly T[];
   columns: readonly Column<T>[];
   id: (row: T) => string;
   name: (row: T) => string;
   /** The whole row opens it; the name inside is the link or button. */
   onOpen?: (row: T) => void;
   menu?: (row: T) => MenuItem[];
-  sort?: Sort;
-  onSort?: (sort: Sort) => void;
-  /** The order where nothing was chosen. */
-  order?: (a: T, b: T) => number;
   /** Two lines, for a narrow screen. */
   card: (row: T) => ReactNode;
   /** A change of this makes the row flash. */
@@ -60,12 +52,10 @@ interface Props<T> {
 }
 
 export function DataTable<T>(props: Props<T>) {
-  const { rows, id, sort, columns, order } = props;
+  const { id, columns } = props;
   const small = useMediaQuery('(max-width: 767px)') ?? false;
-  // What a column sorts by is the same each time, though the columns are made anew.
-  // oxlint-disable-next-line react/exhaustive-deps
-  const wanted = useMemo(() => sorted(rows, columns, sort, order), [rows, sort?.by, sort?.down]);
-  const steady = useSteady(wanted, id, `${sort?.by} ${sort?.down}`);
+  const { wanted, controls, text, sort, onSort } = useListView(props, columns, small);
+  const steady = useSteady(wanted, id, `${sort?.by} ${sort?.down} ${text}`);
   const { shown, waiting, hold, release } = steady;
   const flashing = useFlash(shown, id, props.flashOn);
   const place = useRef<HTMLDivElement>(null);
@@ -84,6 +74,7 @@ export function DataTable<T>(props: Props<T>) {
       onBlur={(event) => event.currentTarget.contains(event.relatedTarget) || release()}
       onKeyDown={keys}
     >
+      {controls}
       {waiting > 0 ? (
         <div className={classes.waiting} role="status">
           {waiting} new,{' '}
@@ -92,7 +83,7 @@ export function DataTable<T>(props: Props<T>) {
           </button>
         </div>
       ) : null}
-      {small ? <Cards {...props} rows={shown} /> : <Rows {...props} rows={shown} flashing={flashing} />}
+      {small ? <Cards {...props} rows={shown} /> : <Rows {...props} rows={shown} sort={sort} onSort={onSort} flashing={flashing} />}
     </div>
   );
 }
@@ -258,24 +249,10 @@ function isControl(target: EventTarget): boolean {
   return target instanceof Element && target.closest('a, button, input, select, label, [role="menu"], [role="menuitem"]') !== null;
 }
 
-function Head<T>({ column, sort, onSort }: Props<T> & { column: Column<T> }) {
-  const by = sort?.by === column.id;
-  const Icon = by ? (sort.down ? IconArrowDown : IconArrowUp) : IconSelector;
+function Head<T>({ column, rows, sort, onSort }: Props<T> & { column: Column<T> }) {
   return (
-    <th
-      scope="col"
-      className={column.number ? classes.number : undefined}
-      style={{ minWidth: column.width }}
-      aria-sort={by ? (sort.down ? 'descending' : 'ascending') : undefined}
-    >
-      {column.sort && onSort ? (
-        <button type="button" className={classes.sort} onClick={() => onSort({ by: column.id, down: by ? !sort.down : false })}>
-          {column.head}
-          <Icon size={12} stroke={1.75} aria-hidden className={by ? undefined : classes.unsorted} />
-        </button>
-      ) : (
-        column.head
-      )}
+    <th scope="col" className={column.number ? classes.number : undefined} style={{ minWidth: column.width }} aria-sort={ariaSort(column.id, sort)}>
+      {onSort && isSortable(column, rows) ? <SortButton id={column.id} head={column.head} sort={sort} onSort={onSort} /> : column.head}
     </th>
   );
 }

@@ -1,18 +1,27 @@
 import { expect, it } from 'vitest';
-import { changed, sorted, steady } from './table';
+import { changed, isSortable, matching, sorted, steady } from './table';
 
 const rows = [
   { id: 'b', n: 2 },
   { id: 'a', n: null },
   { id: 'c', n: 10 },
 ];
-const columns = [{ id: 'n', sort: (r: (typeof rows)[number]) => r.n }];
+const columns = [{ id: 'n', head: 'N', sort: (r: (typeof rows)[number]) => r.n }];
 const ids = (list: { id: string }[]) => list.map((r) => r.id).join('');
 
 it('sorts what is not known last, both ways', () => {
   expect(ids(sorted(rows, columns, { by: 'n' }))).toBe('bca');
   expect(ids(sorted(rows, columns, { by: 'n', down: true }))).toBe('cba');
   expect(ids(sorted(rows, columns, undefined, (a, b) => a.id.localeCompare(b.id)))).toBe('abc');
+});
+
+it('sorts and filters by cells that are plain text, but never sorts formatted numbers as text', () => {
+  const name = { id: 'name', head: 'Name', cell: (r: (typeof rows)[number]) => `Host ${r.id}` };
+  const size = { id: 'size', head: 'Size', number: true, cell: (r: (typeof rows)[number]) => `${r.n} MB` };
+  expect([name, size].map((field) => isSortable(field, rows))).toEqual([true, false]);
+  expect(ids(sorted(rows, [name], { by: 'name' }))).toBe('abc');
+  expect(matching(rows, [name, size], ' 10 HOST')).toEqual([rows[2]]);
+  expect(matching(rows, [name, size], ' ')).toBe(rows);
 });
 
 it('keeps the places of rows under the pointer, takes out what is gone and lets the new wait', () => {

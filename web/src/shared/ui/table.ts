@@ -5,17 +5,50 @@ export interface Sort {
   down?: boolean;
 }
 
-interface Sortable<T> {
+type Value = string | number | null | undefined;
+
+export interface Field<T> {
   id: string;
-  sort?: (row: T) => string | number | null | undefined;
+  head: string;
+  cell?: (row: T) => unknown;
+  /** What the filter searches. A cell that is plain text needs none. */
+  text?: (row: T) => Value;
+  /** What it is sorted by, if not by its text. */
+  sort?: (row: T) => Value;
+  /** A formatted number does not sort by its text, so it needs `sort`. */
+  number?: boolean;
+}
+
+function textOf<T>(field: Field<T>, row: T): Value {
+  const value = (field.text ?? field.cell)?.(row);
+  return typeof value === 'string' || typeof value === 'number' ? value : undefined;
+}
+
+/** So many rows are asked whether their cell is plain text. */
+const SAMPLE = 50;
+
+export function isSortable<T>(field: Field<T>, rows: readonly T[]): boolean {
+  if (field.sort || field.text) return true;
+  return !field.number && rows.slice(0, SAMPLE).some((row) => textOf(field, row) !== undefined);
+}
+
+/** Returns the rows that have every typed word in one of their fields, in upper or lower case. */
+export function matching<T>(rows: readonly T[], fields: readonly Field<T>[], typed: string): readonly T[] {
+  const words = typed.toLowerCase().match(/\S+/g);
+  if (!words) return rows;
+  return rows.filter((row) => {
+    const text = fields.map((field) => textOf(field, row)).join(' ').toLowerCase();
+    return words.every((word) => text.includes(word));
+  });
 }
 
 const collator = new Intl.Collator('en', { numeric: true });
 
 /** What is not known comes last, whichever way it is sorted. */
-export function sorted<T>(rows: readonly T[], columns: readonly Sortable<T>[], sort?: Sort, order?: (a: T, b: T) => number): T[] {
-  const by = columns.find((c) => c.id === sort?.by)?.sort;
-  if (!by) return order ? rows.toSorted(order) : [...rows];
+export function sorted<T>(rows: readonly T[], columns: readonly Field<T>[], sort?: Sort, order?: (a: T, b: T) => number): T[] {
+  const field = columns.find((c) => c.id === sort?.by);
+  if (!field) return order ? rows.toSorted(order) : [...rows];
+  const by = field.sort ?? ((row: T) => textOf(field, row));
   return rows.toSorted((a, b) => {
     const [x, y] = [by(a), by(b)];
     const missing = Number(x === null || x === undefined) - Number(y === null || y === undefined);

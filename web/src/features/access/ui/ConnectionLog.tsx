@@ -3,6 +3,7 @@ import { Button, Checkbox, Group, Stack, Text, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { ConnectionEntry } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
+import { parse } from '~/shared/lib/time';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Message } from '~/shared/ui/Message';
@@ -26,9 +27,9 @@ const encryption = (e: ConnectionEntry) => (typeof e.tls === 'boolean' ? (e.tls 
 const entryKey = (e: ConnectionEntry) => [e.host, e.first_at, e.address, e.endpoint, e.tls, e.outcome].join(' ');
 
 const columns: Column<ConnectionEntry>[] = [
-  { id: 'at', head: 'Last connection', cell: (e) => <Time at={e.last_at} /> },
-  { id: 'count', head: 'Connections', number: true, cell: (e) => e.count },
-  { id: 'address', head: 'Client', name: true, cell: (e) => <code>{e.address}</code> },
+  { id: 'at', head: 'Last connection', sort: (e) => parse(e.last_at), cell: (e) => <Time at={e.last_at} /> },
+  { id: 'count', head: 'Connections', number: true, sort: (e) => e.count, cell: (e) => e.count },
+  { id: 'address', head: 'Client', name: true, text: (e) => e.address, cell: (e) => <code>{e.address}</code> },
   { id: 'endpoint', head: 'Endpoint', cell: (e) => endpoints[e.endpoint] },
   { id: 'host', head: 'Host', name: true, cell: (e) => e.host },
   { id: 'tls', head: 'Encryption', cell: encryption },
@@ -68,7 +69,7 @@ export function ConnectionLog({ project, cluster }: { project: string; cluster: 
             {entries.length === 0 ? (
               <Text c="dimmed">No matching connections are in the log.</Text>
             ) : (
-              <DataTable caption={`Connections to ${cluster}`} table="connections" rows={entries} columns={columns} id={entryKey} name={(e) => `connections from ${e.address}`} card={(e) => <Summary entry={e} />} />
+              <DataTable caption={`Connections to ${cluster}`} table="connections" rows={entries} ownFilters partial={entries.length >= LOG_LINES} columns={columns} id={entryKey} name={(e) => `connections from ${e.address}`} card={(e) => <Summary entry={e} />} />
             )}
             <Text size="xs" c="dimmed">
               Connections of one hour that differ only in their time share a row. At most the newest {LOG_LINES} rows are shown.

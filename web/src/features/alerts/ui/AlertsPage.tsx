@@ -7,6 +7,7 @@ import { actorName } from '~/shared/lib/actor';
 import { asSentence } from '~/shared/lib/localTimes';
 import { useTitle } from '~/shared/lib/title';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { ListView } from '~/shared/ui/ListView';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Message } from '~/shared/ui/Message';
 import { PageHead } from '~/shared/ui/PageHead';
@@ -14,11 +15,19 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Badge } from '~/shared/ui/StatusBadge';
 import { Time } from '~/shared/ui/Time';
+import type { Field } from '~/shared/ui/table';
 import { alertKind, alertLook, byUrgency } from '../model';
 import { alertsQuery, useAcknowledge } from '../queries';
 import { Notifiers } from './Notifiers';
 import { ThresholdsDialog } from './ThresholdsDialog';
 import classes from './Alerts.module.css';
+
+const fields: Field<Alert>[] = [
+  { id: 'raised', head: 'Raised', sort: (a) => Date.parse(a.raised_at) },
+  { id: 'kind', head: 'Kind', text: (a) => alertKind(a.kind) },
+  { id: 'object', head: 'Object', text: (a) => a.cluster ?? a.object_name },
+  { id: 'message', head: 'Message', text: (a) => a.sentence },
+];
 
 /** What is wrong now, and who is told? */
 export function AlertsPage() {
@@ -37,14 +46,14 @@ export function AlertsPage() {
       {setting ? <ThresholdsDialog project={project} onClose={() => setSetting(false)} /> : null}
       <Stack gap="md">
         <Loaded query={query} things="the alerts">
-          {({ items }) => {
+          {({ items, next }) => {
             const open = byUrgency(items.filter((a) => a.state !== 'cleared'));
             return open.length === 0 ? (
               <Sentence tone="good" large>
                 No active alerts.
               </Sentence>
             ) : (
-              <List project={project} alerts={open} label="Active alerts" />
+              <List project={project} alerts={open} partial={Boolean(next)} label="Active alerts" />
             );
           }}
         </Loaded>
@@ -67,19 +76,23 @@ function Cleared({ project }: { project: string }) {
     <section aria-label="Resolved alerts">
       <h2 className={classes.section}>Resolved</h2>
       <Loaded query={query} things="the resolved alerts">
-        {({ items }) => (items.length === 0 ? <Sentence tone="idle">No resolved alerts.</Sentence> : <List project={project} alerts={items} label="Resolved alerts" />)}
+        {({ items, next }) => (items.length === 0 ? <Sentence tone="idle">No resolved alerts.</Sentence> : <List project={project} alerts={items} partial={Boolean(next)} label="Resolved alerts" />)}
       </Loaded>
     </section>
   );
 }
 
-function List({ project, alerts, label }: { project: string; alerts: readonly Alert[]; label: string }) {
+function List({ project, alerts, partial, label }: { project: string; alerts: readonly Alert[]; partial: boolean; label: string }) {
   return (
-    <ul className={classes.list} aria-label={label}>
-      {alerts.map((a) => (
-        <Row key={a.id} project={project} alert={a} />
-      ))}
-    </ul>
+    <ListView rows={alerts} fields={fields} partial={partial}>
+      {(shown) => (
+        <ul className={classes.list} aria-label={label}>
+          {shown.map((a) => (
+            <Row key={a.id} project={project} alert={a} />
+          ))}
+        </ul>
+      )}
+    </ListView>
   );
 }
 

@@ -5,6 +5,7 @@ import { Link } from '@tanstack/react-router';
 import type { AuditEntry } from '~/api/schema';
 import { actorName } from '~/shared/lib/actor';
 import { localTimes } from '~/shared/lib/localTimes';
+import { parse } from '~/shared/lib/time';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { FilterMenu } from '~/shared/ui/FilterMenu';
@@ -46,6 +47,8 @@ export function AuditList({ project, search, change, object }: Props) {
               caption="Audit entries"
               table="audit"
               rows={all}
+              ownFilters
+              partial={query.hasNextPage}
               columns={columns}
               id={(e) => e.id}
               name={(e) => `${actionTitle(e.action)}, ${e.id}`}
@@ -80,6 +83,7 @@ const columns: Column<AuditEntry>[] = [
     id: 'when',
     head: 'Time',
     width: 130,
+    sort: (e) => parse(e.at),
     cell: (e) => (
       <Anchor fw={500} renderRoot={(props) => <Link to="." search={((before: object) => ({ ...before, entry: e.id })) as never} {...props} />}>
         <Time at={e.at} />
@@ -94,6 +98,7 @@ const columns: Column<AuditEntry>[] = [
     id: 'result',
     head: 'Result',
     width: 200,
+    sort: (e) => e.result,
     cell: (e) => (
       <>
         <Badge look={resultLook(e.result)} />

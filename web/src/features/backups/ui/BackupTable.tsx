@@ -65,6 +65,8 @@ export function BackupTable({ project, backups, search, change, onRestore, clust
           caption="Backups"
           table={table}
           rows={rows}
+          ownFilters
+          partial={more?.has}
           columns={columns}
           id={(b) => b.id}
           name={(b) => `the backup of ${b.cluster}, ${b.id}`}

@@ -6,6 +6,7 @@ import type { Backup, Cluster } from '~/api/schema';
 import { allBackupsQuery, backupKind } from '~/features/backups';
 import { useEngineTitle, type EngineTitle } from '~/features/clusters';
 import { serverNow, useNow } from '~/shared/lib/now';
+import { parse } from '~/shared/lib/time';
 import { useTitle } from '~/shared/lib/title';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
 import { EmptyState } from '~/shared/ui/EmptyState';
@@ -104,6 +105,7 @@ function clusterColumns(known: readonly Backup[], engineTitle: EngineTitle): Col
       id: 'name',
       head: 'Cluster',
       name: true,
+      text: (c) => c.name,
       cell: (c) => (
         <Link to="/p/$project/clusters/$cluster" params={{ project: c.project, cluster: c.id }}>
           {c.name}
@@ -111,11 +113,11 @@ function clusterColumns(known: readonly Backup[], engineTitle: EngineTitle): Col
       ),
     },
     { id: 'engine', head: 'Engine', cell: (c) => engineTitle(c.engine, c.version) },
-    { id: 'deleted', head: 'Deleted', cell: (c) => <Time at={c.deleted_at} /> },
-    { id: 'to', head: 'Newest backup', cell: (c) => <Time at={c.recoverability.to} none="No good backup is left" /> },
-    { id: 'data', head: 'Data', number: true, cell: (c) => <Bytes value={backupsOf(c, known)[0]?.data_bytes} /> },
-    { id: 'kept', head: 'Backups kept', number: true, cell: (c) => backupsOf(c, known).length || <Unknown why="No backups found" /> },
-    { id: 'gone', head: 'Deleted permanently', cell: (c) => <Gone until={c.deleted_until} /> },
+    { id: 'deleted', head: 'Deleted', sort: (c) => parse(c.deleted_at), cell: (c) => <Time at={c.deleted_at} /> },
+    { id: 'to', head: 'Newest backup', sort: (c) => parse(c.recoverability.to), cell: (c) => <Time at={c.recoverability.to} none="No good backup is left" /> },
+    { id: 'data', head: 'Data', number: true, sort: (c) => backupsOf(c, known)[0]?.data_bytes, cell: (c) => <Bytes value={backupsOf(c, known)[0]?.data_bytes} /> },
+    { id: 'kept', head: 'Backups kept', number: true, sort: (c) => backupsOf(c, known).length, cell: (c) => backupsOf(c, known).length || <Unknown why="No backups found" /> },
+    { id: 'gone', head: 'Deleted permanently', sort: (c) => parse(c.deleted_until), cell: (c) => <Gone until={c.deleted_until} /> },
   ];
 }
 
@@ -138,10 +140,10 @@ function Backups({ project, backups }: { project: string; backups: readonly Back
         rows={backups}
         columns={[
           { id: 'cluster', head: 'Cluster', name: true, cell: (b) => b.cluster },
-          { id: 'taken', head: 'Taken', cell: (b) => <Time at={b.created_at} /> },
+          { id: 'taken', head: 'Taken', sort: (b) => parse(b.created_at), cell: (b) => <Time at={b.created_at} /> },
           { id: 'kind', head: 'Kind', cell: (b) => backupKind(b.kind) },
-          { id: 'data', head: 'Data', number: true, cell: (b) => <Bytes value={b.data_bytes} /> },
-          { id: 'gone', head: 'Deleted permanently', cell: (b) => <Gone until={b.deleting_until} /> },
+          { id: 'data', head: 'Data', number: true, sort: (b) => b.data_bytes, cell: (b) => <Bytes value={b.data_bytes} /> },
+          { id: 'gone', head: 'Deleted permanently', sort: (b) => parse(b.deleting_until), cell: (b) => <Gone until={b.deleting_until} /> },
           { id: 'keep', head: 'Actions', cell: act },
         ]}
         id={(b) => b.id}

@@ -134,6 +134,7 @@ function List({ project, clusters }: { project: string; clusters: readonly Clust
           caption="Clusters"
           table="clusters"
           rows={rows}
+          ownFilters
           columns={columns}
           id={(c) => c.id}
           name={(c) => c.name}

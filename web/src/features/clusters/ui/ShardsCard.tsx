@@ -30,7 +30,7 @@ const facts: Column<Shard>[] = [
   { id: 'primary', head: 'Primary', name: true, cell: (s) => s.primary },
   { id: 'replicas', head: 'Replicas', cell: (s) => s.nodes.filter((n) => n !== s.primary).join(', ') || 'None' },
   { id: 'slots', head: 'Slots', cell: slots },
-  { id: 'keys', head: 'Keys', number: true, cell: (s) => s.keys?.toLocaleString('en') ?? unknown },
+  { id: 'keys', head: 'Keys', number: true, sort: (s) => s.keys, cell: (s) => s.keys?.toLocaleString('en') ?? unknown },
   { id: 'memory', head: 'Memory', number: true, cell: memory },
 ];
 

@@ -1,6 +1,8 @@
 import { Text } from '@mantine/core';
 import type { Group, GroupBackup } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
+import { lookOf } from '~/shared/lib/statuses';
+import { between, parse } from '~/shared/lib/time';
 import { DataTable, type MenuItem } from '~/shared/ui/DataTable';
 import { Elapsed } from '~/shared/ui/Duration';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
@@ -21,10 +23,11 @@ export function GroupBackups({ group, backups, onRestore }: { group: Group; back
           table="group-backups"
           rows={backups}
           columns={[
-            { id: 'taken', head: 'Taken', cell: (b) => <Time at={b.created_at} /> },
+            { id: 'taken', head: 'Taken', sort: (b) => parse(b.created_at), cell: (b) => <Time at={b.created_at} /> },
             {
               id: 'status',
               head: 'Status',
+              text: (b) => lookOf('backup', b.status).word,
               cell: (b) => (
                 <>
                   <StatusBadge noun="backup" status={b.status} />
@@ -34,7 +37,7 @@ export function GroupBackups({ group, backups, onRestore }: { group: Group; back
             },
             { id: 'whole', head: 'Completeness', cell: whole },
             { id: 'parts', head: 'Parts', cell: partsText },
-            { id: 'took', head: 'Duration', number: true, cell: (b) => <Elapsed from={b.created_at} to={b.finished_at} /> },
+            { id: 'took', head: 'Duration', number: true, sort: (b) => between(b.created_at, b.finished_at), cell: (b) => <Elapsed from={b.created_at} to={b.finished_at} /> },
             { id: 'description', head: 'Description', cell: (b) => b.description },
           ]}
           id={(b) => b.id}

@@ -6,13 +6,16 @@ import { useParams } from '@tanstack/react-router';
 import type { Host } from '~/api/schema';
 import { ProvidersSection } from '~/features/providers/ui/ProvidersSection';
 import { useStanding } from '~/shared/lib/role';
+import { lookOf } from '~/shared/lib/statuses';
 import { useTitle } from '~/shared/lib/title';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
+import { ListView } from '~/shared/ui/ListView';
 import { Loaded } from '~/shared/ui/Loaded';
 import { PageHead } from '~/shared/ui/PageHead';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { CardsSkeleton } from '~/shared/ui/Skeletons';
+import type { Field } from '~/shared/ui/table';
 import { hostsQuery } from '../queries';
 import { AddHostDialog } from './AddHostDialog';
 import { CertificateCard } from './CertificateCard';
@@ -26,6 +29,15 @@ import { ReplaceHostDialog } from './ReplaceHostDialog';
 import { SshLoginDialog } from './SshLoginDialog';
 import { UpgradeHostsDialog } from './UpgradeHostsDialog';
 import classes from './Hosts.module.css';
+
+const fields: Field<Host>[] = [
+  { id: 'name', head: 'Name', text: (h) => h.name },
+  { id: 'status', head: 'Status', text: (h) => lookOf('host', h.status).word },
+  { id: 'region', head: 'Region', text: (h) => h.region },
+  { id: 'address', head: 'Address', text: (h) => h.address },
+  { id: 'version', head: 'Version', text: (h) => h.version },
+  { id: 'nodes', head: 'Nodes', sort: (h) => h.node_count },
+];
 
 /** Which machines are there, and what runs on them? */
 export function HostsPage() {
@@ -62,11 +74,15 @@ export function HostsPage() {
             ) : null}
             {items.length > 1 ? <CoordinationCard project={project} /> : null}
             <CertificateCard project={project} />
-            <div className={classes.cards}>
-              {items.map((host) => (
-                <HostCard key={host.id} project={project} host={host} hosts={items} onAsk={(what) => setAsked({ what, host })} />
-              ))}
-            </div>
+            <ListView rows={items} fields={fields}>
+              {(shown) => (
+                <div className={classes.cards}>
+                  {shown.map((host) => (
+                    <HostCard key={host.id} project={project} host={host} hosts={items} onAsk={(what) => setAsked({ what, host })} />
+                  ))}
+                </div>
+              )}
+            </ListView>
           </Stack>
         )}
       </Loaded>

@@ -2,6 +2,7 @@ import { Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Invitation } from '~/api/schema';
 import { actorName } from '~/shared/lib/actor';
+import { parse } from '~/shared/lib/time';
 import { DataTable } from '~/shared/ui/DataTable';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
@@ -35,7 +36,7 @@ export function Invitations({ project }: { project: string }) {
                 { id: 'email', head: 'E-mail', cell: (i) => i.email },
                 { id: 'role', head: 'Role', cell: (i) => i.role },
                 { id: 'by', head: 'Invited by', cell: (i) => actorName(i.made_by) },
-                { id: 'until', head: 'Valid until', cell: (i) => <Time at={i.expires_at} /> },
+                { id: 'until', head: 'Valid until', sort: (i) => parse(i.expires_at), cell: (i) => <Time at={i.expires_at} /> },
                 { id: 'act', head: 'Actions', cell: withdraw },
               ]}
               id={(i) => i.id}

@@ -5,6 +5,7 @@ import { useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import type { Member, Role } from '~/api/schema';
 import { useMay, useStanding } from '~/shared/lib/role';
+import { parse } from '~/shared/lib/time';
 import { useTitle } from '~/shared/lib/title';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DataTable, type Column, type MenuItem } from '~/shared/ui/DataTable';
@@ -104,8 +105,8 @@ function columns(role: (m: Member) => ReactNode): Column<Member>[] {
   return [
     { id: 'name', head: 'Name', cell: (m) => m.name },
     { id: 'email', head: 'E-mail', cell: (m) => m.email },
-    { id: 'role', head: 'Role', cell: role },
-    { id: 'seen', head: 'Last seen', cell: (m) => <Time at={m.last_seen_at} as="age" none="Never signed in" /> },
+    { id: 'role', head: 'Role', text: (m) => m.role, cell: role },
+    { id: 'seen', head: 'Last seen', sort: (m) => parse(m.last_seen_at), cell: (m) => <Time at={m.last_seen_at} as="age" none="Never signed in" /> },
     { id: 'note', head: 'Note', cell: (m) => [m.sso_role ? `${m.sso_role} by group` : '', m.administrator ? 'administrator' : '', m.disabled ? 'cannot sign in' : ''].filter(Boolean).join(', ') },
   ];
 }

@@ -4,6 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import type { SecondFactorPolicy, User } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import { useStanding } from '~/shared/lib/role';
+import { parse } from '~/shared/lib/time';
 import { useTitle } from '~/shared/lib/title';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DataTable, type Column, type MenuItem } from '~/shared/ui/DataTable';
@@ -21,7 +22,7 @@ const columns: Column<User>[] = [
   { id: 'name', head: 'Name', cell: (user) => user.name },
   { id: 'email', head: 'E-mail', cell: (user) => user.email },
   { id: 'factor', head: 'Second factor', cell: secondFactor },
-  { id: 'seen', head: 'Last seen', cell: (user) => <Time at={user.last_seen_at} as="age" none="Never signed in" /> },
+  { id: 'seen', head: 'Last seen', sort: (user) => parse(user.last_seen_at), cell: (user) => <Time at={user.last_seen_at} as="age" none="Never signed in" /> },
   { id: 'note', head: 'Note', cell: (user) => [user.administrator ? 'administrator' : '', user.disabled_at ? 'cannot sign in' : ''].filter(Boolean).join(', ') },
 ];
 

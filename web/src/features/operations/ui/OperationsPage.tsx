@@ -6,6 +6,7 @@ import type { Operation } from '~/api/schema';
 import { actorName } from '~/shared/lib/actor';
 import { kindTitle } from '~/shared/lib/kinds';
 import { lookOf, trouble } from '~/shared/lib/statuses';
+import { between, parse } from '~/shared/lib/time';
 import { useTitle } from '~/shared/lib/title';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
 import { Drawer } from '~/shared/ui/Drawer';
@@ -55,6 +56,7 @@ export function OperationsPage() {
   const all = useMemo(() => merged(running?.items ?? [], listed.data?.pages.flatMap((p) => p.items) ?? []), [running, listed.data]);
   const change = (part: Partial<OperationsSearch>, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
   const show = search.show ?? 'running';
+  const hasOlder = show !== 'running' && show !== 'decision' && listed.hasNextPage;
   const rows = useMemo(() => filteredOperations(all, search), [all, search]);
   return (
     <>
@@ -73,13 +75,15 @@ export function OperationsPage() {
                   ) : null
                 }
               >
-                {nothing[show]}
+                {search.kind || search.cluster || search.who ? 'No operations match these filters.' : nothing[show]}
               </EmptyState>
             ) : (
               <DataTable
                 caption="Operations"
                 table="operations"
                 rows={rows}
+                ownFilters
+                partial={hasOlder}
                 columns={columns}
                 id={(o) => o.id}
                 name={title}
@@ -99,10 +103,15 @@ export function OperationsPage() {
                 )}
               />
             )}
-            {show !== 'running' && show !== 'decision' && listed.hasNextPage ? (
-              <Button variant="default" loading={listed.isFetchingNextPage} onClick={() => void listed.fetchNextPage()} style={{ alignSelf: 'flex-start' }}>
-                Load more
-              </Button>
+            {hasOlder ? (
+              <Group gap="sm">
+                <Button variant="default" loading={listed.isFetchingNextPage} onClick={() => void listed.fetchNextPage()}>
+                  Load more
+                </Button>
+                <Text size="sm" c="dimmed">
+                  The latest {all.length} operations are loaded. The filters apply only to these.
+                </Text>
+              </Group>
             ) : null}
           </Stack>
         )}
@@ -145,12 +154,12 @@ function At({ operation: o }: { operation: Operation }) {
 }
 
 const columns: Column<Operation>[] = [
-  { id: 'what', head: 'Operation', width: 160, cell: link },
+  { id: 'what', head: 'Operation', width: 160, text: (o) => kindTitle(o.kind), cell: link },
   { id: 'cluster', head: 'Cluster', name: true, cell: (o) => o.cluster ?? <Unknown why="Not related to a cluster" /> },
   { id: 'status', head: 'Status', sort: (o) => trouble(lookOf('operation', o.status).tone), cell: (o) => <StatusBadge noun="operation" status={o.status} /> },
   { id: 'at', head: 'Progress', width: 240, cell: (o) => <At operation={o} /> },
-  { id: 'took', head: 'Duration', number: true, cell: (o) => <Elapsed from={o.created_at} to={o.finished_at} /> },
-  { id: 'began', head: 'Started', cell: (o) => <Time at={o.created_at} /> },
+  { id: 'took', head: 'Duration', number: true, sort: (o) => between(o.created_at, o.finished_at), cell: (o) => <Elapsed from={o.created_at} to={o.finished_at} /> },
+  { id: 'began', head: 'Started', sort: (o) => parse(o.created_at), cell: (o) => <Time at={o.created_at} /> },
   { id: 'who', head: 'Started by', width: 170, cell: (o) => actorName(o.requested_by) },
 ];
 

@@ -28,6 +28,7 @@ const columns: Column<Machine>[] = [
   {
     id: 'status',
     head: 'Status',
+    text: (m) => machineLook(m).word,
     cell: (m) => (
       <>
         <Badge look={machineLook(m)} />
@@ -36,9 +37,9 @@ const columns: Column<Machine>[] = [
     ),
   },
   { id: 'place', head: 'Provider, region and plan', cell: place },
-  { id: 'address', head: 'Address', cell: (m) => (m.address ? <code>{m.address}</code> : <Unknown why="No address" />) },
+  { id: 'address', head: 'Address', text: (m) => m.address, cell: (m) => (m.address ? <code>{m.address}</code> : <Unknown why="No address" />) },
   { id: 'host', head: 'Host', name: true, cell: (m) => m.host ?? 'None' },
-  { id: 'price', head: 'Price', cell: (m) => monthlyText(m.price) },
+  { id: 'price', head: 'Price', sort: (m) => m.price?.per_month, cell: (m) => monthlyText(m.price) },
 ];
 
 const card = (m: Machine) => (

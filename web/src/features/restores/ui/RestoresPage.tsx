@@ -8,7 +8,7 @@ import { clusterQuery, useDialog } from '~/features/clusters';
 import { useClock } from '~/shared/lib/clock';
 import { lookOf, trouble } from '~/shared/lib/statuses';
 import { serverNow } from '~/shared/lib/now';
-import { exact, parse } from '~/shared/lib/time';
+import { between, exact, parse } from '~/shared/lib/time';
 import { useTitle } from '~/shared/lib/title';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
 import { Elapsed } from '~/shared/ui/Duration';
@@ -63,6 +63,7 @@ export function RestoresPage() {
                 caption={`Restores into ${name}`}
                 table="restores"
                 rows={rows}
+                partial={query.hasNextPage}
                 columns={columns(known, undo)}
                 id={(r) => r.id}
                 name={(r) => `the restore ${r.id}`}
@@ -123,11 +124,12 @@ function From({ restore: r, backups }: { restore: Restore; backups: readonly Bac
 
 function columns(backups: readonly Backup[], undo: (r: Restore) => ReactNode): Column<Restore>[] {
   return [
-    { id: 'started', head: 'Started', width: 130, cell: (r) => <Time at={r.started_at} /> },
+    { id: 'started', head: 'Started', width: 130, sort: (r) => parse(r.started_at), cell: (r) => <Time at={r.started_at} /> },
     {
       id: 'status',
       head: 'Status',
       sort: (r) => trouble(lookOf('restore', r.status).tone),
+      text: (r) => lookOf('restore', r.status).word,
       cell: (r) => (
         <>
           <StatusBadge noun="restore" status={r.status} />
@@ -138,7 +140,7 @@ function columns(backups: readonly Backup[], undo: (r: Restore) => ReactNode): C
     },
     { id: 'from', head: 'Source', cell: (r) => <From restore={r} backups={backups} /> },
     { id: 'into', head: 'Target', name: true, cell: (r) => r.target_cluster },
-    { id: 'took', head: 'Duration', number: true, cell: (r) => <Elapsed from={r.started_at} to={r.finished_at} /> },
+    { id: 'took', head: 'Duration', number: true, sort: (r) => between(r.started_at, r.finished_at), cell: (r) => <Elapsed from={r.started_at} to={r.finished_at} /> },
     { id: 'old', head: 'Old data', cell: (r) => <OldData restore={r} /> },
     { id: 'undo', head: 'Actions', cell: undo },
   ];

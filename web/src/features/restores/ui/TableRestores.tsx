@@ -1,6 +1,8 @@
 import { Group, Text, Title } from '@mantine/core';
 import type { Operation } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
+import { lookOf } from '~/shared/lib/statuses';
+import { between, parse } from '~/shared/lib/time';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
 import { Elapsed } from '~/shared/ui/Duration';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
@@ -12,10 +14,10 @@ function resultOf(o: Operation): string {
 }
 
 const columns: Column<Operation>[] = [
-  { id: 'started', head: 'Started', width: 130, cell: (o) => <Time at={o.created_at} /> },
-  { id: 'status', head: 'Status', cell: (o) => <StatusBadge noun="operation" status={o.status} /> },
+  { id: 'started', head: 'Started', width: 130, sort: (o) => parse(o.created_at), cell: (o) => <Time at={o.created_at} /> },
+  { id: 'status', head: 'Status', text: (o) => lookOf('operation', o.status).word, cell: (o) => <StatusBadge noun="operation" status={o.status} /> },
   { id: 'result', head: 'Result', cell: resultOf },
-  { id: 'took', head: 'Duration', number: true, cell: (o) => <Elapsed from={o.created_at} to={o.finished_at} /> },
+  { id: 'took', head: 'Duration', number: true, sort: (o) => between(o.created_at, o.finished_at), cell: (o) => <Elapsed from={o.created_at} to={o.finished_at} /> },
 ];
 
 export function TableRestores({ operations }: { operations: readonly Operation[] }) {

@@ -1,6 +1,7 @@
 import { Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { SsoAccount } from '~/api/schema';
+import { parse } from '~/shared/lib/time';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Time } from '~/shared/ui/Time';
@@ -10,8 +11,8 @@ import { Section } from './Section';
 const columns: Column<SsoAccount>[] = [
   { id: 'name', head: 'User', cell: (a) => a.name },
   { id: 'groups', head: 'Groups', cell: (a) => a.groups.join(', ') },
-  { id: 'confirmed', head: 'Last confirmed', cell: (a) => <Time at={a.confirmed_at} as="age" none="Not confirmed" /> },
-  { id: 'until', head: 'Access until', cell: (a) => (a.access_until ? <Time at={a.access_until} /> : 'Suspended') },
+  { id: 'confirmed', head: 'Last confirmed', sort: (a) => parse(a.confirmed_at), cell: (a) => <Time at={a.confirmed_at} as="age" none="Not confirmed" /> },
+  { id: 'until', head: 'Access until', sort: (a) => parse(a.access_until), cell: (a) => (a.access_until ? <Time at={a.access_until} /> : 'Suspended') },
   { id: 'problem', head: 'Problem', cell: (a) => a.problem },
 ];
 

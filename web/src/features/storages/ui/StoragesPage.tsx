@@ -8,11 +8,13 @@ import { count } from '~/shared/lib/bytes';
 import { useOpened } from '~/shared/lib/opened';
 import { useTitle } from '~/shared/lib/title';
 import { EmptyState } from '~/shared/ui/EmptyState';
+import { ListView } from '~/shared/ui/ListView';
 import { Loaded } from '~/shared/ui/Loaded';
 import { PageHead } from '~/shared/ui/PageHead';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { CardsSkeleton } from '~/shared/ui/Skeletons';
+import type { Field } from '~/shared/ui/table';
 import { isHere } from '../model';
 import { storagesQuery } from '../queries';
 import { AddStorageDialog } from './AddStorageDialog';
@@ -24,6 +26,12 @@ import { RemoveStorageDialog } from './RemoveStorageDialog';
 import { StorageCard, type StorageAsk } from './StorageCard';
 import { UseStorage } from './UseStorage';
 import classes from './Storages.module.css';
+
+const fields: Field<Storage>[] = [
+  { id: 'name', head: 'Name', text: (s) => s.name },
+  { id: 'kind', head: 'Kind', text: (s) => s.kind },
+  { id: 'location', head: 'Location', text: (s) => s.location },
+];
 
 /** Will the places hold? */
 export function StoragesPage() {
@@ -59,11 +67,15 @@ export function StoragesPage() {
                   {count(items.length, 'storage')}, {items.length === 1 ? 'on' : 'all on'} the machine that runs Mainstay. If the machine is lost, the backups are lost too. Add off-site storage.
                 </Sentence>
               ) : null}
-              <div className={classes.cards}>
-                {items.map((s) => (
-                  <StorageCard key={s.id} project={project} storage={s} warn={!items.every(isHere)} onAsk={(what) => (what === 'use' ? setOffered(s.name) : setAsked({ what, storage: s }))} />
-                ))}
-              </div>
+              <ListView rows={items} fields={fields}>
+                {(shown) => (
+                  <div className={classes.cards}>
+                    {shown.map((s) => (
+                      <StorageCard key={s.id} project={project} storage={s} warn={!items.every(isHere)} onAsk={(what) => (what === 'use' ? setOffered(s.name) : setAsked({ what, storage: s }))} />
+                    ))}
+                  </div>
+                )}
+              </ListView>
             </Stack>
           )
         }

@@ -149,10 +149,10 @@ function Footer({ state }: { state: State }) {
       </Text>
     );
   }
-  const user = state.is === 'open' ? ` as ${state.opened.user}` : '';
+  const user = state.is === 'open' ? `You are connected as the database user “${state.opened.user}”. ` : '';
   return (
     <Text c="dimmed" size="sm" maw="100ch">
-      Database console{user}. The start and end of the session are recorded in the audit log. Press F6 to leave the terminal; Ctrl C cancels a statement. Leaving this page ends the
+      {user}The start and end of the session are recorded in the audit log. Press F6 to leave the terminal; Ctrl C cancels a statement. Leaving this page ends the
       session.
     </Text>
   );

@@ -5,6 +5,7 @@ import { useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import type { Token } from '~/api/schema';
 import { serverNow, useNow } from '~/shared/lib/now';
+import { parse } from '~/shared/lib/time';
 import { useTitle } from '~/shared/lib/title';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DataTable, type Column, type MenuItem } from '~/shared/ui/DataTable';
@@ -72,12 +73,12 @@ export function TokensPage() {
 function columns(): Column<Token>[] {
   return [
     { id: 'name', head: 'Name', cell: (t) => t.name },
-    { id: 'state', head: 'State', cell: (t) => <Badge look={tokenLook(t, serverNow())} /> },
+    { id: 'state', head: 'State', text: (t) => tokenLook(t, serverNow()).word, cell: (t) => <Badge look={tokenLook(t, serverNow())} /> },
     { id: 'role', head: 'Role', cell: (t) => (t.administrator ? 'administrator' : t.role) },
     { id: 'project', head: 'Project', cell: (t) => t.project ?? 'all' },
-    { id: 'created', head: 'Created', cell: (t) => <Time at={t.created_at} /> },
-    { id: 'used', head: 'Last used', cell: (t) => <Time at={t.last_used_at} as="age" none="Never used" /> },
-    { id: 'expires', head: 'Expires', cell: (t) => (t.revoked_at ? <Time at={t.revoked_at} /> : t.expires_at ? <Time at={t.expires_at} /> : 'Never') },
+    { id: 'created', head: 'Created', sort: (t) => parse(t.created_at), cell: (t) => <Time at={t.created_at} /> },
+    { id: 'used', head: 'Last used', sort: (t) => parse(t.last_used_at), cell: (t) => <Time at={t.last_used_at} as="age" none="Never used" /> },
+    { id: 'expires', head: 'Expires', sort: (t) => parse(t.revoked_at ?? t.expires_at), cell: (t) => (t.revoked_at ? <Time at={t.revoked_at} /> : t.expires_at ? <Time at={t.expires_at} /> : 'Never') },
   ];
 }
 

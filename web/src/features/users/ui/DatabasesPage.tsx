@@ -47,7 +47,7 @@ function Databases(place: Place) {
             rows={databases}
             columns={[
               { id: 'name', head: 'Name', cell: title },
-              { id: 'size', head: 'Size', number: true, cell: (d) => <Bytes value={d.size_bytes} /> },
+              { id: 'size', head: 'Size', number: true, sort: (d) => d.size_bytes, cell: (d) => <Bytes value={d.size_bytes} /> },
             ]}
             id={nameOf}
             name={(d) => `database ${d.name}`}
@@ -81,7 +81,7 @@ function Slots(place: Place) {
                 { id: 'database', head: 'Database', cell: slotDatabase },
                 { id: 'state', head: 'Status', cell: slotState },
                 { id: 'failover', head: 'Follows a promotion', cell: (s) => (s.failover ? 'Yes' : 'No') },
-                { id: 'retained', head: 'Retained WAL', number: true, cell: retainedText },
+                { id: 'retained', head: 'Retained WAL', number: true, sort: (s) => s.retained_bytes, cell: retainedText },
               ]}
               id={nameOf}
               name={(s) => `slot ${s.name}`}

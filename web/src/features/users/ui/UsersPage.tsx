@@ -5,6 +5,7 @@ import type { DbUser } from '~/api/schema';
 import { EngineTab, type TabProps } from '~/features/clusters/ui/EngineTab';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { useMay } from '~/shared/lib/role';
+import { parse } from '~/shared/lib/time';
 import { DataTable, type MenuItem } from '~/shared/ui/DataTable';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Time } from '~/shared/ui/Time';
@@ -77,7 +78,7 @@ function Users({ project, cluster, has }: TabProps) {
                 { id: 'status', head: 'Status', cell: status },
                 ...(hasKeys ? [] : [{ id: 'limits', head: 'Limits', cell: limitsText }]),
                 { id: 'login', head: 'Login', cell: (u) => <Login user={u} /> },
-                { id: 'created', head: 'Created', cell: (u) => <Time at={u.created_at} as="age" /> },
+                { id: 'created', head: 'Created', sort: (u) => parse(u.created_at), cell: (u) => <Time at={u.created_at} as="age" /> },
               ]}
               id={nameOf}
               name={(u) => `user ${u.name}`}

@@ -17,10 +17,10 @@ export function Largest({ project, cluster, hasKeys }: { project: string; cluste
   const query = useQuery(largestQuery(project, cluster));
   const things = hasKeys ? 'keys' : 'tables';
   const columns: Column<LargeItem>[] = [
-    { id: 'name', head: hasKeys ? 'Key' : 'Table', cell: (item) => <code className={classes.query}>{nameOf(item)}</code> },
+    { id: 'name', head: hasKeys ? 'Key' : 'Table', text: nameOf, cell: (item) => <code className={classes.query}>{nameOf(item)}</code> },
     { id: 'database', head: 'Database', cell: (item) => item.database },
-    hasKeys ? { id: 'kind', head: 'Type', cell: (item) => item.kind } : { id: 'rows', head: 'Rows (estimate)', number: true, cell: (item) => item.rows?.toLocaleString('en') ?? <Unknown why="Unknown" /> },
-    { id: 'size', head: hasKeys ? 'Size' : 'Size with indexes', number: true, cell: (item) => <Bytes value={item.size_bytes} /> },
+    hasKeys ? { id: 'kind', head: 'Type', cell: (item) => item.kind } : { id: 'rows', head: 'Rows (estimate)', number: true, sort: (item) => item.rows, cell: (item) => item.rows?.toLocaleString('en') ?? <Unknown why="Unknown" /> },
+    { id: 'size', head: hasKeys ? 'Size' : 'Size with indexes', number: true, sort: (item) => item.size_bytes, cell: (item) => <Bytes value={item.size_bytes} /> },
   ];
   return (
     <Loaded query={query} things={`the largest ${things}`}>
@@ -34,6 +34,7 @@ export function Largest({ project, cluster, hasKeys }: { project: string; cluste
               caption={`Largest ${things} of ${cluster}`}
               table="largest"
               rows={items.map((item, rank) => ({ ...item, rank }))}
+              partial
               columns={columns}
               id={(item) => String(item.rank)}
               name={nameOf}

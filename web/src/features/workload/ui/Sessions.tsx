@@ -20,6 +20,9 @@ import { sessionsQuery, useEndSession, type Ending } from '../queries';
 import { QueryText, Warnings } from './parts';
 import classes from './Activity.module.css';
 
+/** The server lists at most so many sessions of each node. */
+const MAX_SESSIONS = 500;
+
 /** Of blockers, and of those that wait for each. The table has all. */
 const SHOWN = 5;
 
@@ -37,7 +40,7 @@ const columns: Column<DbSession>[] = [
   {
     id: 'user',
     head: 'User',
-    sort: (s) => s.user,
+    text: (s) => s.user,
     cell: (s) => (
       <>
         {s.user}
@@ -48,7 +51,7 @@ const columns: Column<DbSession>[] = [
   {
     id: 'client',
     head: 'Client',
-    sort: clientAddress,
+    text: clientAddress,
     cell: (s) => (
       <>
         {clientAddress(s)}
@@ -60,7 +63,7 @@ const columns: Column<DbSession>[] = [
     id: 'state',
     head: 'State',
     width: 150,
-    sort: (s) => s.state,
+    text: (s) => s.state.replaceAll('_', ' '),
     cell: (s) => (
       <>
         {state(s)}
@@ -70,7 +73,7 @@ const columns: Column<DbSession>[] = [
   },
   { id: 'seconds', head: 'Duration', number: true, sort: (s) => s.seconds, cell: (s) => <Duration seconds={s.seconds} /> },
   { id: 'transaction', head: 'Transaction', number: true, sort: (s) => s.transaction_seconds, cell: (s) => <Duration seconds={s.transaction_seconds} none="No open transaction" /> },
-  { id: 'query', head: 'Current or last query', width: 280, cell: (s) => <QueryText text={s.query} /> },
+  { id: 'query', head: 'Current or last query', width: 280, text: (s) => s.query, cell: (s) => <QueryText text={s.query} /> },
 ];
 
 export function Sessions({ project, cluster }: { project: string; cluster: Cluster }) {
@@ -110,6 +113,7 @@ export function Sessions({ project, cluster }: { project: string; cluster: Clust
               caption={`Sessions of ${cluster.name}`}
               table="db-sessions"
               rows={sessions}
+              partial={(query.data?.sessions.length ?? 0) >= MAX_SESSIONS}
               columns={cluster.nodes.length > 1 ? columns : columns.filter((c) => c.id !== 'node')}
               id={sessionKey}
               name={(s) => `session ${s.id}`}

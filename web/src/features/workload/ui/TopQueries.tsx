@@ -18,6 +18,9 @@ import { topQueriesQuery } from '../queries';
 import { QueryText, Warnings } from './parts';
 import classes from './Activity.module.css';
 
+/** The server lists only the queries with the most total time. */
+const MAX_QUERIES = 50;
+
 const mean = (q: QueryStats) => q.total_seconds / Math.max(1, q.calls);
 const time = (seconds: number) => <span style={{ whiteSpace: 'nowrap' }}>{queryTime(seconds)}</span>;
 
@@ -29,7 +32,7 @@ const described = (q: QueryStats) => (
 );
 
 const columns: Column<QueryStats>[] = [
-  { id: 'query', head: 'Query', width: 280, cell: described },
+  { id: 'query', head: 'Query', width: 280, text: (q) => q.query, cell: described },
   { id: 'total', head: 'Total time', number: true, sort: (q) => q.total_seconds, cell: (q) => time(q.total_seconds) },
   { id: 'calls', head: 'Calls', number: true, sort: (q) => q.calls, cell: (q) => q.calls.toLocaleString('en') },
   { id: 'mean', head: 'Mean time', number: true, sort: mean, cell: (q) => time(mean(q)) },
@@ -65,6 +68,7 @@ export function TopQueries({ project, cluster, period: asked, onChange }: { proj
                   caption={`Top queries of ${cluster}`}
                   table="top-queries"
                   rows={queries}
+                  partial={queries.length >= MAX_QUERIES}
                   columns={columns}
                   id={(q) => q.id}
                   name={(q) => q.id}
