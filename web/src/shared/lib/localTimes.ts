@@ -1,3 +1,5 @@
+import { withButtonNames } from './commands';
+import { withoutIds } from './ids';
 import { serverNow } from './now';
 import { moment, type Clock } from './time';
 
@@ -8,7 +10,7 @@ export function localTimes(text: string, now = serverNow(), clock: Clock = {}): 
 
 /** The server writes parts of sentences; here each stands by itself: with a capital, a full stop, and times of the reader's. Names keep their letters. */
 export function markedSentence(text: string, now = serverNow(), clock: Clock = {}): string {
-  const said = localTimes(text, now, clock).trim();
+  const said = localTimes(withButtonNames(withoutIds(text)), now, clock).trim();
   const end = /[.!?…]$/.test(said) ? '' : '.';
   return `${/^(?!etcd )[a-z]+ /.test(said) ? said.charAt(0).toUpperCase() : said.charAt(0)}${said.slice(1)}${end}`;
 }

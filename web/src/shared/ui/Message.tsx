@@ -1,4 +1,5 @@
 import { Fragment } from 'react';
+import { withButtonNames } from '~/shared/lib/commands';
 import { markedSentence, piecesOf } from '~/shared/lib/localTimes';
 import { CopyButton } from './CopyField';
 import classes from './Message.module.css';
@@ -8,9 +9,9 @@ export function Message({ text }: { text: string }) {
   return <WithCommands text={markedSentence(text)} />;
 }
 
-/** A text of the server as it is, with its commands as code that can be copied. */
+/** A text of the server without a capital or a full stop. Commands that have no button are code that can be copied. */
 export function WithCommands({ text }: { text: string }) {
-  return piecesOf(text).map((piece, n) => (
+  return piecesOf(withButtonNames(text)).map((piece, n) => (
     <Fragment key={n}>
       {piece.kind === 'text' ? piece.text : <code className={classes.code}>{piece.text}</code>}
       {piece.kind === 'command' ? (
