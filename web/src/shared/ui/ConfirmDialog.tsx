@@ -1,9 +1,9 @@
-import { useId, useState, type FormEvent, type ReactNode } from 'react';
-import { Button, Group, Modal, Stack, TextInput } from '@mantine/core';
+import { useState, type FormEvent, type ReactNode } from 'react';
+import { Button, Modal, Stack } from '@mantine/core';
 import { useMediaQuery } from '@mantine/hooks';
 import { useConnection } from '~/api/connection';
-import { ActError } from './ErrorCard';
-import classes from './ConfirmDialog.module.css';
+import { DialogFooter } from './DialogFooter';
+import { Sentence } from './Sentence';
 
 interface Props {
   opened: boolean;
@@ -49,7 +49,7 @@ export function ConfirmDialog(props: Props) {
         <Modal.Header role="none">
           <Modal.Title>{title}</Modal.Title>
         </Modal.Header>
-        <Modal.Body className={classes.body}>{opened ? <Inside {...props} onClose={close} /> : null}</Modal.Body>
+        <Modal.Body pt={0}>{opened ? <Inside {...props} onClose={close} /> : null}</Modal.Body>
       </Modal.Content>
     </Modal.Root>
   );
@@ -58,7 +58,6 @@ export function ConfirmDialog(props: Props) {
 function Inside({ onClose, children, action, typed, danger, busy, error, blocked, onConfirm, result, focus = result ? 'action' : 'cancel' }: Props) {
   const [text, setText] = useState('');
   const { link } = useConnection();
-  const help = useId();
   const offline = link === 'offline' && !result;
   const ready = (typed === undefined || text.trim() === typed) && !blocked && !offline;
   const submit = (event: FormEvent) => {
@@ -69,24 +68,8 @@ function Inside({ onClose, children, action, typed, danger, busy, error, blocked
     <form onSubmit={submit}>
       <Stack gap="md">
         {children}
-        {typed === undefined || blocked ? null : (
-          <TextInput
-            label={
-              <>
-                Type <strong className={classes.name}>{typed}</strong> to confirm
-              </>
-            }
-            value={text}
-            onChange={(event) => setText(event.currentTarget.value)}
-            autoComplete="off"
-            autoCapitalize="off"
-            spellCheck={false}
-            aria-describedby={help}
-          />
-        )}
-        <ActError error={error} />
-        {offline ? <span id={help}>Not connected to Mainstay. Changes cannot be sent.</span> : null}
-        <Group justify="flex-end" gap="sm" className={classes.buttons}>
+        {offline ? <Sentence tone="warn">Not connected to Mainstay. Changes cannot be sent.</Sentence> : null}
+        <DialogFooter confirmation={typed === undefined || blocked ? undefined : { name: typed, text, onChange: setText }} error={error}>
           {result ? null : (
             <Button variant="default" onClick={onClose} disabled={busy} data-autofocus={focus === 'cancel' || undefined}>
               Cancel
@@ -95,7 +78,7 @@ function Inside({ onClose, children, action, typed, danger, busy, error, blocked
           <Button type="submit" color={danger ? 'danger' : undefined} disabled={!ready} loading={busy} data-autofocus={focus === 'action' || undefined}>
             {action}
           </Button>
-        </Group>
+        </DialogFooter>
       </Stack>
     </form>
   );

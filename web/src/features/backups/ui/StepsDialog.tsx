@@ -4,6 +4,7 @@ import { useMediaQuery } from '@mantine/hooks';
 import { useQuery } from '@tanstack/react-query';
 import type { Backup } from '~/api/schema';
 import { CopyField } from '~/shared/ui/CopyField';
+import { DialogFooter } from '~/shared/ui/DialogFooter';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Time } from '~/shared/ui/Time';
 import { asOf } from '../model';
@@ -43,12 +44,12 @@ export function RestoreSteps({ project, backup, onDone }: { project: string; bac
               <Text style={{ overflowWrap: 'anywhere' }}>{step?.text.split('`').map((part, n) => (n % 2 ? <code key={n}>{part}</code> : part))}</Text>
             </div>
             {step?.commands.length ? <CopyField key={at} value={step.commands.join('\n')} what="the commands" multiline wraps /> : null}
-            <Group justify="space-between" gap="sm">
+            <DialogFooter>
               <Button variant="default" data-disabled={at === 0 || undefined} aria-disabled={at === 0} onClick={() => setAt(Math.max(0, at - 1))}>
                 Back
               </Button>
               <Button onClick={last ? onDone : () => setAt(at + 1)}>{last ? 'Done' : 'Next'}</Button>
-            </Group>
+            </DialogFooter>
           </Stack>
         );
       }}

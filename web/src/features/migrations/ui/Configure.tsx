@@ -1,7 +1,7 @@
 import { useState, type FormEvent } from 'react';
 import { Button, Checkbox, Group, NativeSelect, PasswordInput, Stack, Textarea, TextInput } from '@mantine/core';
 import { isProblem } from '~/api/problem';
-import { ActError } from '~/shared/ui/ErrorCard';
+import { DialogFooter } from '~/shared/ui/DialogFooter';
 import { Sentence } from '~/shared/ui/Sentence';
 import { encryptions, faults, pasted, type Draft } from '../model';
 
@@ -60,15 +60,14 @@ export function Configure({ named, draft, error, busy, onCheck, onDump, onClose 
         >
           The checks change nothing.
         </Sentence>
-        {problem?.field && ['host', 'port', 'database', 'user'].includes(problem.field) ? null : <ActError error={error} />}
-        <Group justify="flex-end" gap="sm">
+        <DialogFooter error={problem?.field && ['host', 'port', 'database', 'user'].includes(problem.field) ? undefined : error}>
           <Button variant="default" onClick={onClose}>
             Cancel
           </Button>
           <Button type="submit" loading={busy}>
             Check
           </Button>
-        </Group>
+        </DialogFooter>
       </Stack>
     </form>
   );

@@ -1,9 +1,10 @@
-import { Button, Group, Stack } from '@mantine/core';
+import { Button, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import { operationQuery, OperationSteps } from '~/features/operations';
 import { duration } from '~/shared/lib/time';
 import { CopyField } from '~/shared/ui/CopyField';
+import { DialogFooter } from '~/shared/ui/DialogFooter';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Message } from '~/shared/ui/Message';
@@ -50,11 +51,11 @@ export function Progress({ project, cluster, id, onClose }: { project: string; c
                 <CopyField value={allow} what="the statement" />
               </>
             ) : null}
-            <Group justify="flex-end">
+            <DialogFooter>
               <Button variant="default" onClick={onClose}>
                 Close
               </Button>
-            </Group>
+            </DialogFooter>
           </Stack>
         );
       }}

@@ -1,7 +1,7 @@
 import { useState, type FormEvent } from 'react';
-import { Button, FileInput, Group, Progress, Stack, Text } from '@mantine/core';
+import { Button, FileInput, Progress, Stack, Text } from '@mantine/core';
 import { bytes } from '~/shared/lib/bytes';
-import { ActError } from '~/shared/ui/ErrorCard';
+import { DialogFooter } from '~/shared/ui/DialogFooter';
 import { Sentence } from '~/shared/ui/Sentence';
 import { useUploadDump } from '../queries';
 
@@ -46,15 +46,14 @@ export function Upload({ project, cluster, named, error, busy, onUploaded, onClo
             </Text>
           </div>
         ) : null}
-        <ActError error={upload.error ?? error} />
-        <Group justify="flex-end" gap="sm">
+        <DialogFooter error={upload.error ?? error}>
           <Button variant="default" onClick={onClose}>
             Cancel
           </Button>
           <Button type="submit" loading={upload.isPending || busy}>
             Upload and check
           </Button>
-        </Group>
+        </DialogFooter>
       </Stack>
     </form>
   );

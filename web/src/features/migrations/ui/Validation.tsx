@@ -1,7 +1,7 @@
-import { Button, Group, Stack, Text } from '@mantine/core';
+import { Button, Stack, Text } from '@mantine/core';
 import type { MigrationPlan } from '~/api/schema';
 import { bytes } from '~/shared/lib/bytes';
-import { ActError } from '~/shared/ui/ErrorCard';
+import { DialogFooter } from '~/shared/ui/DialogFooter';
 import { Sentence } from '~/shared/ui/Sentence';
 import { impact, sorted, tones } from '../model';
 
@@ -33,8 +33,7 @@ export function Validation({ plan, isDump, error, busy, onBack, onAgain, onStart
           {isDump ? `${plan.cluster} accepts no connections during the import. If the import fails, the cluster stays empty.` : `${plan.tables} tables, ${bytes(plan.bytes)}. ${impact(plan)}`}
         </Sentence>
       ) : null}
-      <ActError error={error} />
-      <Group justify="flex-end" gap="sm">
+      <DialogFooter error={error}>
         <Button variant="default" onClick={onBack} disabled={busy}>
           Back
         </Button>
@@ -44,7 +43,7 @@ export function Validation({ plan, isDump, error, busy, onBack, onAgain, onStart
         <Button onClick={onStart} disabled={!plan.possible} loading={busy}>
           {isDump ? 'Start import' : 'Start migration'}
         </Button>
-      </Group>
+      </DialogFooter>
     </Stack>
   );
 }

@@ -1,28 +1,12 @@
-import { useState } from 'react';
-import { Button, Group, Stack, TextInput } from '@mantine/core';
+import { useState, type FormEvent } from 'react';
+import { Button } from '@mantine/core';
 import { useConnection } from '~/api/connection';
-import type { Backup, RestorePlan } from '~/api/schema';
-import { nameOf } from '~/features/backups';
-import { useClock } from '~/shared/lib/clock';
-import { useNow, serverNow } from '~/shared/lib/now';
-import { bytes } from '~/shared/lib/bytes';
-import { duration, exact, parse } from '~/shared/lib/time';
-import { ActError } from '~/shared/ui/ErrorCard';
-import { Sentence } from '~/shared/ui/Sentence';
-import { RowsSkeleton } from '~/shared/ui/Skeletons';
-import { Time } from '~/shared/ui/Time';
+import { DialogFooter } from '~/shared/ui/DialogFooter';
 import type { Where } from '../model';
-import { inWords } from '../moment';
-import confirm from '~/shared/ui/ConfirmDialog.module.css';
-import { Message } from '~/shared/ui/Message';
-import classes from './Restores.module.css';
 
 interface Props {
-  plan?: RestorePlan;
-  /** The backup that the plan begins with. */
-  backup?: Backup;
-  error: unknown;
-  waiting: boolean;
+  /** Whether the plan that is shown belongs to the current choices. */
+  planned: boolean;
   /** The cluster whose data is replaced; its name is typed. */
   target?: string;
   where: Where;
@@ -33,103 +17,25 @@ interface Props {
 
 const actions: Record<Where, string> = { new: 'Restore to a new cluster', this: 'Restore this cluster', other: 'Replace data and restore' };
 
-/** The plan as the server made it, and the button that runs exactly it. */
-export function RestoreConfirm({ plan, backup, error, waiting, target, where, sent, onClose, onRestore }: Props) {
-  const [typed, setTyped] = useState('');
+/** The button that runs the plan. The form has no box, so that its footer sticks to the whole dialog. */
+export function RestoreConfirm({ planned, target, where, sent, onClose, onRestore }: Props) {
+  const [text, setText] = useState('');
   const { link } = useConnection();
-  const ready = plan !== undefined && !waiting && link !== 'offline' && (target === undefined || typed.trim() === target);
+  const ready = planned && link !== 'offline' && (target === undefined || text.trim() === target);
+  const submit = (event: FormEvent) => {
+    event.preventDefault();
+    if (ready && !sent.isPending) onRestore();
+  };
   return (
-    <form
-      onSubmit={(event) => {
-        event.preventDefault();
-        if (ready && !sent.isPending) onRestore();
-      }}
-    >
-      <Stack gap="md">
-        <section aria-label="Plan" aria-live="polite" className={classes.plan}>
-          <h3 className={classes.legend}>
-            <span className={classes.number}>3</span>Plan
-          </h3>
-          {plan ? <PlanOf plan={plan} backup={backup} /> : error ? <ActError error={error} /> : waiting ? <RowsSkeleton rows={3} height={20} /> : <Sentence tone="idle">Complete the choices above to see the restore plan.</Sentence>}
-        </section>
-        {target && plan ? (
-          <TextInput
-            label={
-              <>
-                Type <strong>{target}</strong> to confirm
-              </>
-            }
-            value={typed}
-            onChange={(e) => setTyped(e.currentTarget.value)}
-            autoComplete="off"
-            autoCapitalize="off"
-            spellCheck={false}
-            maw={360}
-          />
-        ) : null}
-        <ActError error={sent.error} />
-        <Group justify="flex-end" gap="sm" className={confirm['buttons']}>
-          <Button variant="default" onClick={onClose} disabled={sent.isPending}>
-            Cancel
-          </Button>
-          <Button type="submit" color={target ? 'danger' : undefined} disabled={!ready} loading={sent.isPending}>
-            {actions[where]}
-          </Button>
-        </Group>
-      </Stack>
+    <form onSubmit={submit} style={{ display: 'contents' }}>
+      <DialogFooter confirmation={target && (planned || text) ? { name: target, text, onChange: setText } : undefined} error={sent.error}>
+        <Button variant="default" onClick={onClose} disabled={sent.isPending}>
+          Cancel
+        </Button>
+        <Button type="submit" color={target ? 'danger' : undefined} disabled={!ready} loading={sent.isPending}>
+          {actions[where]}
+        </Button>
+      </DialogFooter>
     </form>
-  );
-}
-
-function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
-  useNow(60_000);
-  const clock = useClock();
-  const point = parse(plan.recovery_point);
-  const until = parse(plan.until);
-  const old = point === undefined ? undefined : duration(Math.max(0, Math.floor((serverNow() - point) / 60_000) * 60));
-  return (
-    <Stack gap="sm">
-      <p style={{ margin: 0 }}>
-        {until === undefined ? (
-          <>
-            {plan.target} gets the data as of <Time at={plan.recovery_point} />
-            {old && old !== '0 s' ? `, ${old} old` : ''}, read from {plan.storage}.
-          </>
-        ) : (
-          <>
-            {plan.target} gets the data as it was at {inWords(until, serverNow(), clock)} ({exact(until)}){old && old !== '0 s' ? `, ${old} old` : ''}: the backup {backup ? nameOf(backup, serverNow(), clock) : plan.backup} from{' '}
-            {plan.storage}, and the WAL archive after it.
-          </>
-        )}{' '}
-        The restore needs {bytes(plan.space_needed_bytes)} of disk space. {plan.action === 'new_cluster' ? 'The new cluster gets its own credentials.' : 'The current credentials are kept.'}
-      </p>
-      {plan.loses.length > 0 ? (
-        <Sentence tone="bad" banner>
-          <strong>What is lost</strong>
-          <ul className={classes.lost}>
-            {plan.loses.map((text) => (
-              <li key={text}><Message text={text} /></li>
-            ))}
-          </ul>
-        </Sentence>
-      ) : (
-        <Sentence tone="good">The backup is restored to a new cluster, so no data is overwritten.</Sentence>
-      )}
-      {plan.warnings.map((text) => (
-        <Sentence key={text} tone="warn">
-          <Message text={text} />
-        </Sentence>
-      ))}
-      <details open={plan.steps.length <= 9}>
-        <summary>Steps ({plan.steps.length})</summary>
-        <ol className={classes.lost}>
-          {plan.steps.map((step, n) => (
-            // A plan may wait for the same thing twice.
-            // oxlint-disable-next-line react/no-array-index-key
-            <li key={n}>{step}</li>
-          ))}
-        </ol>
-      </details>
-    </Stack>
   );
 }

@@ -21,6 +21,7 @@ import { momentFault, windowOf, written } from '../moment';
 import { momentsQuery, restorePlanQuery, useRestore } from '../queries';
 import { DeltaChoice } from './DeltaChoice';
 import { RestoreConfirm } from './RestoreConfirm';
+import { RestorePlanPart } from './RestorePlanPart';
 import { RestoreTables } from './RestoreTables';
 import { RestoreWhen } from './RestoreWhen';
 import { RestoreWhere } from './RestoreWhere';
@@ -35,14 +36,14 @@ interface Props {
   onClose: () => void;
 }
 
-/** When, where, and what comes of it: three parts, one scroll. */
+/** When, where, and what comes of it. A wide window has the plan beside the choices. */
 export function RestoreDialog({ project, cluster, ...rest }: Props) {
   const small = useMediaQuery('(max-width: 767px)') ?? false;
   const query = useInfiniteQuery(backupsOfQuery(project, cluster.name));
   const clusters = useQuery(clustersQuery(project));
   const moments = useQuery(momentsQuery(project, cluster.name));
   return (
-    <Modal opened onClose={rest.onClose} title={`Restore ${cluster.name}`} size={960} fullScreen={small} closeOnClickOutside={false} closeButtonProps={{ 'aria-label': 'Close' }} data-modal-content>
+    <Modal opened onClose={rest.onClose} title={`Restore ${cluster.name}`} size={1240} fullScreen={small} closeOnClickOutside={false} closeButtonProps={{ 'aria-label': 'Close' }} data-modal-content>
       <Loaded query={query} things="the backups">
         {(data) => (
           <Loaded query={clusters} things="the clusters">
@@ -85,6 +86,8 @@ function Inside({ project, cluster, asked, onChange, onClose, backups, clusters,
     );
   }
   const target = where === 'new' ? undefined : where === 'this' ? cluster.name : other;
+  const shown = wish && current ? plan.data : undefined;
+  const waiting = wish !== undefined && (!current || plan.isFetching);
   const restore = () => {
     if (!plan.data || !settled) return;
     const body = target ? { ...settled, confirm: target } : settled;
@@ -93,48 +96,42 @@ function Inside({ project, cluster, asked, onChange, onClose, backups, clusters,
   };
   return (
     <Stack gap="md">
-      <RestoreWhen
-        backups={backups}
-        chosen={chosen}
-        window={window}
-        at={at}
-        onBackup={(b) => {
-          setStorage(undefined);
-          onChange({ ...asked, restore: b?.id ?? asked.restore, at: undefined });
-        }}
-        onMoment={(next) => onChange({ ...asked, at: written(next) })}
-        storage={storage}
-        setStorage={setStorage}
-      />
-      <section className={classes.part} aria-label="Where">
-        <h3 className={classes.legend}>
-          <span className={classes.number}>2</span>Where
-        </h3>
-        <RestoreWhere cluster={cluster} clusters={clusters} where={where} setWhere={(to) => onChange({ ...asked, to: to === 'new' ? undefined : to })} name={name} setName={setName} other={other} setOther={setOther} fault={fault}>
-          {canShard(engine) ? <CountSelect label="Shards" description={`Shards in the backup: ${chosen?.shards ?? 'none'}.`} min={0} max={MAX_SHARDS} value={shards ?? chosen?.shards ?? 0} onChange={setShards} /> : null}
-        </RestoreWhere>
-        {target ? <DeltaChoice method={method} onChange={setMethod} /> : null}
-        {admin ? null : (
-          <Text size="sm" c="dimmed" mt="sm">
-            Restoring into an existing cluster requires the admin role.
-          </Text>
-        )}
-      </section>
+      <div className={classes.columns}>
+        <Stack gap="md">
+          <RestoreWhen
+            backups={backups}
+            chosen={chosen}
+            window={window}
+            at={at}
+            onBackup={(b) => {
+              setStorage(undefined);
+              onChange({ ...asked, restore: b?.id ?? asked.restore, at: undefined });
+            }}
+            onMoment={(next) => onChange({ ...asked, at: written(next) })}
+            storage={storage}
+            setStorage={setStorage}
+          />
+          <section aria-label="Where">
+            <h3 className={classes.legend}>
+              <span className={classes.number}>2</span>Where
+            </h3>
+            <RestoreWhere cluster={cluster} clusters={clusters} where={where} setWhere={(to) => onChange({ ...asked, to: to === 'new' ? undefined : to })} name={name} setName={setName} other={other} setOther={setOther} fault={fault}>
+              {canShard(engine) ? <CountSelect label="Shards" description={`Shards in the backup: ${chosen?.shards ?? 'none'}.`} min={0} max={MAX_SHARDS} value={shards ?? chosen?.shards ?? 0} onChange={setShards} /> : null}
+            </RestoreWhere>
+            {target ? <DeltaChoice method={method} onChange={setMethod} /> : null}
+            {admin ? null : (
+              <Text size="sm" c="dimmed" mt="sm">
+                Restoring into an existing cluster requires the admin role.
+              </Text>
+            )}
+          </section>
+        </Stack>
+        {where === 'tables' ? null : <RestorePlanPart plan={shown} backup={backups.find((b) => b.id === shown?.backup)} error={wish ? plan.error : undefined} waiting={waiting} />}
+      </div>
       {where === 'tables' ? (
         <RestoreTables project={project} cluster={cluster} backup={when.backup?.id} until={when.until} onClose={onClose} />
       ) : (
-        <RestoreConfirm
-          key={`${where} ${target} ${method}`}
-          plan={wish && current ? plan.data : undefined}
-          backup={backups.find((b) => b.id === plan.data?.backup)}
-          error={wish ? plan.error : undefined}
-          waiting={wish !== undefined && (!current || plan.isFetching)}
-          target={target}
-          where={where}
-          sent={run}
-          onClose={onClose}
-          onRestore={restore}
-        />
+        <RestoreConfirm key={`${where} ${target} ${method}`} planned={shown !== undefined && !waiting} target={target} where={where} sent={run} onClose={onClose} onRestore={restore} />
       )}
     </Stack>
   );

@@ -1,7 +1,8 @@
 import { useState } from 'react';
-import { Button, Group } from '@mantine/core';
+import { Button } from '@mantine/core';
 import type { Cluster } from '~/api/schema';
 import { BrowseBackup } from '~/features/backups';
+import { DialogFooter } from '~/shared/ui/DialogFooter';
 
 interface Props {
   project: string;
@@ -17,7 +18,7 @@ export function RestoreTables({ project, cluster, backup, until, onClose }: Prop
   const [opened, setOpened] = useState(false);
   const when = until ? { until, from_cluster: cluster.name } : backup ? { backup } : undefined;
   return (
-    <Group justify="flex-end">
+    <DialogFooter>
       <Button variant="default" onClick={onClose}>
         Cancel
       </Button>
@@ -25,6 +26,6 @@ export function RestoreTables({ project, cluster, backup, until, onClose }: Prop
         Choose tables…
       </Button>
       {opened && when ? <BrowseBackup project={project} backup={{ cluster: cluster.name, engine: cluster.engine, when }} onClose={onClose} /> : null}
-    </Group>
+    </DialogFooter>
   );
 }

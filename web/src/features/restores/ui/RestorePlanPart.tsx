@@ -1,0 +1,88 @@
+import { Stack } from '@mantine/core';
+import type { Backup, RestorePlan } from '~/api/schema';
+import { nameOf } from '~/features/backups';
+import { useClock } from '~/shared/lib/clock';
+import { useNow, serverNow } from '~/shared/lib/now';
+import { bytes } from '~/shared/lib/bytes';
+import { duration, exact, parse } from '~/shared/lib/time';
+import { ActError } from '~/shared/ui/ErrorCard';
+import { Sentence } from '~/shared/ui/Sentence';
+import { RowsSkeleton } from '~/shared/ui/Skeletons';
+import { Time } from '~/shared/ui/Time';
+import { inWords } from '../moment';
+import { Message } from '~/shared/ui/Message';
+import classes from './Restores.module.css';
+
+interface Props {
+  plan?: RestorePlan;
+  /** The backup that the plan begins with. */
+  backup?: Backup;
+  error: unknown;
+  waiting: boolean;
+}
+
+/** The plan as the server made it. */
+export function RestorePlanPart({ plan, backup, error, waiting }: Props) {
+  return (
+    <section aria-label="Plan" aria-live="polite" className={classes.plan}>
+      <h3 className={classes.legend}>
+        <span className={classes.number}>3</span>Plan
+      </h3>
+      {plan ? <PlanOf plan={plan} backup={backup} /> : error ? <ActError error={error} /> : waiting ? <RowsSkeleton rows={3} height={20} /> : <Sentence tone="idle">Complete your choices to see the restore plan.</Sentence>}
+    </section>
+  );
+}
+
+function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
+  useNow(60_000);
+  const clock = useClock();
+  const point = parse(plan.recovery_point);
+  const until = parse(plan.until);
+  const old = point === undefined ? undefined : duration(Math.max(0, Math.floor((serverNow() - point) / 60_000) * 60));
+  const space = plan.space_needed_bytes > 0 ? `${bytes(plan.space_needed_bytes)} of disk space` : 'no additional disk space';
+  return (
+    <Stack gap="sm">
+      <p style={{ margin: 0 }}>
+        {until === undefined ? (
+          <>
+            {plan.target} gets the data as of <Time at={plan.recovery_point} />
+            {old && old !== '0 s' ? `, ${old} old` : ''}, read from {plan.storage}.
+          </>
+        ) : (
+          <>
+            {plan.target} gets the data as it was at {inWords(until, serverNow(), clock)} ({exact(until)}){old && old !== '0 s' ? `, ${old} old` : ''}: {backup ? `the backup ${nameOf(backup, serverNow(), clock)}` : 'an earlier backup'} from{' '}
+            {plan.storage}, and the WAL archive after it.
+          </>
+        )}{' '}
+        The restore needs {space}. {plan.action === 'new_cluster' ? 'The new cluster gets its own credentials.' : 'The current credentials are kept.'}
+      </p>
+      {plan.loses.length > 0 ? (
+        <Sentence tone="bad" banner>
+          <strong>What is lost</strong>
+          <ul className={classes.lost}>
+            {plan.loses.map((text) => (
+              <li key={text}><Message text={text} /></li>
+            ))}
+          </ul>
+        </Sentence>
+      ) : (
+        <Sentence tone="good">The backup is restored to a new cluster, so no data is overwritten.</Sentence>
+      )}
+      {plan.warnings.map((text) => (
+        <Sentence key={text} tone="warn">
+          <Message text={text} />
+        </Sentence>
+      ))}
+      <details open={plan.steps.length <= 9}>
+        <summary>Steps ({plan.steps.length})</summary>
+        <ol className={classes.lost}>
+          {plan.steps.map((step, n) => (
+            // A plan may wait for the same thing twice.
+            // oxlint-disable-next-line react/no-array-index-key
+            <li key={n}>{step}</li>
+          ))}
+        </ol>
+      </details>
+    </Stack>
+  );
+}
