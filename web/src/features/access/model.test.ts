@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { allows, changes, entryFault, howMany, parse } from './model';
+import { allows, changes, entryFault, howMany, newAddresses, parse } from './model';
 
 it.each(['203.0.113.5', '203.0.113.0/24', '0.0.0.0/0', '2001:db8::/32', '::1', '::', '1:2:3:4:5:6:7:8/128'])('%s is an address or range', (text) => {
   expect(parse(text)).toBeDefined();
@@ -19,6 +19,15 @@ it('knows whether the reader would be locked out', () => {
   expect(allows([{ cidr: '0.0.0.0/0' }], '127.0.0.1')).toBe(true);
   expect(allows([{ cidr: '::/0' }], '127.0.0.1')).toBe(false);
   expect(allows([{ cidr: '127.0.0.1' }], '::ffff:127.0.0.1')).toBe(true);
+});
+
+it('takes a list, and names the item that is wrong', () => {
+  const typed = '203.0.113.0/24, 198.51.100.7;::1 ::1,';
+  const list = [{ cidr: '198.51.100.7' }];
+  expect(entryFault(typed, list)).toBeUndefined();
+  expect(newAddresses(typed, list)).toEqual(['203.0.113.0/24', '::1']);
+  expect(entryFault('::1, office', [])).toMatch(/^Not an address or range: office\./);
+  expect(entryFault(' , ', [])).toMatch(/^Not an address/);
 });
 
 it('says what is wrong with what was typed, and what changed', () => {

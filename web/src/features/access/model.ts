@@ -49,10 +49,17 @@ function inside(cidr: string, bytes: readonly number[]): boolean {
   return true;
 }
 
-/** Why it cannot be added, or nothing. */
+const itemsOf = (text: string): string[] => [...new Set(text.split(/[\s,;]+/).filter(Boolean))];
+
+/** The addresses of a typed list that the allow-list does not have yet. */
+export const newAddresses = (text: string, list: readonly AllowEntry[]): string[] => itemsOf(text).filter((cidr) => !list.some((e) => e.cidr === cidr));
+
+/** Why a typed list cannot be added, or nothing. */
 export function entryFault(text: string, list: readonly AllowEntry[]): string | undefined {
-  if (!parse(text)) return 'Not an address or range. Examples: 203.0.113.5, 203.0.113.0/24, 2001:db8::/32.';
-  return list.some((e) => e.cidr === text.trim()) ? `${text.trim()} is already in the list.` : undefined;
+  const items = itemsOf(text);
+  const wrong = items.find((item) => !parse(item));
+  if (wrong || items.length === 0) return `Not an address or range${items.length > 1 ? `: ${wrong}` : ''}. Examples: 203.0.113.5, 203.0.113.0/24, 2001:db8::/32.`;
+  return newAddresses(text, list).length > 0 ? undefined : `${items.join(', ')} ${items.length === 1 ? 'is' : 'are'} already in the list.`;
 }
 
 export interface Changes {

@@ -1,4 +1,4 @@
-export { NO_SIZE, sizeOf } from './model';
+export { isSizeUnreadable, NO_SIZE, sizeOf } from './model';
 export { timeZone, useSetWindow } from './queries';
 export { MaintenanceDialog } from './ui/MaintenanceDialog';
 export { PlannedMaintenance } from './ui/PlannedMaintenance';

@@ -33,6 +33,10 @@ export function fault(parameter: Parameter, value: string): string | undefined {
   const { kind } = parameter;
   if (kind.type === 'one_of') return kind.values.includes(value) ? undefined : `Must be one of ${kind.values.join(', ')}.`;
   if (kind.type === 'text' && !kind.form) return /^[^'"`\\$\p{Cc}]{0,500}$/u.test(value) ? undefined : `Must have ${rangeOf(parameter)}.`;
+  // Engines and Mainstay read a bare number in different units. Zero is the same in all of them.
+  const lacksUnit = Number(value) > 0;
+  if (kind.type === 'size' && lacksUnit) return 'Add a unit: B, kB, MB or GB.';
+  if (kind.type === 'duration' && lacksUnit) return 'Add a unit: ms, s, min or h.';
   if (kind.type !== 'integer' && kind.type !== 'decimal') return undefined;
   // With a unit: as sizes and durations are.
   if (kind.type === 'integer' && kind.unit && /^\d.*[a-z]$/i.test(value.trim())) return undefined;

@@ -14,7 +14,7 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { useLeaveGuard } from '~/shared/ui/useLeaveGuard';
-import { allows, changes, entryFault, howMany } from '../model';
+import { allows, changes, entryFault, howMany, newAddresses } from '../model';
 import { allowListQuery } from '../queries';
 import { ApplyDialog } from './ApplyDialog';
 import { ConnectionLog } from './ConnectionLog';
@@ -115,7 +115,7 @@ function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
           </Table.Tbody>
         </Table>
       </div>
-      {admin ? <AddEntry list={list} add={(e) => setList([...list, e])} /> : null}
+      {admin ? <AddEntry list={list} add={(entries) => setList([...list, ...entries])} /> : null}
       <Group gap="sm" justify="flex-end">
         {many > 0 ? (
           <Button variant="default" onClick={() => setList(saved)}>
@@ -163,7 +163,7 @@ function Open({ endpoint }: { endpoint?: Cluster['endpoints']['read_write'] }) {
   );
 }
 
-function AddEntry({ list, add }: { list: readonly AllowEntry[]; add: (e: AllowEntry) => void }) {
+function AddEntry({ list, add }: { list: readonly AllowEntry[]; add: (entries: AllowEntry[]) => void }) {
   const [cidr, setCidr] = useState('');
   const [note, setNote] = useState('');
   const [checked, setChecked] = useState(false);
@@ -172,7 +172,7 @@ function AddEntry({ list, add }: { list: readonly AllowEntry[]; add: (e: AllowEn
     event.preventDefault();
     setChecked(true);
     if (entryFault(cidr, list)) return;
-    add({ cidr: cidr.trim(), note: note.trim() });
+    add(newAddresses(cidr, list).map((address) => ({ cidr: address, note: note.trim() })));
     setCidr('');
     setNote('');
     setChecked(false);
@@ -180,7 +180,7 @@ function AddEntry({ list, add }: { list: readonly AllowEntry[]; add: (e: AllowEn
   return (
     <form onSubmit={submit} noValidate>
       <Group gap="sm" align="flex-start">
-        <TextInput label="Address or range" placeholder="203.0.113.0/24" value={cidr} onChange={(e) => setCidr(e.currentTarget.value)} onBlur={() => setChecked(cidr !== '')} error={fault} w={260} autoComplete="off" spellCheck={false} />
+        <TextInput label="Address or range" placeholder="203.0.113.0/24, 198.51.100.7" value={cidr} onChange={(e) => setCidr(e.currentTarget.value)} onBlur={() => setChecked(cidr !== '')} error={fault} w={260} autoComplete="off" spellCheck={false} />
         <TextInput label="Note" placeholder="office" value={note} onChange={(e) => setNote(e.currentTarget.value)} maxLength={100} w={200} />
         <Button type="submit" variant="default" mt={20}>
           Add

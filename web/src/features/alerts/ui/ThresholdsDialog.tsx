@@ -1,30 +1,34 @@
 import { useState } from 'react';
-import { NumberInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Threshold } from '~/api/schema';
+import { bytesOf, minutesOf, percentOf, secondsOf } from '~/shared/lib/amounts';
+import { daysOf } from '~/shared/lib/days';
+import { AmountInput } from '~/shared/ui/AmountInput';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { thresholdsQuery, usePatchThresholds } from '../queries';
+
+/** The name of a threshold ends with its unit. */
+const readers: Record<string, (text: string) => number | string> = { bytes: bytesOf, seconds: secondsOf, minutes: minutesOf, days: daysOf };
+
+const readerOf = (t: Threshold) => readers[t.name.split('_').at(-1) ?? ''] ?? percentOf;
 
 /** From where on alerts are raised in the project. An empty field goes back to the default. */
 export function ThresholdsDialog({ project, onClose }: { project: string; onClose: () => void }) {
   const { data } = useQuery(thresholdsQuery(project));
-  const [changes, setChanges] = useState<Record<string, number | null>>({});
+  const [changes, setChanges] = useState<Record<string, number | string>>({});
   const patch = usePatchThresholds(project);
-  const shown = (t: Threshold): number | string => (t.name in changes ? (changes[t.name] ?? '') : t.value);
+  const shown = (t: Threshold) => changes[t.name] ?? t.value;
+  const faultOf = (t: Threshold) => {
+    const value = shown(t);
+    const fits = typeof value === 'number' ? Number.isInteger(value) && value >= t.least && value <= t.most : value === '';
+    return fits ? undefined : `Use a whole number from ${t.least} to ${t.most}.`;
+  };
+  const body = Object.fromEntries(Object.entries(changes).map(([name, value]) => [name, value === '' ? null : Number(value)]));
+  const blocked = data?.thresholds.map(faultOf).find(Boolean);
   return (
-    <ConfirmDialog opened onClose={onClose} title="Alert thresholds" action="Apply" busy={patch.isPending} error={patch.error} focus="action" onConfirm={() => patch.mutate(changes, { onSuccess: onClose })}>
+    <ConfirmDialog opened onClose={onClose} title="Alert thresholds" action="Apply" busy={patch.isPending} error={patch.error} blocked={blocked} focus="action" onConfirm={() => patch.mutate(body, { onSuccess: onClose })}>
       {data?.thresholds.map((t) => (
-        <NumberInput
-          key={t.name}
-          label={t.meaning}
-          description={t.from === 'default' ? 'Default' : undefined}
-          value={shown(t)}
-          min={t.least}
-          max={t.most}
-          allowDecimal={false}
-          thousandSeparator=" "
-          onChange={(value) => setChanges((before) => ({ ...before, [t.name]: value === '' ? null : Number(value) }))}
-        />
+        <AmountInput key={t.name} label={t.meaning} description={t.from === 'default' ? 'Default' : undefined} read={readerOf(t)} value={shown(t)} error={faultOf(t)} onChange={(value) => setChanges((before) => ({ ...before, [t.name]: value }))} />
       ))}
     </ConfirmDialog>
   );

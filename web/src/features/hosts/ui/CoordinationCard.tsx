@@ -1,8 +1,10 @@
 import { useState } from 'react';
-import { Card, Group, NumberInput, Stack } from '@mantine/core';
+import { Card, Group, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
+import { secondsOf } from '~/shared/lib/amounts';
 import { useStanding } from '~/shared/lib/role';
+import { AmountInput } from '~/shared/ui/AmountInput';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { Message } from '~/shared/ui/Message';
@@ -71,9 +73,10 @@ function RebuildDialog({ project, onClose }: { project: string; onClose: () => v
 function LeaseDialog({ project, current, onClose }: { project: string; current?: number; onClose: () => void }) {
   const [seconds, setSeconds] = useState<number | string>(current ?? '');
   const act = useSetLease(project);
+  const fault = typeof seconds === 'number' ? undefined : 'Use a duration such as 10s.';
   return (
-    <ConfirmDialog opened onClose={onClose} title="Change lease" action="Change lease" busy={act.isPending} error={act.error} onConfirm={() => act.mutate(Number(seconds), { onSuccess: onClose })}>
-      <NumberInput label="Lease in seconds" description="From 4.5 to 60. A longer lease tolerates longer stalls of a host, and makes every failover slower." min={4.5} max={60} value={seconds} onChange={setSeconds} />
+    <ConfirmDialog opened onClose={onClose} title="Change lease" action="Change lease" busy={act.isPending} error={act.error} blocked={fault} onConfirm={() => act.mutate(Number(seconds), { onSuccess: onClose })}>
+      <AmountInput label="Lease in seconds" description="From 4.5 to 60. A longer lease tolerates longer stalls of a host, and makes every failover slower." read={secondsOf} error={fault} value={seconds} onChange={setSeconds} />
       <Sentence tone="warn">All hosts must answer. Databases keep running; for a few seconds no cluster fails over between hosts.</Sentence>
     </ConfirmDialog>
   );

@@ -4,6 +4,8 @@ import type { Cluster } from '~/api/schema';
 import { plansQuery } from '~/features/clusters';
 import { planText } from '~/features/clusters/create';
 import { useHosts } from '~/features/hosts';
+import { gigabytesOf, isUnreadable } from '~/shared/lib/amounts';
+import { AmountInput } from '~/shared/ui/AmountInput';
 import { CUSTOM, GB, type SizeChoice } from '../model';
 
 interface Props {
@@ -21,16 +23,16 @@ export function SizeFields({ project, cluster, none, value, onChange }: Props) {
   const severalHosts = useHosts(project).length > 1;
   const now = cluster.size ?? plans[0];
   const data = [{ value: '', label: none }, ...plans.map((p) => ({ value: p.name, label: planText(p, severalHosts) })), { value: CUSTOM, label: 'Custom' }];
-  const amount = (field: 'cpus' | 'memory' | 'disk', label: string, current: number | undefined) => (
-    <NumberInput label={label} hideControls allowNegative={false} allowDecimal={field !== 'cpus'} placeholder={current ? String(Number(current.toFixed(2))) : undefined} value={value[field]} onChange={(next) => onChange({ ...value, [field]: next })} />
+  const amount = (field: 'memory' | 'disk', label: string, current: number | undefined) => (
+    <AmountInput label={label} read={gigabytesOf} error={isUnreadable(value[field]) && 'Use a size such as 4 GB.'} placeholder={current ? String(Number(current.toFixed(2))) : undefined} value={value[field]} onChange={(next) => onChange({ ...value, [field]: next })} />
   );
   return (
     <>
       <NativeSelect label="Size" data={data} value={value.plan} onChange={(event) => onChange({ ...value, plan: event.currentTarget.value })} />
       {value.plan === CUSTOM ? (
         <div>
-          <Group gap="sm" grow align="flex-end">
-            {amount('cpus', 'CPUs', now?.cpus)}
+          <Group gap="sm" grow align="flex-start">
+            <NumberInput label="CPUs" hideControls allowNegative={false} allowDecimal={false} placeholder={now?.cpus.toString()} value={value.cpus} onChange={(cpus) => onChange({ ...value, cpus })} />
             {amount('memory', 'Memory (GB)', now && now.memory_bytes / GB)}
             {amount('disk', 'Disk (GB)', now && now.storage_bytes / GB)}
           </Group>

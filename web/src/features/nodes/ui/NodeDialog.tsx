@@ -6,7 +6,7 @@ import { isProblem } from '~/api/problem';
 import type { Cluster, Node, Operation } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
 import { HostSelect, useHosts } from '~/features/hosts';
-import { NO_SIZE, SizeFields, sizeOf } from '~/features/maintenance';
+import { isSizeUnreadable, NO_SIZE, SizeFields, sizeOf } from '~/features/maintenance';
 import { OperationDialog } from '~/features/operations/ui/OperationDialog';
 import { MachinePicker, monthlyText, useFreshPrices, useProviders, useReloadProviders, useRented, type MachineDraft } from '~/features/providers';
 import { count } from '~/shared/lib/bytes';
@@ -82,7 +82,7 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
   const [machine, setMachine] = useState<MachineDraft>();
   const providers = useProviders(project);
   const rented = useRented(project, machine);
-  const incomplete = rented !== undefined && !rented.order;
+  const incomplete = rented ? !rented.order : isSizeUnreadable(choice);
   const found = cluster.nodes.find((n) => n.name === node);
   const { administrator } = useStanding();
   const emptied = verb === 'remove' && administrator ? hosts.find((h) => h.name === found?.host && h.machine && h.node_count === 1 && !h.first) : undefined;

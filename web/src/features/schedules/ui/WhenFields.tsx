@@ -1,6 +1,7 @@
 import { useState } from 'react';
 import { TextInput, UnstyledButton } from '@mantine/core';
 import { dayShort, flippedDays, flippedHours, hourText, toggledDay, toggledHour, weekdays, type Draft } from '../model';
+import { timesOf } from '../times';
 import classes from './Schedules.module.css';
 
 interface Props {
@@ -16,7 +17,7 @@ export function WhenFields({ draft, change, faults }: Props) {
   const [between, setBetween] = useState(draft.between?.join(', ') ?? '');
   const type = (text: string) => {
     setBetween(text);
-    change({ between: text.split(/[\s,;]+/).filter(Boolean) });
+    change({ between: timesOf(text) });
   };
   return (
     <>

@@ -18,8 +18,8 @@ export function ParameterRow({ parameter: p, set, draft, readOnly, change }: Pro
   const [checked, setChecked] = useState(false);
   const now = set ?? p.default;
   const value = draft === undefined ? now : (draft ?? p.default);
-  const error = checked && draft !== null ? fault(p, value) : undefined;
   const changed = value !== now;
+  const error = checked && changed && draft !== null ? fault(p, value) : undefined;
   const choices = p.kind.type === 'boolean' ? ['on', 'off'] : p.kind.type === 'one_of' ? p.kind.values : undefined;
   const common = { id: `parameter-${p.name}`, 'aria-label': p.name, error, disabled: readOnly };
   return (

@@ -2,6 +2,8 @@ import { useState } from 'react';
 import { NumberInput } from '@mantine/core';
 import { isProblem } from '~/api/problem';
 import type { Storage } from '~/api/schema';
+import { megabytesPerSecondOf } from '~/shared/lib/amounts';
+import { AmountInput } from '~/shared/ui/AmountInput';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { limitsBody, limitsDraft, limitsFaults, takesBandwidth } from '../limits';
 import { useSetStorage } from '../queries';
@@ -26,15 +28,15 @@ export function LimitsDialog({ project, storage, onClose }: { project: string; s
       onConfirm={() => act.mutate(limitsBody(draft, takesBandwidth(storage)), { onSuccess: onClose })}
     >
       {takesBandwidth(storage) ? (
-      <NumberInput
-        label="Bandwidth"
-        description="Total for all backups, copies and restores of this storage. Leave empty for no limit."
-        suffix=" MB/s"
-        min={0}
-        value={draft.bandwidth}
-        onChange={(bandwidth) => setDraft({ ...draft, bandwidth })}
-        error={wrong.bandwidth ?? named('bandwidth')}
-      />
+        <AmountInput
+          label="Bandwidth"
+          description="Total for all backups, copies and restores of this storage, such as 20 MB/s. Leave empty for no limit."
+          read={megabytesPerSecondOf}
+          format={(rate) => `${Number(rate.toFixed(3))} MB/s`}
+          value={draft.bandwidth}
+          onChange={(bandwidth) => setDraft({ ...draft, bandwidth })}
+          error={wrong.bandwidth ?? named('bandwidth')}
+        />
       ) : null}
       <NumberInput
         label="Concurrent backups"
