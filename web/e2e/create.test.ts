@@ -46,7 +46,7 @@ it('creates a cluster with its backups as they were chosen, although their stora
   await page.screenshot({ path: join(SHOTS, 'created-away.png') });
 
   rmSync(far);
-  await recovery.getByText(/^You can restore to/).waitFor({ timeout: 180_000 });
+  await recovery.getByText(/^The latest restore point is/).waitFor({ timeout: 180_000 });
   await recovery.getByText(/^Point-in-time recovery/).waitFor({ state: 'detached', timeout: 60_000 });
   await world.close(page);
 });

@@ -78,7 +78,7 @@ describe('a group', () => {
     await card().getByRole('listitem').filter({ hasText: 'weekly' }).getByText('Sun at 03:00').waitFor();
     await card().getByRole('button', { name: 'Back up group now, shop' }).click();
     await new Asking(page, 'Back up shop').confirm('Back up group now');
-    await card().getByText(/^You can restore the group to/).waitFor({ timeout: 120_000 });
+    await card().getByText(/^The latest restore point of the group is/).waitFor({ timeout: 120_000 });
     for (const name of ['kept', 'sessions']) await card().getByRole('img', { name: new RegExp(`^${name}, .*: backed up$`) }).waitFor();
     await page.screenshot({ path: join(SHOTS, 'group.png'), fullPage: true });
   });

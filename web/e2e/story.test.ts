@@ -77,7 +77,7 @@ describe('the story of a cluster', () => {
     await page.getByRole('button', { name: 'Create cluster' }).click();
     await page.getByRole('heading', { level: 1, name: /orders-db/ }).waitFor();
     await clusters.status('Running').waitFor({ timeout: 180_000 });
-    await page.getByRole('region', { name: 'Recovery', exact: true }).getByText(/^No backup yet\. The first|^You can restore to/).waitFor();
+    await page.getByRole('region', { name: 'Recovery', exact: true }).getByText(/^No backup yet\. The first|^The latest restore point is/).waitFor();
     const turnedDown = await page.evaluate(async () => (await (await fetch('/api/v1/audit?action=createCluster&result=refused')).json()) as { items: unknown[] });
     expect(turnedDown.items).toEqual([]);
     await page.screenshot({ path: join(SHOTS, 'ready.png') });
@@ -99,7 +99,7 @@ describe('the story of a cluster', () => {
     const ask = new Asking(page, 'Back up orders-db');
     await ask.dialog.getByRole('textbox', { name: 'Description' }).fill('before the story goes on');
     await ask.confirm('Back up now');
-    await page.getByText(/You can restore to .* today\. Backup verified/).waitFor({ timeout: 180_000 });
+    await page.getByText(/The latest restore point is .* today\. Backup verified/).waitFor({ timeout: 180_000 });
     await clusters.idle();
   });
 

@@ -54,7 +54,7 @@ it('offers only newer versions', () => {
 it('says of an unreachable cluster from when the news is', () => {
   const now = Date.parse('2026-11-20T13:21:00Z');
   const c = cluster('a', { status: 'unreachable', recoverability: { to: '2026-11-20T02:14:00Z', copies: 1, copies_verified: 1, sentence: '' } });
-  expect(recoverabilityOf(c, now, { timeZone: 'UTC' }).text).toBe('You can restore to 02:14 today. Mainstay has not reached the cluster for 3 min.');
+  expect(recoverabilityOf(c, now, { timeZone: 'UTC' }).text).toBe('The latest restore point is 02:14 today. Mainstay has not reached the cluster for 3 min.');
 });
 
 it('does not ask for a restore test of an attached cluster', () => {

@@ -47,11 +47,11 @@ export function recoverability(facts: Facts, now: number, context: Context = {},
   }
   const point = moment(to, now, clock) + (facts.contents ? ` (${facts.contents})` : '');
   if (context.unreachable && context.heardAt !== undefined) {
-    return { tone: 'unknown', text: `You can restore to ${point}. Mainstay has not reached the cluster for ${duration((now - context.heardAt) / 1000)}.`, way: 'look' };
+    return { tone: 'unknown', text: `The latest restore point is ${point}. Mainstay has not reached the cluster for ${duration((now - context.heardAt) / 1000)}.`, way: 'look' };
   }
-  if (late) return { tone: 'bad', text: `You can restore only to ${point}: ${lower(late.sentence)}`, way: 'look' };
+  if (late) return { tone: 'bad', text: `The latest restore point is still ${point}: ${lower(late.sentence)}`, way: 'look' };
   const copies = facts.copies === 1 && facts.copies_verified === 1 ? 'Backup verified' : `${facts.copies_verified} of ${facts.copies} ${facts.copies === 1 ? 'copy' : 'copies'} verified`;
-  const start = `You can restore to ${point}. ${copies}`;
+  const start = `The latest restore point is ${point}. ${copies}`;
   if (facts.copies_verified < facts.copies) return { tone: 'warn', text: `${start}.`, way: 'look' };
   if (context.attached) return { tone: 'idle', text: `${start}. Restore tests are not available for attached clusters.` };
   const tested = parse(facts.last_drill_at);

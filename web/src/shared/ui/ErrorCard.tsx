@@ -3,7 +3,7 @@ import { Link } from '@tanstack/react-router';
 import { isProblem, Unreachable } from '~/api/problem';
 import { CopyButton } from './CopyField';
 import { InstallButton } from './InstallButton';
-import { WithCommands } from './Message';
+import { Message } from './Message';
 import { Sentence } from './Sentence';
 
 interface Props {
@@ -22,7 +22,7 @@ export function ErrorCard({ error, things, project, retry }: Props) {
     <Card withBorder role="alert">
       <Stack gap="sm">
         <Sentence tone={error instanceof Unreachable ? 'unknown' : 'bad'}>
-          Could not load {things}. {detail}
+          Could not load {things}. <Message text={detail} />
         </Sentence>
         {problem?.install ? <InstallButton offer={problem.install} /> : null}
         <Group gap="sm">
@@ -63,7 +63,7 @@ export function ActError({ error }: { error: unknown }) {
     <div role="alert">
       <Sentence tone="bad" banner>
         {stale}
-        <WithCommands text={text} />
+        <Message text={text} />
         {problem?.requestId ? (
           <details>
             <summary>Details</summary>

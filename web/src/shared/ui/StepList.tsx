@@ -1,5 +1,6 @@
 import { IconCircle, IconCircleCheck, IconCircleX, IconArrowBackUp, IconLoader2, IconBan } from '@tabler/icons-react';
 import type { Step } from '~/api/schema';
+import { asSentence } from '~/shared/lib/localTimes';
 import { Elapsed } from './Duration';
 import classes from './StepList.module.css';
 
@@ -27,7 +28,7 @@ export function StepList({ steps }: { steps: readonly Step[] }) {
             <span className="ms-visually-hidden">{look.word}: </span>
             <span className={classes.title}>
               {step.title || step.name}
-              {step.error ? <span className={classes.error}>{step.error}</span> : null}
+              {step.error ? <span className={classes.error}>{asSentence(step.error)}</span> : null}
             </span>
             {step.started_at ? (
               <span className={classes.took}>

@@ -113,7 +113,7 @@ function RemoveDialog({ project, notifier: n, onClose }: { project: string; noti
   return (
     <ConfirmDialog opened onClose={onClose} title={`Remove ${n.name}`} action="Remove channel" danger busy={remove.isPending} error={remove.error} onConfirm={() => remove.mutate(undefined, { onSuccess: onClose })}>
       <p style={{ margin: 0 }}>
-        {n.target} no longer receives notifications{n.pending > 0 ? `, and ${count(n.pending, 'pending message')} ${n.pending === 1 ? 'is' : 'are'} dropped` : ''}.
+        {n.target} will no longer receive notifications{n.pending > 0 ? `, and ${count(n.pending, 'pending message')} will be dropped` : ''}.
       </p>
     </ConfirmDialog>
   );

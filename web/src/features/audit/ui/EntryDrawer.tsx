@@ -50,7 +50,7 @@ function Inside({ project, entry: e }: { project: string; entry: AuditEntry }) {
               <h3 className={classes.head}>{names[piece.name] ?? piece.name}</h3>
               {piece.name === 'operation' ? (
                 <Link to="/p/$project/operations" params={{ project }} search={{ op: piece.text, show: 'all' }}>
-                  {piece.text}
+                  View operation
                 </Link>
               ) : (
                 <pre className={classes.json}>{piece.text}</pre>

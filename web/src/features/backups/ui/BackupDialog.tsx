@@ -51,7 +51,7 @@ const words: Record<BackupVerb, { title: string; action: string; says: (b: Backu
   },
   verify: { title: 'Verify the backup of', action: 'Verify again', says: () => 'Every copy is read again and compared with what was written.' },
   copy: { title: 'Copy the backup of', action: 'Copy', says: () => 'The copy is made from a good copy, read back and checked. The cluster is not affected.' },
-  delete: { title: 'Delete the backup of', action: 'Delete backup', says: (b) => `The backup is deleted from ${placesOf(b).length === 1 ? 'its storage' : `all ${placesOf(b).length} storages`}.` },
+  delete: { title: 'Delete the backup of', action: 'Delete backup', says: (b) => `The backup will be deleted from ${placesOf(b).length === 1 ? 'its storage' : `all ${placesOf(b).length} storages`}.` },
 };
 
 function VerbDialog({ project, backup, verb, all, onClose }: Omit<Props, 'asked'> & { backup: Backup; verb: BackupVerb }) {

@@ -2,6 +2,7 @@ import { useMemo, type ReactNode } from 'react';
 import { Anchor, Button, Group, Stack, Text } from '@mantine/core';
 import { Link } from '@tanstack/react-router';
 import type { Backup } from '~/api/schema';
+import { localTimes } from '~/shared/lib/localTimes';
 import { ColumnsMenu } from '~/shared/ui/ColumnsMenu';
 import { DataTable } from '~/shared/ui/DataTable';
 import { EmptyState } from '~/shared/ui/EmptyState';
@@ -69,7 +70,7 @@ export function BackupTable({ project, backups, search, change, onRestore, clust
           partial={more?.has}
           columns={columns}
           id={(b) => b.id}
-          name={(b) => `the backup of ${b.cluster}, ${b.id}`}
+          name={(b) => localTimes(`the backup of ${b.cluster}, ${b.created_at}`)}
           onOpen={show}
           menu={menu}
           sort={sortOf(search.sort)}

@@ -5,6 +5,7 @@ import { Link, useParams } from '@tanstack/react-router';
 import type { Backup, Cluster } from '~/api/schema';
 import { allBackupsQuery, backupKind } from '~/features/backups';
 import { useEngineTitle, type EngineTitle } from '~/features/clusters';
+import { localTimes } from '~/shared/lib/localTimes';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { parse } from '~/shared/lib/time';
 import { useTitle } from '~/shared/lib/title';
@@ -89,7 +90,7 @@ export function BinPage() {
         }}
       </Loaded>
       {asked?.what === 'back' ? <UndeleteDialog project={project} cluster={asked.cluster} backups={backupsOf(asked.cluster, known)} onClose={() => setAsked(undefined)} /> : null}
-      {asked?.what === 'purge' ? <PurgeDialog project={project} cluster={asked.cluster} backups={backupsOf(asked.cluster, known)} onClose={() => setAsked(undefined)} /> : null}
+      {asked?.what === 'purge' ? <PurgeDialog project={project} cluster={asked.cluster} onClose={() => setAsked(undefined)} /> : null}
     </>
   );
 }
@@ -123,8 +124,9 @@ function clusterColumns(known: readonly Backup[], engineTitle: EngineTitle): Col
 
 function Backups({ project, backups }: { project: string; backups: readonly Backup[] }) {
   const keep = useKeep(project);
+  const nameOf = (b: Backup) => localTimes(`${b.cluster}, ${b.created_at}`);
   const act = (b: Backup) => (
-    <ActButton needs="operator" variant="default" size="compact-sm" loading={keep.isPending && keep.variables === b.id} onClick={() => keep.mutate(b.id)} aria-label={`Keep backup, ${b.id}`}>
+    <ActButton needs="operator" variant="default" size="compact-sm" loading={keep.isPending && keep.variables === b.id} onClick={() => keep.mutate(b.id)} aria-label={`Keep backup, ${nameOf(b)}`}>
       Keep backup
     </ActButton>
   );
@@ -147,7 +149,7 @@ function Backups({ project, backups }: { project: string; backups: readonly Back
           { id: 'keep', head: 'Actions', cell: act },
         ]}
         id={(b) => b.id}
-        name={(b) => b.id}
+        name={nameOf}
         card={(b) => (
           <Group justify="space-between" gap="sm">
             <span>

@@ -1,7 +1,6 @@
 import { useQuery } from '@tanstack/react-query';
 import { isProblem } from '~/api/problem';
-import type { Backup, Cluster } from '~/api/schema';
-import { count } from '~/shared/lib/bytes';
+import type { Cluster } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
@@ -11,10 +10,9 @@ import { Time } from '~/shared/ui/Time';
 import { purgePlanQuery, usePurge } from '../queries';
 
 /** After this nothing can restore the cluster. */
-export function PurgeDialog({ project, cluster, backups, onClose }: { project: string; cluster: Cluster; backups: readonly Backup[]; onClose: () => void }) {
+export function PurgeDialog({ project, cluster, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
   const { data, error, isPending, refetch } = useQuery(purgePlanQuery(project, cluster.id));
   const act = usePurge(project, cluster);
-  const storages = new Set(backups.flatMap((b) => b.copies.filter((c) => c.status !== 'expired').map((c) => c.storage))).size;
   return (
     <ConfirmDialog
       opened
@@ -29,7 +27,7 @@ export function PurgeDialog({ project, cluster, backups, onClose }: { project: s
       onConfirm={() => act.mutate({ tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
     >
       <Sentence tone="bad" banner>
-        This cannot be undone. {count(backups.length, 'backup')} on {count(storages, 'storage')} {backups.length === 1 ? 'is' : 'are'} deleted.
+        This cannot be undone. All backups of {cluster.name} will be deleted.
         {cluster.recoverability.to ? (
           <>
             {' '}
@@ -37,7 +35,7 @@ export function PurgeDialog({ project, cluster, backups, onClose }: { project: s
           </>
         ) : null}
       </Sentence>
-      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} summary={false} /> : <ActError error={error} />}
+      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} /> : <ActError error={error} />}
     </ConfirmDialog>
   );
 }

@@ -28,7 +28,7 @@ export function UndeleteDialog({ project, cluster, backups, onClose }: { project
   return (
     <ConfirmDialog opened onClose={onClose} title={`Restore the cluster ${cluster.name}`} action="Restore cluster" busy={act.isPending} error={act.error} blocked={blocked} focus="action" onConfirm={() => act.mutate({ key, as }, { onSuccess: onClose })}>
       <p style={{ margin: 0 }}>
-        {cluster.name} is recreated from its latest backup, <Time at={cluster.recoverability.to} />. {backups.length > 1 ? `All ${backups.length} backups are kept. ` : ''}Clients connect with the same credentials as before.
+        {cluster.name} will be recreated from its latest backup, <Time at={cluster.recoverability.to} />. {backups.length > 1 ? `All ${backups.length} backups are kept. ` : ''}Clients connect with the same credentials as before.
       </p>
       {taken ? <p style={{ margin: 0 }}>Another cluster now uses the name {cluster.name}.</p> : null}
       <TextInput label={taken ? 'New name' : 'New name (optional)'} placeholder={taken ? `${cluster.name}-restored` : cluster.name} value={name} onChange={(e) => setName(e.currentTarget.value)} error={fault} autoComplete="off" spellCheck={false} />

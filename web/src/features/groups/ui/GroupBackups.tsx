@@ -1,6 +1,7 @@
 import { Text } from '@mantine/core';
 import type { Group, GroupBackup } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
+import { localTimes } from '~/shared/lib/localTimes';
 import { lookOf } from '~/shared/lib/statuses';
 import { between, parse } from '~/shared/lib/time';
 import { DataTable, type MenuItem } from '~/shared/ui/DataTable';
@@ -41,7 +42,7 @@ export function GroupBackups({ group, backups, onRestore }: { group: Group; back
             { id: 'description', head: 'Description', cell: (b) => b.description },
           ]}
           id={(b) => b.id}
-          name={(b) => `the group backup ${b.id}`}
+          name={(b) => localTimes(`the group backup of ${b.created_at}`)}
           menu={menu}
           card={(b) => (
             <>

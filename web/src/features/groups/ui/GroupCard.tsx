@@ -62,7 +62,7 @@ export function GroupCard({ project, group: g, schedule, onSchedule }: Props) {
         {deleted ? <Sentence tone="bad">{deleted}</Sentence> : null}
         {newest ? (
           <Sentence tone="good">
-            You can restore the group to <Time at={newest.created_at} />: the backups of all members are complete and verified.
+            The latest restore point of the group is <Time at={newest.created_at} />: the backups of all members are complete and verified.
           </Sentence>
         ) : query.data ? (
           <Sentence tone="bad">No complete group backup yet.</Sentence>

@@ -40,7 +40,7 @@ export function Progress({ project, cluster, id, onClose }: { project: string; c
             {operation.status === 'succeeded' && arrived ? <Sentence tone="good">{arrived}</Sentence> : null}
             {notes.map((note) => (
               <Sentence key={note} tone="warn">
-                {note}
+                <Message text={note} />
               </Sentence>
             ))}
             {operation.status === 'succeeded' && allow ? (

@@ -2,6 +2,7 @@ import { Button, Stack, Text } from '@mantine/core';
 import type { MigrationPlan } from '~/api/schema';
 import { bytes } from '~/shared/lib/bytes';
 import { DialogFooter } from '~/shared/ui/DialogFooter';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { impact, sorted, tones } from '../model';
 
@@ -23,7 +24,7 @@ export function Validation({ plan, isDump, error, busy, onBack, onAgain, onStart
           <strong>{check.name}</strong>: {check.detail}
           {check.fix ? (
             <Text size="sm" c="dimmed">
-              {check.fix}
+              <Message text={check.fix} />
             </Text>
           ) : null}
         </Sentence>

@@ -30,8 +30,8 @@ export function OperationSteps({ project, operation: o }: { project: string; ope
       <RoleGate needs="operator">
         <Choices project={project} operation={o} />
       </RoleGate>
-      <Text size="xs" c="dimmed" ff="monospace">
-        {o.id}
+      <Text size="xs" c="dimmed">
+        Operation ID: <code>{o.id}</code>
       </Text>
     </Stack>
   );

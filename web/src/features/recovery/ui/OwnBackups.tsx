@@ -4,6 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import { Bytes } from '~/shared/ui/Bytes';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
@@ -32,7 +33,7 @@ export function OwnBackups() {
                   </span>
                 </span>
                 {b.error ? (
-                  <Sentence tone="bad">{b.error}</Sentence>
+                  <Sentence tone="bad"><Message text={b.error} /></Sentence>
                 ) : b.last_at ? (
                   <Sentence tone={b.late ? 'warn' : 'good'}>
                     <Time at={b.last_at} as="age" />

@@ -3,9 +3,10 @@ import { Button, Group, Stack, Text } from '@mantine/core';
 import { useInfiniteQuery, useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import type { Backup, Restore } from '~/api/schema';
-import { asOf, backupsOfQuery } from '~/features/backups';
+import { asOf, BackupDialog, backupsOfQuery } from '~/features/backups';
 import { clusterQuery, useDialog } from '~/features/clusters';
 import { useClock } from '~/shared/lib/clock';
+import { localTimes } from '~/shared/lib/localTimes';
 import { lookOf, trouble } from '~/shared/lib/statuses';
 import { serverNow } from '~/shared/lib/now';
 import { between, exact, parse } from '~/shared/lib/time';
@@ -19,7 +20,7 @@ import { Waiting } from '~/shared/ui/Skeletons';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
 import { inWords } from '../moment';
-import { undoable } from '../model';
+import { newestGood, undoable } from '../model';
 import { restoresQuery, tableRestoresQuery } from '../queries';
 import { TableRestores } from './TableRestores';
 import { UndoDialog } from './UndoDialog';
@@ -54,7 +55,7 @@ export function RestoresPage() {
         const rows = pages.flatMap((p) => p.items);
         if (tables.isPending) return <Waiting />;
         return rows.length === 0 && !tables.data?.length ? (
-          <EmptyState action={button}>No restores yet. Run a restore test to check that your backups can be restored.</EmptyState>
+          <NoRestores project={project} testable={c?.attached || !button ? undefined : newestGood(known)} restore={button} />
         ) : (
           <Stack gap="md">
             <Group justify="flex-end">{button}</Group>
@@ -66,7 +67,7 @@ export function RestoresPage() {
                 partial={query.hasNextPage}
                 columns={columns(known, undo)}
                 id={(r) => r.id}
-                name={(r) => `the restore ${r.id}`}
+                name={(r) => localTimes(`the restore of ${r.started_at}`)}
                 flashOn={(r) => r.status}
                 card={(r) => (
                   <>
@@ -95,6 +96,26 @@ export function RestoresPage() {
   );
 }
 
+function NoRestores({ project, testable, restore }: { project: string; testable?: Backup; restore: ReactNode }) {
+  const [testing, setTesting] = useState<Backup>();
+  const actions = (
+    <>
+      {testable ? (
+        <ActButton needs="operator" variant="default" onClick={() => setTesting(testable)}>
+          Test restore
+        </ActButton>
+      ) : null}
+      {restore}
+    </>
+  );
+  return (
+    <>
+      <EmptyState action={actions}>No restores yet.{testable ? ' A restore test checks the latest backup without changing the cluster. Its result is shown with that backup.' : ''}</EmptyState>
+      {testing ? <BackupDialog project={project} asked={{ verb: 'drill', backup: testing }} all={[]} onClose={() => setTesting(undefined)} /> : null}
+    </>
+  );
+}
+
 function OldData({ restore: r }: { restore: Restore }) {
   if (r.status === 'undone' && !undoable(r)) return <>back in use</>;
   if (!r.previous_data_until) return <Unknown why="There was no previous data, or it was deleted" />;
@@ -114,7 +135,7 @@ function From({ restore: r, backups }: { restore: Restore; backups: readonly Bac
   const found = backups.find((b) => b.id === r.backup);
   const until = parse(r.until);
   if (until !== undefined) return <span title={exact(until)}>as it was at {inWords(until, serverNow(), clock)}</span>;
-  if (!found) return <code>{r.backup}</code>;
+  if (!found) return <span title={r.backup}>A backup that is not listed here</span>;
   return (
     <>
       <Time at={asOf(found)} />, {lookOf('proof', found.proof).word.toLowerCase()}

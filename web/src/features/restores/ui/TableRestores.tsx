@@ -1,6 +1,7 @@
 import { Group, Text, Title } from '@mantine/core';
 import type { Operation } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
+import { localTimes } from '~/shared/lib/localTimes';
 import { lookOf } from '~/shared/lib/statuses';
 import { between, parse } from '~/shared/lib/time';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
@@ -32,7 +33,7 @@ export function TableRestores({ operations }: { operations: readonly Operation[]
         rows={operations}
         columns={columns}
         id={(o) => o.id}
-        name={(o) => `the restore ${o.id}`}
+        name={(o) => localTimes(`the restore of ${o.created_at}`)}
         flashOn={(o) => o.status}
         card={(o) => (
           <>

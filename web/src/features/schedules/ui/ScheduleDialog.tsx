@@ -10,6 +10,7 @@ import { CopyDays } from '~/features/copies';
 import { count } from '~/shared/lib/bytes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { Time } from '~/shared/ui/Time';
@@ -98,7 +99,7 @@ function Preview({ project, of, draft, schedule, ready }: { project: string; of:
   return (
     <section aria-label="Preview" aria-live="polite">
       <span className={classes.legend}>Next runs</span>
-      {error ? <Sentence tone="bad">{error.message}</Sentence> : data ? (
+      {error ? <Sentence tone="bad"><Message text={error.message} /></Sentence> : data ? (
         <ul className={classes.runs}>
           {data.next_runs.map((at, n) => (
             <li key={at}>

@@ -7,6 +7,7 @@ import { useMay } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { RowMenu, type MenuItem } from '~/shared/ui/DataTable';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message } from '~/shared/ui/Message';
 import { ActButton, useOffline } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Badge } from '~/shared/ui/StatusBadge';
@@ -109,13 +110,13 @@ function Row({ project, schedule: s, named, name, onEdit, onRemove }: RowProps) 
             , next <Time at={s.next_runs[0]} as="age" />
           </>
         ) : null}
-        {s.waiting ? <Sentence tone="warn">{s.waiting}</Sentence> : null}
+        {s.waiting ? <Sentence tone="warn"><Message text={s.waiting} /></Sentence> : null}
         {missed?.reason ? (
           <Sentence tone="warn">
             The run of <Time at={missed.at} /> was {missed.status === 'missed' ? 'missed' : 'skipped'}: {missed.reason}
           </Sentence>
         ) : null}
-        {pause.error ? <Sentence tone="bad">{pause.error.message}</Sentence> : null}
+        {pause.error ? <Sentence tone="bad"><Message text={pause.error.message} /></Sentence> : null}
       </div>
       {admin ? (
         <Group gap={4} wrap="nowrap">

@@ -72,7 +72,7 @@ function RemoveDialog({ name, onClose }: { name: string; onClose: () => void }) 
   const remove = () => void act.mutateAsync(name).then(onClose, () => undefined);
   return (
     <ConfirmDialog opened onClose={onClose} title={`Remove ${name}`} action="Remove provider" typed={name} danger busy={act.isPending} error={act.error} onConfirm={remove}>
-      <Text>The mappings are deleted. Linked users are signed out and their API tokens stop working. They cannot sign in until they get a password reset link.</Text>
+      <Text>The mappings will be deleted. Linked users will be signed out, and their API tokens will stop working. They cannot sign in until they get a password reset link.</Text>
     </ConfirmDialog>
   );
 }
