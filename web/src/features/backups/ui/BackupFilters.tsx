@@ -1,10 +1,11 @@
-import { useRef, type ReactNode } from 'react';
-import { Group, TextInput } from '@mantine/core';
+import { useRef, useState, type ReactNode } from 'react';
+import { Button, Group, TextInput } from '@mantine/core';
+import { useMediaQuery } from '@mantine/hooks';
 import type { Backup } from '~/api/schema';
 import { useKeys } from '~/shared/lib/hotkeys';
 import { lookOf } from '~/shared/lib/statuses';
 import { FilterMenu } from '~/shared/ui/FilterMenu';
-import { backupKind, backupKinds } from '../model';
+import { backupKind, backupKinds, hasFilters } from '../model';
 import type { BackupsSearch } from '../search';
 import classes from './Backups.module.css';
 
@@ -23,6 +24,16 @@ export function BackupFilters({ backups, search, change, clusters, children }: P
   const input = useRef<HTMLInputElement>(null);
   useKeys({ f: () => input.current?.focus() });
   const storages = [...new Set(backups.flatMap((b) => b.copies.map((c) => c.storage)))].toSorted();
+  const small = useMediaQuery('(max-width: 767px)');
+  const [opened, setOpened] = useState(hasFilters(search));
+  // On a phone, the filters would push the first backup off the screen.
+  if (small && !opened && !hasFilters(search)) {
+    return (
+      <Button variant="default" size="compact-sm" style={{ alignSelf: 'flex-start' }} onClick={() => setOpened(true)}>
+        Show filters
+      </Button>
+    );
+  }
   return (
     <Group gap="sm" className={classes.filters}>
       <TextInput
