@@ -1,4 +1,5 @@
 import type { DbAccess, DbUser, PatchDbUser, ReplicationSlot } from '~/api/schema';
+import { isUnreadable } from '~/shared/lib/amounts';
 import { engineBytes } from '~/shared/lib/bytes';
 
 /** What each level allows, with tables and with keys. */
@@ -34,6 +35,9 @@ export const formOf = (user: DbUser): UserForm => ({
   connections: user.connection_limit ?? '',
   timeoutSeconds: user.statement_timeout_ms ? user.statement_timeout_ms / 1000 : '',
 });
+
+/** Why the form cannot be sent, or nothing. */
+export const formFault = (form: UserForm): string | undefined => (isUnreadable(form.timeoutSeconds) ? 'Enter a statement timeout such as 30, 500ms or 5 min.' : undefined);
 
 /** The fields of a request, in which 0 means no limit. A replication user cannot be limited to databases or keys. */
 export function requestOf(form: UserForm) {

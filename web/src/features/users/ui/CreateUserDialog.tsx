@@ -2,7 +2,7 @@ import { useState } from 'react';
 import { TextInput } from '@mantine/core';
 import { newKey } from '~/api/client';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
-import { emptyForm, requestOf } from '../model';
+import { emptyForm, formFault, requestOf } from '../model';
 import { useCreateUser, type Place } from '../queries';
 import { CredentialsDialog } from './CredentialsDialog';
 import { plain, UserFields } from './UserFields';
@@ -14,7 +14,7 @@ export function CreateUserDialog({ project, cluster, hasKeys, onClose }: Place &
   const act = useCreateUser(project, cluster, key);
   if (act.data) return <CredentialsDialog project={project} cluster={cluster} user={act.variables.name} after={act.data.id} onClose={onClose} />;
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Create a user in ${cluster}`} action="Create user" busy={act.isPending} error={act.error} blocked={name.trim() ? undefined : 'Enter a name.'} onConfirm={() => act.mutate({ name: name.trim(), ...requestOf(form) })}>
+    <ConfirmDialog opened onClose={onClose} title={`Create a user in ${cluster}`} action="Create user" busy={act.isPending} error={act.error} blocked={name.trim() ? formFault(form) : 'Enter a name.'} onConfirm={() => act.mutate({ name: name.trim(), ...requestOf(form) })}>
       <TextInput label="Name" data-autofocus value={name} onChange={(event) => setName(event.currentTarget.value)} {...plain} />
       <UserFields project={project} cluster={cluster} hasKeys={hasKeys} form={form} onChange={setForm} />
     </ConfirmDialog>

@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import type { DbUser } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
-import { formOf, patchOf } from '../model';
+import { formFault, formOf, patchOf } from '../model';
 import type { Place } from '../queries';
 import { ChangeDialog } from './dialogs';
 import { UserFields } from './UserFields';
@@ -13,7 +13,7 @@ export function EditUserDialog({ project, cluster, hasKeys, user, onClose }: Pla
   const patch = patchOf(user, form);
   if (isReviewed) return <ChangeDialog project={project} cluster={cluster} change={{ verb: 'set', name: user.name, patch }} onClose={onClose} />;
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Access and limits of ${user.name}`} action="Review change" blocked={Object.keys(patch).length > 0 ? undefined : 'Nothing is changed yet.'} onConfirm={() => setReviewed(true)}>
+    <ConfirmDialog opened onClose={onClose} title={`Access and limits of ${user.name}`} action="Review change" blocked={Object.keys(patch).length > 0 ? formFault(form) : 'Nothing is changed yet.'} onConfirm={() => setReviewed(true)}>
       <UserFields project={project} cluster={cluster} hasKeys={hasKeys} form={form} onChange={setForm} />
     </ConfirmDialog>
   );

@@ -1,6 +1,8 @@
 import { Checkbox, NumberInput, Radio, Stack, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { DbAccess } from '~/api/schema';
+import { secondsOf } from '~/shared/lib/amounts';
+import { AmountInput } from '~/shared/ui/AmountInput';
 import { Sentence } from '~/shared/ui/Sentence';
 import { accesses, type UserForm } from '../model';
 import { databasesQuery, type Place } from '../queries';
@@ -44,7 +46,7 @@ export function UserFields({ project, cluster, hasKeys, form, onChange }: Props)
       {hasKeys ? null : (
         <>
           <NumberInput label="Connection limit" description="For each node. Leave empty for no limit." min={1} allowDecimal={false} allowNegative={false} hideControls value={form.connections} onChange={(connections) => set({ connections })} />
-          <NumberInput label="Statement timeout in seconds" description="Leave empty for no timeout. MySQL cannot set a timeout for one user." decimalScale={3} allowNegative={false} hideControls value={form.timeoutSeconds} onChange={(timeoutSeconds) => set({ timeoutSeconds })} />
+          <AmountInput label="Statement timeout in seconds" description="Leave empty for no timeout. MySQL cannot set a timeout for one user." read={secondsOf} value={form.timeoutSeconds} onChange={(timeoutSeconds) => set({ timeoutSeconds })} />
         </>
       )}
     </>
