@@ -248,6 +248,8 @@ impl Agent {
         files::blocking(move || volumes.remove(&node, record.as_ref().map(|r| &r.plan))).await?;
         self.samplers.forget(&id).await?;
         self.health.forget(&id);
+        self.answers.forget(&id);
+        self.findings.forget(&id);
         self.registry.remove(&id).await?;
         if let Some(cluster) = cluster {
             self.guard_again(&cluster).await;

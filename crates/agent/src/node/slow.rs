@@ -36,6 +36,10 @@ impl Answers {
         change(self.0.lock().entry(node.clone()).or_default())
     }
 
+    pub fn forget(&self, node: &NodeId) {
+        self.0.lock().remove(node);
+    }
+
     /// Whether the node has answered since then, or is known to respond slowly.
     pub fn is_alive(&self, node: &NodeId, since: Instant) -> bool {
         self.change(node, |answered| answered.last >= Some(since) || answered.late_by().is_some())

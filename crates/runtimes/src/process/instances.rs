@@ -82,6 +82,8 @@ impl Core {
             let (records, id) = (core.records.clone(), slot.id.clone());
             blocking(move || records.forget(&id)).await?;
             slot.forget();
+            // A slot without a record that nobody holds is the same as a new one. This one goes with the next removal.
+            core.slots.lock().retain(|_, other| Arc::strong_count(other) > 1 || other.has_record());
             Ok(())
         })
         .await

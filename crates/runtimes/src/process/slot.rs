@@ -55,6 +55,10 @@ impl Slot {
         self.known.lock().record.clone()
     }
 
+    pub fn has_record(&self) -> bool {
+        self.known.lock().record.is_some()
+    }
+
     pub fn know(&self, record: Record) {
         self.known.lock().record = Some(record);
     }
