@@ -53,8 +53,10 @@ pub async fn copy(
     };
     let new = new_copy(&c, b)?;
     let existing = test_copies::find_repeated(&s.app, &source, &new).await?;
-    let repeated =
-        existing.map(|copy| format!("{} already exists, so it keeps its data, plan and schedule; only its expiry is extended", copy.name));
+    let repeated = existing.map(|copy| {
+        let expiry = if copy.expires_at().is_some() { "only its expiry is extended" } else { "it does not expire" };
+        format!("the copy {} already exists, so it keeps its data, plan and schedule; {expiry}", copy.name)
+    });
     if q.is_true("dry_run") {
         let Some(sentence) = repeated else { return plan_copy(&s, &source, &new).await };
         let plan =
@@ -119,6 +121,9 @@ pub(super) async fn delete_own(s: &Shared, c: &Caller, id: &str, q: &Query, head
     still(headers, &[&on_cluster::tag(&cluster)])?;
     if b.now || b.destroy || b.delete_backups || b.keep_backups {
         return Err(Error::forbidden("this token cannot decide about backups or machines; delete the copy without these options").into());
+    }
+    if cluster.expires_at().is_none() {
+        return Err(Error::forbidden(format!("an admin has removed the expiry of {}, so this token cannot delete it", cluster.name)).into());
     }
     if q.is_true("dry_run") {
         let would = Would::of::<DeleteCluster>(format!("the copy {} will be deleted, without a final backup", cluster.name));

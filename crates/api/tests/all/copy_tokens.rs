@@ -151,8 +151,8 @@ async fn a_request_cannot_widen_the_limits() {
     for option in ["now", "destroy", "delete_backups", "keep_backups"] {
         assert_eq!(ci.send("DELETE", &path, Some(json!({ "confirm": OWN, option: true })), &[]).await.0, 403, "{option}");
     }
-    for (protected, status) in [(true, 409), (false, 202)] {
-        s.admin("PATCH", &path, json!({ "protected": protected })).await;
+    for (protected, expires, status) in [(true, "1d", 409), (false, "never", 403), (false, "1d", 202)] {
+        s.admin("PATCH", &path, json!({ "protected": protected, "expires": expires })).await;
         assert_eq!(ci.send("DELETE", &path, Some(json!({ "confirm": OWN })), &[]).await.0, status);
     }
     assert!(!s.get("/audit").await.to_string().contains(SCRIPT));

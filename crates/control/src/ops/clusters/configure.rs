@@ -112,7 +112,12 @@ async fn record(tx: &mut Tx, s: &mut State) -> Result<()> {
 async fn forget(tx: &mut Tx, s: &State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
     cluster.settings.clone_from(&s.before);
-    cluster.setup = s.before_setup.clone().unwrap_or(cluster.setup);
+    // The rest, such as the expiry of a copy, may have been changed meanwhile.
+    if let Some(before) = &s.before_setup {
+        cluster.setup.server_defaults = before.server_defaults;
+        cluster.setup.reasons.clone_from(&before.reasons);
+        cluster.setup.refused.clone_from(&before.refused);
+    }
     store::clusters::update(tx, &cluster).await
 }
 

@@ -108,7 +108,10 @@ impl Operation for RestoreNew {
                 inherit_users(&cx.world, tx, s).await?;
                 create_cluster::record(tx, &s.create).await
             }
-            Db::Ready => create_cluster::ready(tx, &s.create).await,
+            Db::Ready => {
+                postpone_expiry(tx, &s.create.cluster, cx.world.now()).await?;
+                create_cluster::ready(tx, &s.create).await
+            }
         }
     }
 
@@ -203,6 +206,15 @@ async fn inherit_users(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
     let users = db_users::of_backup(app, tx, &backup, s.until, &accounts).await?;
     let is_masked = cluster.setup.copy.is_some_and(|copy| copy.script.is_some());
     db_users::add(app, tx, &cluster.id, &mut if is_masked { db_users::disabled(users) } else { users }).await
+}
+
+/// The time that a copy took to be created does not count towards its expiry.
+async fn postpone_expiry(tx: &mut Tx, id: &ClusterId, now: Time) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, id).await?;
+    let seconds = now.seconds_since(cluster.created_at).max(0.0) as i64;
+    let Some(at) = cluster.setup.copy.as_mut().and_then(|copy| copy.expires_at.as_mut()) else { return Ok(()) };
+    *at = at.plus_seconds(seconds);
+    store::clusters::update(tx, &cluster).await
 }
 
 const LABEL: &str = "restored";

@@ -30,8 +30,8 @@ pub async fn new_scope(app: &App, token: &str, source: &Cluster, new: NewScope) 
     alive(source)?;
     managed(source)?;
     test_copies::check_scripts(app, source).await?;
-    if new.script.trim().is_empty() {
-        return Err(Error::invalid("script", "the masking script is empty, so the token could read all data"));
+    if new.script.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with("--") || line.starts_with('#')) {
+        return Err(Error::invalid("script", "the masking script has no statement, so the token could read all data"));
     }
     let prefix = new.prefix.unwrap_or_else(|| format!("{}-pr-", source.name));
     if ClusterName::parse(&format!("{prefix}1")).is_err() {
@@ -68,7 +68,8 @@ pub fn requester(by: &Actor) -> Actor {
 
 /// Returns the cluster that the token may copy, if the request names that one.
 pub async fn resolve_source(app: &App, scope: &CopyScope, id_or_name: &str) -> Result<Cluster> {
-    let source = store::clusters::get(&mut *app.store.read().await?, &scope.source).await?;
+    let source = store::clusters::get(&mut *app.store.read().await?, &scope.source).await.optional()?;
+    let source = source.ok_or_else(|| Error::not_found("cluster", &scope.source_name))?;
     if id_or_name != source.id.as_str() && id_or_name != source.name.as_str() {
         return Err(scope.refusal());
     }

@@ -176,6 +176,7 @@ pub async fn find_repeated(app: &App, source: &Cluster, new: &NewCopy) -> Result
             == (&source.id, &new.script, &new.keep_databases, &new.token, new.latest)
     });
     if has_same_data {
+        running(&cluster)?;
         return Ok(Some(cluster));
     }
     let sentence = format!("a cluster {} already exists, and was not made by the same request; choose another name", cluster.name);
@@ -198,14 +199,13 @@ pub async fn create(app: &App, by: &Actor, source: &Cluster, new: &NewCopy) -> R
 }
 
 async fn repeat(app: &App, cluster: &Cluster, new: &NewCopy) -> Result<(ClusterId, OperationId)> {
-    running(cluster)?;
+    copy_expiry::extend(app, cluster, new.lifetime_seconds.unwrap_or_default()).await?;
     let kind = if new.latest { CopyLatest::KIND } else { RestoreNew::KIND };
     let filter = Filter { cluster_key: Some(cluster.id.to_string()), kind: Some(kind.into()), ..Filter::default() };
     let Some(first) = app.runner.list(filter, None, 1).await?.items.pop() else {
         let sentence = format!("the copy {} is too old for its request to be repeated; delete it, and create it again", cluster.name);
         return Err(Error::conflict(ErrorCode::NameTaken, sentence));
     };
-    copy_expiry::extend(app, cluster, new.lifetime_seconds.unwrap_or_default()).await?;
     Ok((cluster.id.clone(), first.id))
 }
 
@@ -245,7 +245,7 @@ pub(crate) async fn tell(app: &App, cluster: &Cluster, problem: Option<String>) 
 
 /// Changes when the copy is refreshed.
 pub async fn set_refresh(app: &App, cluster: &Cluster, wanted: &str) -> Result<Cluster> {
-    source(app, cluster).await?;
+    copy_of(cluster)?;
     let refresh = timing(Some(wanted))?;
     let next_at = next(refresh.as_ref(), app.now())?;
     change_copy(app, cluster, |copy| (copy.refresh, copy.next_at) = (refresh, next_at)).await

@@ -29,6 +29,9 @@ impl Overwrite {
         if cluster.is_multi_primary() || cluster.is_sharded() {
             return Err(refused("a delta restore needs a cluster with one primary"));
         }
+        if cluster.setup.copy.as_ref().is_some_and(|copy| copy.token.is_some()) {
+            return Err(refused("a limited token can read this copy, and its files would be overwritten before they are masked"));
+        }
         if damage::is_damaged(backup) || backup.may_have_sound_copy() && !self.skip_safety_backup {
             return Err(refused("this backup may fail the checks of a restore, after the current files were overwritten"));
         }

@@ -66,6 +66,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
     crate::state::nodes::shards::refuse(&target, "single keys cannot be restored into it", "restore them into a cluster without shards")?;
     let Source { backup, replay } = source::find(app, project, &request.source).await?;
     crate::state::clusters::accepts_unmasked(&target, Some(&backup.cluster))?;
+    crate::state::clusters::accepts_backup_of(&target, &backup.cluster)?;
     check_engine_for_rows(&backup, &target.engine, &target.version)?;
     supported(app, &backup.engine).await?;
     let copy = source::choose_copy(app, project, &backup, request.source.storage.as_deref()).await?;

@@ -35,17 +35,20 @@ pub async fn prune(app: &App) -> Result<()> {
 
 /// Other deleted clusters keep their rows, but there may be a disposable copy for every pull request.
 async fn prune_copies(app: &App) -> Result<()> {
-    let mut tx = app.store.begin_write().await?;
-    let deleted = store::clusters::deleted_without_data(&mut tx, app.now().plus_days(-DELETED_COPY_DAYS)).await?;
+    let before = app.now().plus_days(-DELETED_COPY_DAYS);
+    let mut deleted = store::clusters::deleted_without_data(&mut *app.store.read().await?, before).await?;
+    deleted.retain(|cluster| cluster.bin.is_none() && cluster.setup.copy.as_ref().is_some_and(CopyOf::is_disposable));
     for cluster in deleted {
-        let is_disposable = cluster.bin.is_none() && cluster.setup.copy.as_ref().is_some_and(CopyOf::is_disposable);
-        if !is_disposable || store::groups::list(&mut tx, &cluster.project).await?.iter().any(|group| group.members.contains(&cluster.id)) {
+        let groups = store::groups::list(&mut *app.store.read().await?, &cluster.project).await?;
+        if groups.iter().any(|group| group.members.contains(&cluster.id)) {
             continue;
         }
+        let mut tx = app.store.begin_write().await?;
         store::secrets::delete_owner(&mut tx, &repositories::keys_owner(&cluster.id)).await?;
         store::clusters::remove_deleted(&mut tx, &cluster.id).await?;
+        store::commit(tx).await?;
     }
-    store::commit(tx).await
+    Ok(())
 }
 
 /// Deletes the notes of operations and clusters that were deleted.
