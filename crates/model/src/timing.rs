@@ -88,7 +88,7 @@ fn refuse_unclear_hours(text: &str) -> Result<()> {
     let times: Vec<TimeOfDay> = words.iter().filter_map(|word| TimeOfDay::parse(word).ok()).collect();
     let is_one_morning = times.is_sorted() && times.iter().all(|at| at.hour < 12);
     let names_half = |word: &str| word.ends_with(char::is_alphabetic);
-    let needs_half = |word: &str| !word.starts_with('0') && TimeOfDay::parse(word).is_ok_and(|at| at.hour <= 12);
+    let needs_half = |word: &str| TimeOfDay::parse(word).is_ok_and(|at| (1..=12).contains(&at.hour));
     let is_mixed = words.iter().copied().any(names_half) && words.iter().any(|word| !names_half(word) && needs_half(word));
     if is_mixed && !is_one_morning {
         return Err(Error::invalid("times", format!("\"{}\" is unclear; add am or pm to each time, as in 3pm-5pm", shown(text))));
@@ -386,11 +386,11 @@ mod tests {
             ("12am 12:30pm", "0 12:30"),
             ("Midnight, noon", "0 12"),
             ("9am - 5pm", "9-17"),
-            ("03:00, 5pm, 22", "3 17 22"),
+            ("0:30, 5pm, 22", "0:30 17 22"),
         ] {
             assert_eq!(times(typed).unwrap(), times(same).unwrap(), "{typed}");
         }
-        for unclear in ["3-5pm", "10-2am", "9am-5", "12-2am", "3, 5pm", "noon-2"] {
+        for unclear in ["3-5pm", "03:00-05:00 pm", "10-2am", "9am-5", "12-2am", "3, 5pm", "noon-2"] {
             assert!(times(unclear).unwrap_err().message.contains("am or pm"), "{unclear}");
         }
         assert_eq!(Timing::parse("sun 3 am", "UTC").unwrap().to_string(), "sun at 03:00 (UTC)");

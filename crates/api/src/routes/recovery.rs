@@ -64,7 +64,7 @@ pub async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q
         from: as_of(&s, from(&s, &c, b.storage, b.place).await?, b.as_of).await?,
         key: recovery_key(&b.key)?,
         cluster: b.cluster,
-        backup: b.backup,
+        backup: b.backup.filter(|backup| !mainstay_model::restore::is_latest(backup)),
         name: b.name,
     };
     if q.is_true("dry_run") {

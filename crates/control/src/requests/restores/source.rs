@@ -8,8 +8,8 @@ use crate::{
 };
 use mainstay_drivers::storage::SNAPSHOT;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, RestoreId, Result, Time,
-    backup::{Backup, Copy},
+    ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, RestoreId, Result, StorageId, Time,
+    backup::{Backup, BackupKind, Copy},
     log::Keeping,
     moment,
     restore::is_latest,
@@ -93,8 +93,7 @@ pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreReques
         state::hosts::engines::refuse_attached(app, backup).await?;
     }
     let Some(until) = &request.until else {
-        let backup =
-            named.ok_or_else(|| Error::invalid("backup", "choose a backup, or a point in time (until) of a cluster (from_cluster)"))?;
+        let backup = named.ok_or_else(|| Error::invalid("backup", "choose a backup, or a point in time of a cluster"))?;
         return Ok(Source { backup, replay: None });
     };
     let until = Time::from(moment::parse(until, app.now(), None).map_err(|e| e.with_field("until"))?.timestamp());
@@ -113,10 +112,24 @@ pub async fn time_warning(app: &App, engine: &str, request: &RestoreRequest) -> 
     whole_second(until.into()).filter(|_| facts.logs_whole_seconds)
 }
 
+/// The newest backup that can be restored. A safety backup does not count, as it has data that somebody chose to replace.
 async fn latest_backup(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Backup> {
     let (cluster, _) = from_cluster(app, project, request, None).await?;
-    let backup = store::backups::last_good(&mut *app.store.read().await?, &cluster).await?;
-    backup.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, "the source cluster has no good backup; choose a backup by its ID"))
+    let storage = storage_id(app, project, request.storage.as_deref()).await?;
+    let is_there = |b: &Backup| storage.as_ref().is_none_or(|id| b.copies.iter().any(|copy| copy.is_good() && copy.storage == *id));
+    let all = store::backups::of_cluster(&mut *app.store.read().await?, &cluster).await?;
+    let why = match all.into_iter().find(|b| b.kind != BackupKind::PreRestore && b.is_restorable() && is_there(b)) {
+        Some(backup) if backup.is_good() => return Ok(backup),
+        Some(backup) => format!("the newest backup, {}, is suspicious or not verified; choose it or an older one by its ID", backup.id),
+        None if storage.is_some() => "the source cluster has no good backup in this storage; choose another storage".into(),
+        None => "the source cluster has no good backup; a safety backup must be chosen by its ID".into(),
+    };
+    Err(Error::conflict(ErrorCode::NoBackup, why))
+}
+
+async fn storage_id(app: &App, project: &ProjectId, name: Option<&str>) -> Result<Option<StorageId>> {
+    let Some(name) = name else { return Ok(None) };
+    Ok(Some(storages::resolve(app, project, name).await.map_err(|e| e.with_field("storage"))?.id))
 }
 
 /// The cluster whose data is restored: that of the backup, else the one named by `from_cluster` or `to`.
@@ -144,10 +157,7 @@ async fn from_cluster(
 /// The copy to restore from: the first that its storage can still read. Snapshots on this host come first, as they
 /// need no copying.
 pub(super) async fn choose_copy(app: &App, project: &ProjectId, backup: &Backup, storage: Option<&str>) -> Result<Copy> {
-    let wanted = match storage {
-        Some(name) => Some(storages::resolve(app, project, name).await.map_err(|e| e.with_field("storage"))?.id),
-        None => None,
-    };
+    let wanted = storage_id(app, project, storage).await?;
     let fits = |c: &&Copy| c.is_good() && wanted.as_ref().is_none_or(|s| &c.storage == s);
     let mut copies: Vec<&Copy> = backup.copies.iter().filter(fits).collect();
     copies.sort_by_key(|c| c.kind != SNAPSHOT);
