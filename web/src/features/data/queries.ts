@@ -18,9 +18,9 @@ export const itemsQuery = ({ project, cluster, database }: Source, pattern: stri
     ...once,
   });
 
-export const rowsQuery = ({ project, cluster, database }: Source, name: string, cursor: string | undefined) =>
+export const rowsQuery = ({ project, cluster, database }: Source, name: string, selection: { filter?: string; sort?: string }, cursor: string | undefined) =>
   queryOptions({
-    queryKey: keys.part(project, 'clusters', cluster, 'rows', { database, name, cursor }),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/data/rows', { params: { path: { id: cluster }, query: { project, database, name, cursor } } })),
+    queryKey: keys.part(project, 'clusters', cluster, 'rows', { database, name, ...selection, cursor }),
+    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/data/rows', { params: { path: { id: cluster }, query: { project, database, name, ...selection, cursor } } })),
     ...once,
   });

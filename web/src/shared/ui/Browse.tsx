@@ -1,5 +1,7 @@
 import type { ReactNode } from 'react';
 import { Text } from '@mantine/core';
+import { ariaSort, SortButton } from './SortButton';
+import type { Sort } from './table';
 import classes from './Browse.module.css';
 
 export const aboutRows = (rows: number | null | undefined): string => (rows === null || rows === undefined ? 'number of rows unknown' : `about ${rows.toLocaleString('en')} rows`);
@@ -33,8 +35,17 @@ export function ItemList<T extends { name: string }>({ label, items, empty, deta
   );
 }
 
-export function RowsTable({ columns, rows }: { columns?: readonly string[]; rows: readonly (readonly (string | null)[])[] }) {
-  if (rows.length === 0) return <Text c="dimmed">No rows.</Text>;
+interface RowsProps {
+  columns?: readonly string[];
+  rows: readonly (readonly (string | null)[])[];
+  empty?: string;
+  sort?: Sort;
+  /** The caller gets the rows in the new order. They are never sorted here, since they are only one page. */
+  onSort?: (sort: Sort) => void;
+}
+
+export function RowsTable({ columns, rows, empty = 'No rows.', sort, onSort }: RowsProps) {
+  if (rows.length === 0) return <Text c="dimmed">{empty}</Text>;
   return (
     <div className={classes.scroll} role="region" aria-label="Rows" tabIndex={0}>
       <table className={classes.rows} aria-label="Result">
@@ -42,8 +53,8 @@ export function RowsTable({ columns, rows }: { columns?: readonly string[]; rows
           <thead>
             <tr>
               {columns.map((name, at) => (
-                <th key={at} scope="col">
-                  {name}
+                <th key={at} scope="col" aria-sort={ariaSort(name, sort)}>
+                  {onSort ? <SortButton id={name} head={name} sort={sort} onSort={onSort} /> : name}
                 </th>
               ))}
             </tr>

@@ -1,6 +1,6 @@
 import { useState, type FormEvent } from 'react';
-import { Button, Group, NativeSelect, Stack, Text, TextInput } from '@mantine/core';
-import { useQuery } from '@tanstack/react-query';
+import { Box, Button, Group, NativeSelect, Stack, Text, TextInput } from '@mantine/core';
+import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import type { DataItem } from '~/api/schema';
 import { EngineTab, type TabProps } from '~/features/clusters/ui/EngineTab';
 import { bytes } from '~/shared/lib/bytes';
@@ -10,13 +10,16 @@ import { aboutRows, ItemList, RowsTable } from '~/shared/ui/Browse';
 import { Drawer } from '~/shared/ui/Drawer';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { Loaded } from '~/shared/ui/Loaded';
+import type { Sort } from '~/shared/ui/table';
+import { selection, type Condition } from '../model';
 import { itemsQuery, rowsQuery, type Source } from '../queries';
+import { RowFilters } from './RowFilters';
 
 /** Live tables and rows, or keys and values. */
 export function DataPage() {
   const { role } = useStanding();
   if (!useMay('admin')) return <EmptyState>Browsing data requires the admin role. Your role is {role}.</EmptyState>;
-  return <EngineTab title="Data" needs="browse" page={Items} />;
+  return <EngineTab title="Browse" needs="browse" page={Items} />;
 }
 
 function detail(item: DataItem, isKey: boolean): string {
@@ -90,16 +93,33 @@ function Items({ project, cluster, has }: TabProps) {
 
 function Rows({ source, name, detail: facts }: { source: Source; name: string; detail: string }) {
   const [cursors, setCursors] = useState<string[]>([]);
-  const query = useQuery(rowsQuery(source, name, cursors.at(-1)));
+  const [conditions, setConditions] = useState<Condition[]>([]);
+  const [sort, setSort] = useState<Sort>();
+  // The former rows stay, dimmed, so that the table keeps its focus and its scroll position.
+  const query = useQuery({ ...rowsQuery(source, name, selection(conditions, sort), cursors.at(-1)), placeholderData: keepPreviousData });
+  const isLoading = query.isPlaceholderData;
+  // The filters stay when a page fails, so that the one that caused it can be removed.
+  const [filterable, setFilterable] = useState<string[]>();
+  if (!filterable && query.data?.sortable) setFilterable(query.data.columns);
+  const select = (nextConditions: Condition[], nextSort?: Sort) => {
+    setConditions(nextConditions);
+    setSort(nextSort);
+    setCursors([]);
+  };
   return (
     <Stack gap="md">
       <Text size="sm" c="dimmed">
-        {facts}. Long values are cut.
+        {facts}. {isLoading ? 'Loading…' : 'Long values are cut.'}
       </Text>
+      {filterable ? <RowFilters columns={filterable} conditions={conditions} sort={sort} onChange={select} /> : null}
       <Loaded query={query} things="the data">
-        {({ columns, rows }) => <RowsTable columns={columns} rows={rows} />}
+        {({ columns, rows, sortable }) => (
+          <Box aria-busy={isLoading} opacity={isLoading ? 0.4 : 1}>
+            <RowsTable columns={columns} rows={rows} empty={conditions.length > 0 ? 'No rows match these filters.' : undefined} sort={sort} onSort={sortable ? (next) => select(conditions, next) : undefined} />
+          </Box>
+        )}
       </Loaded>
-      <Pager cursors={cursors} next={query.data?.next_cursor} onChange={setCursors} />
+      <Pager cursors={cursors} next={isLoading ? undefined : query.data?.next_cursor} onChange={setCursors} />
     </Stack>
   );
 }
