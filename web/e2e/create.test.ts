@@ -89,3 +89,54 @@ it('imports a dump, makes a masked copy of it and refreshes that, on a phone', a
   expect(counted()).toBe('40000|0');
   await world.close(page);
 });
+
+it('makes a copy that expires, changes its schedule, and creates a token for copies', async () => {
+  world.cli('cluster', 'create', 'blog', '--engine', 'postgres', '--mode', 'single');
+  world.cli('backup', 'create', 'blog');
+  const page = await world.newPage();
+  const mouse = new Mouse(page);
+  const clusters = new Clusters(page);
+  const choose = (name: string, option: string) => page.getByRole('dialog').getByRole('combobox', { name }).selectOption(option);
+  const shoot = async (name: string) => {
+    for (const width of [390, 1440]) {
+      await page.setViewportSize({ width, height: 900 });
+      await page.screenshot({ path: join(SHOTS, `${name}-${width}.png`), animations: 'disabled' });
+    }
+  };
+  await clusters.open('blog');
+  await mouse.menu('More actions for blog', 'Create staging copy…');
+  await page.getByText(/from its backup of/).waitFor();
+  await choose('Plan', 'small');
+  await choose('Expires', 'In 2 days');
+  await shoot('copy-create');
+  await new Asking(page, 'Create a staging copy of blog').confirm('Create copy');
+  const card = page.getByRole('region', { name: 'Staging copy' });
+  await card.getByText(/without a final backup/).waitFor();
+  await clusters.status('Running').waitFor({ timeout: 180_000 });
+  await shoot('copy-card');
+  await card.getByRole('button', { name: 'Change expiry or refresh…' }).click();
+  await choose('Expires', 'Never');
+  await choose('Refresh', 'On chosen days and times');
+  await shoot('copy-change');
+  await new Asking(page, 'Expiry and refresh of blog-staging').confirm('Save');
+  await card.getByText(/06:00/).waitFor();
+  expect(JSON.parse(world.cli('cluster', 'show', 'blog-staging', '--output', 'json'))).toMatchObject({ plan: 'small', copy: { expires_at: null } });
+
+  await page.goto(`${world.base}/p/default/tokens`);
+  await page.getByRole('button', { name: 'Create token' }).first().click();
+  await page.getByRole('textbox', { name: 'Name', exact: true }).fill('ci');
+  await page.getByRole('combobox', { name: 'Role in default' }).click();
+  await page.getByRole('option', { name: /^limited/ }).click();
+  await choose('Cluster to copy', 'blog');
+  await page.getByRole('textbox', { name: 'Masking script' }).fill('SELECT 1;');
+  await shoot('copy-token');
+  await new Asking(page, 'Create token').button('Create token').click();
+  await page.getByRole('button', { name: 'I have copied it' }).click();
+  const row = page.getByRole('row').filter({ hasText: 'masked copies of blog' });
+  await row.getByText('default').waitFor();
+  await row.getByRole('button').last().click();
+  await page.getByRole('menuitem', { name: 'Show limits' }).click();
+  await page.getByText('blog-pr-').waitFor();
+  await shoot('copy-limits');
+  await world.close(page);
+});

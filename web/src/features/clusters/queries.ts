@@ -62,6 +62,15 @@ export function useCreateCluster(project: string) {
   });
 }
 
+/** The first sentence of the plan names the backup that a copy would get. */
+export const copyPlanQuery = (project: string, source: string, name: string) =>
+  queryOptions({
+    queryKey: keys.plan(project, NOUN, source, 'copy', { name }),
+    queryFn: async () => (await ask(api.POST('/api/v1/clusters/{id}/copy', { params: { path: { id: source }, query: { project, dry_run: 'true' } }, body: { name } }))) as Plan,
+    gcTime: 0,
+    retry: false,
+  });
+
 export function useCopyCluster(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({

@@ -5,3 +5,4 @@ export { PlannedMaintenance } from './ui/PlannedMaintenance';
 export { SizeFields } from './ui/SizeFields';
 export { WindowFields } from './ui/WindowFields';
 export { savedWindow, suggestedWindow, windowBody, windowLength, type WindowChoice } from './window';
+export { PlanSelect } from './ui/PlanSelect';

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { inOrder, tokenLook } from './model';
+import { accessText, inOrder, tokenLook } from './model';
 
 const now = Date.parse('2026-11-20T12:00:00Z');
 
@@ -18,4 +18,8 @@ it('lists those that open something first', () => {
     { id: 'b', created_at: '3' },
   ];
   expect(inOrder(all as never, now).map((t) => t.id)).toEqual(['b', 'a', 'old']);
+});
+
+it('does not show the role of a limited token, which has no rights from it', () => {
+  expect(accessText({ administrator: false, role: 'admin', copies: { cluster: 'shop', script: 'x' } })).toBe('masked copies of shop');
 });

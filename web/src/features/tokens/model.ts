@@ -1,5 +1,5 @@
 import { IconAlertTriangle, IconBan, IconCircleCheck, IconClock } from '@tabler/icons-react';
-import type { Token } from '~/api/schema';
+import type { CopyLimits, Token } from '~/api/schema';
 import type { Look } from '~/shared/lib/statuses';
 import { parse } from '~/shared/lib/time';
 
@@ -26,3 +26,15 @@ export const roleSays: Record<string, string> = {
   admin: 'everything on clusters, except deleting them',
   owner: 'members, deletion, keys',
 };
+
+export function accessText(t: Pick<Token, 'administrator' | 'role' | 'copies'>): string {
+  if (t.copies) return `masked copies of ${t.copies.cluster}`;
+  return t.administrator ? 'administrator' : t.role;
+}
+
+export function limitFaults({ cluster, script }: CopyLimits): { cluster?: string; script?: string } {
+  return {
+    ...(cluster ? {} : { cluster: 'Choose the cluster that the token can copy.' }),
+    ...(script.trim() ? {} : { script: 'Enter the SQL that removes what the token must not read.' }),
+  };
+}

@@ -1,14 +1,18 @@
 import { useState } from 'react';
 import { NativeSelect, Textarea, TextInput } from '@mantine/core';
-import { useQuery } from '@tanstack/react-query';
+import { useDebouncedValue } from '@mantine/hooks';
+import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
+import { PlanSelect } from '~/features/maintenance';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
+import { EXPIRY, EXPIRY_NOTE, REFRESH, REFRESH_NOTE } from '../copy';
 import { nameFault } from '../create';
-import { clustersQuery, useCopyCluster } from '../queries';
+import { clustersQuery, copyPlanQuery, useCopyCluster } from '../queries';
 import { useEngine } from './useEngine';
 
 const DATA = [
@@ -16,15 +20,9 @@ const DATA = [
   { value: 'present', label: 'The present data' },
 ];
 
-const REFRESH = [
-  { value: 'off', label: 'Only on request' },
-  { value: 'daily', label: 'Every day' },
-  { value: 'weekly', label: 'Every week' },
-];
-
 /** A new cluster from the newest backup or the present data, masked by a script where the engine runs one. */
 export function CopyDialog({ project, cluster: c, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
-  const [draft, setDraft] = useState({ name: `${c.name.slice(0, 32)}-staging`, data: c.recoverability.to ? 'backup' : 'present', script: '', databases: '', refresh: 'off' });
+  const [draft, setDraft] = useState({ name: `${c.name.slice(0, 32)}-staging`, data: c.recoverability.to ? 'backup' : 'present', script: '', databases: '', refresh: 'off', plan: '', expires: 'never' });
   const [key, setKey] = useState(newKey);
   const [tried, setTried] = useState(false);
   const { data: clusters } = useQuery(clustersQuery(project));
@@ -38,12 +36,15 @@ export function CopyDialog({ project, cluster: c, onClose }: { project: string; 
       setKey(newKey());
     },
   });
-  const { name, script, refresh } = draft;
+  const { name, script, refresh, plan, expires } = draft;
   const latest = draft.data === 'present';
   const masked = script.trim() !== '';
   // The new cluster is in the list before the dialog closes.
   const fault = act.isPending ? undefined : nameFault(name, clusters?.items.map((other) => other.name) ?? [], project);
   const refused = isProblem(act.error) && act.error.field === 'name' ? act.error.detail : undefined;
+  const [settled] = useDebouncedValue(name, 400);
+  const canPreview = Boolean(clusters && c.recoverability.to) && !latest && !fault && settled === name && act.isIdle;
+  const origin = useQuery({ ...copyPlanQuery(project, c.name, settled), enabled: canPreview, placeholderData: keepPreviousData }).data?.summary[0];
   const confirm = () => {
     setTried(true);
     if (fault) return;
@@ -52,23 +53,25 @@ export function CopyDialog({ project, cluster: c, onClose }: { project: string; 
       onClose();
       void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: name } });
     };
-    act.mutate({ key, body: { name, latest, refresh, ...(masked ? { script, keep_databases: databases } : {}) } }, { onSuccess });
+    act.mutate({ key, body: { name, latest, refresh, expires, plan: plan || undefined, ...(masked ? { script, keep_databases: databases } : {}) } }, { onSuccess });
   };
   const none = latest || c.recoverability.to ? undefined : `${c.name} has no backup to copy yet. Back it up first, or copy the present data.`;
   return (
     <ConfirmDialog opened onClose={onClose} title={`Create a staging copy of ${c.name}`} action="Create copy" size={600} busy={act.isPending} error={refused ? undefined : act.error} blocked={none} onConfirm={confirm}>
       <Sentence tone={none ? 'warn' : 'idle'}>{none ?? `The copy is a new cluster. ${c.name} is not changed.`}</Sentence>
       <TextInput label="Name" {...field('name')} error={(tried && fault) || refused} autoComplete="off" spellCheck={false} />
-      <NativeSelect label="Data to copy" description={latest ? 'A backup is made first, also at each refresh. It is kept for one day.' : undefined} data={DATA} {...field('data')} />
+      <NativeSelect label="Data to copy" description={latest ? 'A backup is made first, also at each refresh. It is kept for one day.' : origin && <Message text={origin} />} data={DATA} {...field('data')} />
       {runsScripts ? (
-        <Textarea label="Masking script" description="Optional SQL that runs before anybody can connect, and again after each refresh. If it fails, the data is not used." placeholder="UPDATE users SET email = NULL;" {...field('script')} autosize minRows={3} maxRows={10} spellCheck={false} />
+        <Textarea label="Masking script" description="Optional SQL that runs before anybody can connect, and again after each refresh. If it fails, the copied data is discarded." placeholder="UPDATE users SET email = NULL;" {...field('script')} autosize minRows={3} maxRows={10} spellCheck={false} />
       ) : null}
       {masked ? (
         <TextInput label="Other databases to keep" description="Separated by commas. All others are left out, and other logins are disabled." {...field('databases')} autoComplete="off" spellCheck={false} />
       ) : (
         <Sentence tone="warn">The copy is not masked: it has all data of {c.name}, including personal data.</Sentence>
       )}
-      <NativeSelect label="Refresh" description="A refresh discards changes that were made in the copy." data={REFRESH} {...field('refresh')} />
+      <PlanSelect project={project} none={`The same as ${c.name}`} {...field('plan')} />
+      <NativeSelect label="Refresh" description={REFRESH_NOTE} data={REFRESH} {...field('refresh')} />
+      <NativeSelect label="Expires" description={EXPIRY_NOTE} data={EXPIRY} {...field('expires')} />
     </ConfirmDialog>
   );
 }

@@ -15,6 +15,7 @@ import { RecoverabilityCard } from './RecoverabilityCard';
 import { Section } from './Section';
 import classes from './Overview.module.css';
 
+const CopyCard = lazy(async () => ({ default: (await import('./CopyCard')).CopyCard }));
 const ShardsCard = lazy(async () => ({ default: (await import('./ShardsCard')).ShardsCard }));
 
 /** Is it well, and can I get it back? */
@@ -37,6 +38,7 @@ export function Overview() {
     <div className={classes.grid}>
       <Suspense>{isSharded(cluster) ? <ShardsCard cluster={cluster} /> : null}</Suspense>
       <div className={classes.column}>
+        <Suspense>{cluster.copy ? <CopyCard {...common} copy={cluster.copy} /> : null}</Suspense>
         <RecoverabilityCard {...common} />
         {cluster.attached ? null : <NodesCard {...common} />}
         {cluster.attached || cluster.status === 'deleting' ? null : <UsageCard {...common} />}

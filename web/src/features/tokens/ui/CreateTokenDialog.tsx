@@ -1,19 +1,22 @@
 import { useState } from 'react';
 import { Select, TextInput } from '@mantine/core';
 import { newKey } from '~/api/client';
-import type { CreateToken, Role } from '~/api/schema';
+import type { CopyLimits, Role } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { CopyField } from '~/shared/ui/CopyField';
 import { DaysInput } from '~/shared/ui/DaysInput';
 import { Sentence } from '~/shared/ui/Sentence';
-import { roleSays } from '../model';
+import { limitFaults, roleSays } from '../model';
 import { useCreateToken } from '../queries';
+import { LimitFields } from './LimitFields';
 
 const roles: readonly Role[] = ['viewer', 'operator', 'admin', 'owner'];
+const choices = [...roles.map((r) => ({ value: r, label: `${r}: ${roleSays[r]}` })), { value: 'copies', label: 'limited: only masked copies' }];
 
 export function CreateTokenDialog({ project, onClose }: { project: string; onClose: () => void }) {
   const [name, setName] = useState('');
-  const [role, setRole] = useState<Role>('viewer');
+  const [role, setRole] = useState<Role | 'copies'>('viewer');
+  const [copies, setCopies] = useState<CopyLimits>({ cluster: '', script: '' });
   const [days, setDays] = useState<number | string>(90);
   const [tried, setTried] = useState(false);
   const [key] = useState(newKey);
@@ -22,7 +25,9 @@ export function CreateTokenDialog({ project, onClose }: { project: string; onClo
   const late = days === '' || (typeof days === 'number' && days > 0) ? undefined : 'Enter a number of days, such as 30, or leave the field empty.';
   const send = () => {
     setTried(true);
-    if (!fault && !late) act.mutate({ key, body: { name: name.trim(), role, project, ...(typeof days === 'number' && days > 0 ? { expires: days } : {}) } as CreateToken });
+    if (fault || late || (role === 'copies' && Object.keys(limitFaults(copies)).length > 0)) return;
+    const access = role === 'copies' ? { copies } : { role };
+    act.mutate({ key, body: { name: name.trim(), ...access, project, ...(typeof days === 'number' && days > 0 ? { expires: days } : {}) } });
   };
   if (act.data) {
     return (
@@ -35,8 +40,9 @@ export function CreateTokenDialog({ project, onClose }: { project: string; onClo
   return (
     <ConfirmDialog opened onClose={onClose} title="Create token" action="Create token" busy={act.isPending} error={act.error} focus="action" onConfirm={send}>
       <TextInput label="Name" placeholder="nightly-report" value={name} onChange={(e) => setName(e.currentTarget.value)} error={tried ? fault : undefined} autoComplete="off" />
-      <Select label={`Role in ${project}`} data={roles.map((r) => ({ value: r, label: `${r}: ${roleSays[r]}` }))} value={role} onChange={(next) => setRole((next ?? 'viewer') as Role)} allowDeselect={false} />
-      <DaysInput label="Expires after" description="In days. Leave empty for a token that never expires" value={days} onChange={setDays} error={late} />
+      <Select label={`Role in ${project}`} data={choices} value={role} onChange={(next) => setRole((next ?? 'viewer') as typeof role)} allowDeselect={false} />
+      {role === 'copies' ? <LimitFields project={project} value={copies} showFaults={tried} onChange={setCopies} /> : null}
+      <DaysInput label="Token expires after" description="In days. Leave empty for a token that never expires" value={days} onChange={setDays} error={late} />
     </ConfirmDialog>
   );
 }

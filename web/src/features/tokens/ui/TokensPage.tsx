@@ -15,9 +15,10 @@ import { PageHead } from '~/shared/ui/PageHead';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Badge } from '~/shared/ui/StatusBadge';
 import { Time } from '~/shared/ui/Time';
-import { inOrder, tokenLook } from '../model';
+import { accessText, inOrder, tokenLook } from '../model';
 import { tokensQuery, useRevokeToken } from '../queries';
 import { CreateTokenDialog } from './CreateTokenDialog';
+import { LimitsDialog } from './LimitsDialog';
 
 /** What programs sign in with. */
 export function TokensPage() {
@@ -27,12 +28,16 @@ export function TokensPage() {
   const query = useQuery(tokensQuery(project));
   const [creating, setCreating] = useState(false);
   const [revoking, setRevoking] = useState<Token>();
+  const [shown, setShown] = useState<Token>();
   const create = (
     <ActButton needs="owner" leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => setCreating(true)}>
       Create token
     </ActButton>
   );
-  const menu = (t: Token): MenuItem[] => [{ label: 'Revoke…', danger: true, blocked: t.revoked_at ? 'This token is already revoked.' : undefined, onClick: () => setRevoking(t) }];
+  const menu = (t: Token): MenuItem[] => [
+    ...(t.copies ? [{ label: 'Show limits', onClick: () => setShown(t) }] : []),
+    { label: 'Revoke…', danger: true, blocked: t.revoked_at ? 'This token is already revoked.' : undefined, onClick: () => setRevoking(t) },
+  ];
   return (
     <>
       <PageHead title="Tokens">{create}</PageHead>
@@ -56,7 +61,7 @@ export function TokensPage() {
                     <Badge look={tokenLook(t, serverNow())} />
                   </Group>
                   <Text size="sm" c="dimmed">
-                    {t.role} · last used <Time at={t.last_used_at} as="age" none="Never used" />
+                    {accessText(t)} · last used <Time at={t.last_used_at} as="age" none="Never used" />
                   </Text>
                 </>
               )}
@@ -65,6 +70,7 @@ export function TokensPage() {
         }
       </Loaded>
       {creating ? <CreateTokenDialog project={project} onClose={() => setCreating(false)} /> : null}
+      {shown?.copies ? <LimitsDialog name={shown.name} limits={shown.copies} onClose={() => setShown(undefined)} /> : null}
       {revoking ? <RevokeDialog project={project} token={revoking} onClose={() => setRevoking(undefined)} /> : null}
     </>
   );
@@ -74,8 +80,8 @@ function columns(): Column<Token>[] {
   return [
     { id: 'name', head: 'Name', cell: (t) => t.name },
     { id: 'state', head: 'State', text: (t) => tokenLook(t, serverNow()).word, cell: (t) => <Badge look={tokenLook(t, serverNow())} /> },
-    { id: 'role', head: 'Role', cell: (t) => (t.administrator ? 'administrator' : t.role) },
-    { id: 'project', head: 'Project', cell: (t) => t.project ?? 'all' },
+    { id: 'role', head: 'Role', cell: accessText },
+    { id: 'project', head: 'Project', cell: (t) => t.project_name ?? 'all' },
     { id: 'created', head: 'Created', sort: (t) => parse(t.created_at), cell: (t) => <Time at={t.created_at} /> },
     { id: 'used', head: 'Last used', sort: (t) => parse(t.last_used_at), cell: (t) => <Time at={t.last_used_at} as="age" none="Never used" /> },
     { id: 'expires', head: 'Expires', sort: (t) => parse(t.revoked_at ?? t.expires_at), cell: (t) => (t.revoked_at ? <Time at={t.revoked_at} /> : t.expires_at ? <Time at={t.expires_at} /> : 'Never') },

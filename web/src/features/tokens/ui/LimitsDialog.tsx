@@ -1,0 +1,23 @@
+import { Modal, Stack, Textarea } from '@mantine/core';
+import type { CopyLimits } from '~/api/schema';
+import { Facts } from '~/shared/ui/Facts';
+
+export function LimitsDialog({ name, limits, onClose }: { name: string; limits: CopyLimits; onClose: () => void }) {
+  return (
+    <Modal opened onClose={onClose} title={`Limits of ${name}`} size={600} closeButtonProps={{ 'aria-label': 'Close' }}>
+      <Stack>
+        <Facts
+          facts={[
+            ['Cluster to copy', limits.cluster],
+            ['Data to copy', limits.latest ? 'The present data' : 'The newest backup'],
+            ['Names begin with', limits.prefix],
+            ['Plan', limits.plan ?? 'Any plan'],
+            ['Copies expire within', limits.max_expires],
+            ['Copies at a time', limits.max_copies],
+          ]}
+        />
+        <Textarea label="Masking script" description="To change the script or a limit, create a new token." value={limits.script} readOnly autosize maxRows={12} />
+      </Stack>
+    </Modal>
+  );
+}
