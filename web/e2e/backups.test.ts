@@ -153,7 +153,7 @@ describe('the backups of a cluster', () => {
     const remove = new Asking(page, 'Remove shelf');
     await remove.type('shelf');
     await remove.button('Remove storage').click();
-    await remove.dialog.getByText(/storage shelf still has/).waitFor();
+    await remove.dialog.getByText(/storage shelf still has/i).waitFor();
     await remove.button('Cancel').click();
   });
 

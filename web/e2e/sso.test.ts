@@ -101,7 +101,7 @@ it.skipIf(isMissing(KEYCLOAK))('signs in with Keycloak, gets a role by a group, 
   await until(async () => (await sessionStatus(ann)) === 401);
   expect(roleOfAnn()).toBeUndefined();
   await signIn();
-  await ann.getByText(/ann has no role in Mainstay/).waitFor();
+  await ann.getByText(/ann has no role in Mainstay/i).waitFor();
 
   await keycloak.call('PUT', membership);
   await signIn();

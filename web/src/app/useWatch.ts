@@ -5,6 +5,7 @@ import { connection } from '~/api/connection';
 import type { Operation } from '~/api/schema';
 import { clustersQuery } from '~/features/clusters';
 import { endedQuietly, hasBar, isMine, recentOperationsQuery, title } from '~/features/operations';
+import { failureText } from '~/shared/lib/failure';
 import { duration } from '~/shared/lib/time';
 import { lookOf } from '~/shared/lib/statuses';
 import { setTrouble } from '~/shared/lib/title';
@@ -36,11 +37,11 @@ export function useWatch(project: string) {
 }
 
 function tell(o: Operation) {
-  const word = lookOf('operation', o.status).word.toLowerCase();
+  const word = o.status === 'succeeded' ? 'done' : lookOf('operation', o.status).word.toLowerCase();
   const took = o.finished_at ? ` after ${duration((Date.parse(o.finished_at) - Date.parse(o.created_at)) / 1000)}` : '';
-  if (o.status === 'succeeded') {
-    notifications.show({ message: `${title(o)}: done${took}.`, role: 'status' });
+  if (o.status === 'succeeded' || o.status === 'cancelled') {
+    notifications.show({ message: `${title(o)}: ${word}${took}.`, role: 'status' });
     return;
   }
-  notifications.show({ title: `${title(o)}: ${word}`, message: o.error?.message ?? `The operation ended${took}.`, color: 'danger', autoClose: false, role: 'alert' });
+  notifications.show({ message: failureText(o) ?? `${title(o)}: ${word}${took}.`, color: 'danger', autoClose: false, role: 'alert' });
 }

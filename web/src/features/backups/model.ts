@@ -1,5 +1,6 @@
 import type { Backup, BackupCopy } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
+import { errorOf, statusOf } from '~/shared/lib/failure';
 import { lookOf } from '~/shared/lib/statuses';
 import { moment, parse, type Clock } from '~/shared/lib/time';
 import type { BackupsSearch } from './search';
@@ -46,7 +47,7 @@ export function restorable(b: Backup): boolean {
 /** Why nothing can be done with it, where that is so. */
 export function unusable(b: Backup): string | undefined {
   if (restorable(b)) return undefined;
-  return b.status === 'running' ? 'The backup is still running.' : `The backup’s status is “${lookOf('backup', b.status).word.toLowerCase()}”.`;
+  return b.status === 'running' ? 'The backup is still running.' : `The backup’s status is “${lookOf('backup', statusOf(b)).word.toLowerCase()}”.`;
 }
 
 /** The tone counts too: what is suspicious is not good. */
@@ -87,7 +88,7 @@ export function copyName(c: BackupCopy): string {
 
 /** Why it did not work, in one line: its own error, else that of a copy. */
 export function trouble(b: Backup): string | undefined {
-  if (b.error) return b.error;
+  if (b.error || b.cancelled) return errorOf(b);
   const bad = b.copies.find((c) => c.error && !isLetGo(c));
   return bad ? `${bad.storage}: ${bad.error}` : undefined;
 }
@@ -103,7 +104,7 @@ export const asOf = (b: Backup): string => b.data_as_of ?? b.created_at;
 /** What stands for a backup in a sentence: "03:14 today (drilled)". */
 export function nameOf(b: Backup, now: number, clock: Clock = {}): string {
   const at = parse(asOf(b));
-  const proof = b.status === 'completed' ? lookOf('proof', b.proof).word.toLowerCase() : lookOf('backup', b.status).word.toLowerCase();
+  const proof = b.status === 'completed' ? lookOf('proof', b.proof).word.toLowerCase() : lookOf('backup', statusOf(b)).word.toLowerCase();
   return `${at === undefined ? b.id : moment(at, now, clock)} (${proof})`;
 }
 
@@ -154,7 +155,7 @@ function stateOf(backups: readonly Backup[]): DayState {
   if (backups.some(sound)) return 'good';
   if (backups.some((b) => b.status === 'partial' || b.proof === 'suspicious')) return 'partial';
   if (backups.some((b) => b.status === 'running')) return 'running';
-  return backups.some((b) => b.status === 'failed') ? 'failed' : 'none';
+  return backups.some((b) => statusOf(b) === 'failed') ? 'failed' : 'none';
 }
 
 /** A row a cluster, a cell a day; who has no good one comes first. */
@@ -183,7 +184,7 @@ export function cellSentence(cell: Cell): string {
   const good = cell.backups.filter(sound).length;
   const rest = new Map<string, number>();
   for (const b of cell.backups.filter((x) => !sound(x))) {
-    const word = b.status === 'completed' ? 'suspicious' : lookOf('backup', b.status).word.toLowerCase();
+    const word = b.status === 'completed' ? 'suspicious' : lookOf('backup', statusOf(b)).word.toLowerCase();
     rest.set(word, (rest.get(word) ?? 0) + 1);
   }
   return [...(good > 0 ? [`${good} good`] : []), ...[...rest].map(([word, n]) => `${n} ${word}`)].join(', ');

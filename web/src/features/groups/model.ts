@@ -22,7 +22,7 @@ export function partOf(b: GroupBackup, cluster: string): PartState {
   const status = part?.backup?.status;
   if (status === 'completed') return 'there';
   if (status === 'running' || (b.status === 'running' && part)) return 'running';
-  return status === 'failed' || status === 'partial' ? 'failed' : 'missing';
+  return (status === 'failed' && !b.cancelled) || status === 'partial' ? 'failed' : 'missing';
 }
 
 /** Group backups on one axis that ends now. */

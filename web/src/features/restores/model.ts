@@ -1,5 +1,6 @@
 import type { Backup, Restore, RestoreRequest } from '~/api/schema';
 import { asOf, restorable } from '~/features/backups';
+import { statusOf } from '~/shared/lib/failure';
 import { nameWrong } from '~/shared/lib/name';
 import { serverNow } from '~/shared/lib/now';
 import { parse } from '~/shared/lib/time';
@@ -48,7 +49,7 @@ export function line(backups: readonly Backup[], now: number): Line {
 
 /** What a backup's mark on a line is drawn as. */
 export const looks = (b: Backup) =>
-  b.status === 'completed' && b.proof !== 'none' ? ({ noun: 'proof', status: b.proof } as const) : ({ noun: 'backup', status: b.status } as const);
+  b.status === 'completed' && b.proof !== 'none' ? ({ noun: 'proof', status: b.proof } as const) : ({ noun: 'backup', status: statusOf(b) } as const);
 
 /** Left and right, oldest to newest, over what can be restored. */
 export function neighbour(backups: readonly Backup[], id: string | undefined, by: -1 | 1): Backup | undefined {

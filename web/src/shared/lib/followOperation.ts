@@ -1,4 +1,5 @@
 import { api, ask } from '~/api/client';
+import { failureText } from './failure';
 
 const POLL_MS = 500;
 const ENDED = new Set(['succeeded', 'failed', 'cancelled', 'abandoned', 'stuck']);
@@ -7,7 +8,7 @@ const ENDED = new Set(['succeeded', 'failed', 'cancelled', 'abandoned', 'stuck']
 export async function followOperation(project: string | undefined, id: string, onProgress: (text: string) => void): Promise<unknown> {
   const operation = await ask(api.GET('/api/v1/operations/{id}', { params: { path: { id }, query: { project } } }));
   if (operation.status === 'succeeded') return operation.output;
-  if (ENDED.has(operation.status)) throw new Error(operation.error?.message ?? 'The operation did not finish.');
+  if (ENDED.has(operation.status)) throw new Error(failureText(operation) ?? 'The operation did not finish.');
   onProgress(`${operation.percent}% ${operation.sentence}`);
   await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   return followOperation(project, id, onProgress);

@@ -42,6 +42,7 @@ const copy: Record<string, Look> = {
   completed: look('Completed', 'good', IconCircleCheck),
   partial: look('Partial', 'warn', IconCircleHalf2),
   failed: look('Failed', 'bad', IconCircleX),
+  cancelled: look('Cancelled', 'idle', IconBan),
   deleting: look('Deleting', 'idle', IconTrash),
   expired: look('Expired', 'idle', IconHourglassEmpty),
 };
@@ -90,6 +91,7 @@ export const statuses = {
     running: look('Running', 'busy', IconHistory),
     completed: look('Completed', 'good', IconCircleCheck),
     failed: look('Failed', 'bad', IconCircleX),
+    cancelled: look('Cancelled', 'idle', IconBan),
     undone: look('Undone', 'idle', IconArrowBackUp),
   },
   operation: {

@@ -2,6 +2,7 @@ import { useEffect, useRef, type ReactNode } from 'react';
 import { Group, Progress } from '@mantine/core';
 import type { Operation } from '~/api/schema';
 import { say } from '~/shared/lib/announce';
+import { failureText } from '~/shared/lib/failure';
 import { lookOf } from '~/shared/lib/statuses';
 import { StatusIcon } from './StatusBadge';
 import { Elapsed } from './Duration';
@@ -60,16 +61,17 @@ export function OperationBar({ operation, title, doing, result, actions }: Props
   const running = active(o);
   const at = position(o);
   const detail = running && (o.sentence || currentStep(o));
+  const failure = running ? undefined : failureText(o);
+  const outcome = failure ? <span className={classes.error}>{failure}</span> : o.status === 'succeeded' && result;
   return (
     <section className={classes.bar} data-tone={tone} aria-label={`Operation: ${title}`} tabIndex={-1}>
       <div className={classes.line}>
         <StatusIcon noun="operation" status={o.status} />
         <div className={classes.text}>
-          {o.status === 'succeeded' && result ? result : <strong>{(o.status === 'running' && doing) || title}</strong>}
+          {outcome || <strong>{(o.status === 'running' && doing) || title}</strong>}
           {at ? ` (${at.join('/')})` : null}
           {detail ? <span className={classes.step}> · {detail}</span> : null}
-          {!running && o.error ? <span className={classes.error}> {o.error.message}</span> : null}
-          {!running && !o.error && !(o.status === 'succeeded' && result) ? <span className={classes.step}> {lookOf('operation', o.status).word.toLowerCase()}</span> : null}
+          {!running && !outcome ? <span className={classes.step}> {lookOf('operation', o.status).word.toLowerCase()}</span> : null}
         </div>
         <Group gap="sm" className={classes.end}>
           {running && o.percent > 0 ? <span className={classes.number}>{o.percent} %</span> : null}

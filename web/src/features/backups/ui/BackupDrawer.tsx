@@ -3,6 +3,7 @@ import { IconCircleCheck, IconCircleX, IconAlertTriangle } from '@tabler/icons-r
 import { useQuery } from '@tanstack/react-query';
 import type { Backup, BackupCopy, Check } from '~/api/schema';
 import { useEngineTitle } from '~/features/clusters';
+import { errorOf, statusOf } from '~/shared/lib/failure';
 import { asSentence } from '~/shared/lib/localTimes';
 import { duration } from '~/shared/lib/time';
 import { Bytes } from '~/shared/ui/Bytes';
@@ -47,9 +48,9 @@ function Inside({ project, id, onRestore, onAct }: Omit<Props, 'onClose' | 'id'>
     <Loaded query={query} things="this backup">
       {(b) => (
         <Stack gap="lg">
-          {b.error ? (
+          {errorOf(b) ? (
             <Sentence tone="bad" banner>
-              {b.error}
+              {errorOf(b)}
             </Sentence>
           ) : null}
           {isGoing(b) ? (
@@ -101,7 +102,7 @@ function About({ backup: b }: { backup: Backup }) {
         ['Cluster', b.cluster],
         ['Taken', <Time key="t" at={b.created_at} />],
         ['Data as of', b.data_as_of ? <Time key="d" at={b.data_as_of} /> : <Unknown key="d" why="The data has not been read yet" />],
-        ['Status', <StatusBadge key="s" noun="backup" status={b.status} />],
+        ['Status', <StatusBadge key="s" noun="backup" status={statusOf(b)} />],
         ['Verification', <StatusBadge key="p" noun="proof" status={b.proof} />],
         ['Kind', backupKind(b.kind)],
         ['Method', b.method],
@@ -162,9 +163,9 @@ function CopiesPart({ backup: b, onAct }: { backup: Backup; onAct: (ask: BackupA
                 , <Bytes value={c.added_bytes} none="nothing added" /> added
               </span>
               {b.status === 'deleting' ? null : <CopyStay copy={c} pinned={b.pinned} />}
-              {c.error && !isLetGo(c) ? <span className={classes.error}>{c.error}</span> : null}
+              {c.error && !b.cancelled && !isLetGo(c) ? <span className={classes.error}>{c.error}</span> : null}
             </div>
-            <StatusBadge noun="copy" status={c.status} />
+            <StatusBadge noun="copy" status={statusOf({ ...c, cancelled: b.cancelled })} />
           </li>
         ))}
       </ul>

@@ -2,6 +2,7 @@ import { useMemo, type ReactNode } from 'react';
 import { Anchor, Button, Group, Stack, Text } from '@mantine/core';
 import { Link } from '@tanstack/react-router';
 import type { Backup } from '~/api/schema';
+import { statusOf } from '~/shared/lib/failure';
 import { localTimes } from '~/shared/lib/localTimes';
 import { ColumnsMenu } from '~/shared/ui/ColumnsMenu';
 import { DataTable } from '~/shared/ui/DataTable';
@@ -81,7 +82,7 @@ export function BackupTable({ project, backups, search, change, onRestore, clust
             <>
               <Group justify="space-between" wrap="nowrap" gap="sm">
                 {link(b)}
-                <StatusBadge noun="backup" status={b.status} />
+                <StatusBadge noun="backup" status={statusOf(b)} />
               </Group>
               <Text size="sm" c="dimmed">
                 {clusters ? `${b.cluster} · ` : ''}

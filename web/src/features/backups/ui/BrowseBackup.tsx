@@ -4,6 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import type { BackupItem } from '~/api/schema';
 import { operationQuery, useChoose } from '~/features/operations';
+import { failureText } from '~/shared/lib/failure';
 import { aboutRows, ItemList, RowsTable } from '~/shared/ui/Browse';
 import { Drawer } from '~/shared/ui/Drawer';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -71,7 +72,8 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
   };
   if (operation && !isOpen) {
     const ended = operation.status !== 'running' && operation.status !== 'queued';
-    return <Sentence tone={operation.error ? 'bad' : 'idle'}>{operation.error?.message ?? (ended ? 'The temporary instance of this backup has stopped.' : `Restoring the backup: ${operation.sentence}`)}</Sentence>;
+    const failure = failureText(operation);
+    return <Sentence tone={failure ? 'bad' : 'idle'}>{failure ?? (ended ? 'The temporary instance of this backup has stopped.' : `Restoring the backup: ${operation.sentence}`)}</Sentence>;
   }
   return (
     <Loaded query={contents} things="the tables of this backup">

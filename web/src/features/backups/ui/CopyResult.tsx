@@ -1,7 +1,7 @@
 import { Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { operationQuery } from '~/features/operations';
-import { Message } from '~/shared/ui/Message';
+import { failureText } from '~/shared/lib/failure';
 import { Sentence } from '~/shared/ui/Sentence';
 
 interface Output {
@@ -13,7 +13,8 @@ interface Output {
 export function CopyResult({ project, id }: { project: string; id: string }) {
   const { data: operation } = useQuery(operationQuery(project, id));
   if (!operation) return null;
-  if (operation.error) return <Sentence tone="bad"><Message text={operation.error.message} /></Sentence>;
+  const failure = failureText(operation);
+  if (failure) return <Sentence tone="bad">{failure}</Sentence>;
   if (operation.status !== 'succeeded') return <Sentence tone="idle">{operation.status === 'cancelled' ? 'The copy was cancelled.' : `Copying: ${operation.sentence}`}</Sentence>;
   const { copied, restored } = operation.output as Output;
   const { name, left_out: leftOut } = copied;

@@ -3,6 +3,7 @@ import { Tooltip } from '@mantine/core';
 import { IconPin } from '@tabler/icons-react';
 import type { Backup } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
+import { statusOf } from '~/shared/lib/failure';
 import { lookOf, trouble as troubleOf } from '~/shared/lib/statuses';
 import { Bytes } from '~/shared/ui/Bytes';
 import type { Column } from '~/shared/ui/DataTable';
@@ -16,7 +17,7 @@ const running = 'The backup is still running';
 
 /** Each copy by its storage, with its own state. */
 export function Copies({ backup }: { backup: Backup }) {
-  if (backup.copies.length === 0) return <Unknown why="No copy was made" />;
+  if (backup.copies.length === 0 || statusOf(backup) === 'cancelled') return <Unknown why="No copy was made" />;
   return (
     <span className={classes.copies}>
       {backup.copies.map((c) => (
@@ -77,10 +78,10 @@ export function backupColumns(link: (b: Backup) => ReactNode, cluster?: (b: Back
       id: 'status',
       head: 'Status',
       width: 130,
-      sort: (b) => troubleOf(lookOf('backup', b.status).tone),
+      sort: (b) => troubleOf(lookOf('backup', statusOf(b)).tone),
       cell: (b) => (
         <>
-          <StatusBadge noun="backup" status={b.status} />
+          <StatusBadge noun="backup" status={statusOf(b)} />
           {trouble(b) ? <span className={classes.error}>{trouble(b)}</span> : null}
         </>
       ),

@@ -1,6 +1,7 @@
 import { Text } from '@mantine/core';
 import type { Group, GroupBackup } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
+import { errorOf, statusOf } from '~/shared/lib/failure';
 import { localTimes } from '~/shared/lib/localTimes';
 import { lookOf } from '~/shared/lib/statuses';
 import { between, parse } from '~/shared/lib/time';
@@ -28,11 +29,11 @@ export function GroupBackups({ group, backups, onRestore }: { group: Group; back
             {
               id: 'status',
               head: 'Status',
-              text: (b) => lookOf('backup', b.status).word,
+              text: (b) => lookOf('backup', statusOf(b)).word,
               cell: (b) => (
                 <>
-                  <StatusBadge noun="backup" status={b.status} />
-                  {b.error ? <span className={classes.error}>{b.error}</span> : null}
+                  <StatusBadge noun="backup" status={statusOf(b)} />
+                  {errorOf(b) ? <span className={classes.error}>{errorOf(b)}</span> : null}
                 </>
               ),
             },
@@ -46,7 +47,7 @@ export function GroupBackups({ group, backups, onRestore }: { group: Group; back
           menu={menu}
           card={(b) => (
             <>
-              <Time at={b.created_at} /> <StatusBadge noun="backup" status={b.status} />
+              <Time at={b.created_at} /> <StatusBadge noun="backup" status={statusOf(b)} />
               <Text size="sm" c="dimmed">
                 {whole(b)}, {partsText(b)}
               </Text>

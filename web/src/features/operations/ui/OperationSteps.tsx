@@ -1,6 +1,7 @@
 import { Group, Stack, Text } from '@mantine/core';
 import type { Operation } from '~/api/schema';
 import { actorName } from '~/shared/lib/actor';
+import { failureText } from '~/shared/lib/failure';
 import { active, neededSteps, progress } from '~/shared/ui/OperationBar';
 import { RoleGate } from '~/shared/ui/RoleGate';
 import { Elapsed } from '~/shared/ui/Duration';
@@ -12,6 +13,7 @@ import { Choices } from './Choices';
 
 /** All of one operation: its steps, and what can be decided about it. */
 export function OperationSteps({ project, operation: o }: { project: string; operation: Operation }) {
+  const failure = failureText(o);
   return (
     <Stack gap="md">
       <Group gap="sm">
@@ -21,9 +23,9 @@ export function OperationSteps({ project, operation: o }: { project: string; ope
           <Elapsed from={o.created_at} to={o.finished_at} />, by {actorName(o.requested_by)}, <Time at={o.created_at} />
         </Text>
       </Group>
-      {o.error ? (
+      {failure ? (
         <Sentence tone="bad" banner>
-          {o.error.message}
+          {failure}
         </Sentence>
       ) : null}
       <StepList steps={neededSteps(o)} />

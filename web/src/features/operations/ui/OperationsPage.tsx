@@ -4,6 +4,7 @@ import { Link, useNavigate, useParams, useSearch } from '@tanstack/react-router'
 import { useMemo } from 'react';
 import type { Operation } from '~/api/schema';
 import { actorName } from '~/shared/lib/actor';
+import { failureText } from '~/shared/lib/failure';
 import { kindTitle } from '~/shared/lib/kinds';
 import { lookOf, trouble } from '~/shared/lib/statuses';
 import { between, parse } from '~/shared/lib/time';
@@ -147,7 +148,8 @@ function Filters({ all, search, change }: { all: readonly Operation[]; search: O
 
 /** Where it is, or how it ended. */
 function At({ operation: o }: { operation: Operation }) {
-  if (o.error) return <span className={classes.error}>{o.error.message}</span>;
+  const failure = failureText(o);
+  if (failure) return <span className={classes.error}>{failure}</span>;
   if (!active(o)) return o.finished_at ? <Time at={o.finished_at} /> : <Unknown why="No end time" />;
   const text = [progress(o), o.sentence || currentStep(o), o.percent > 0 ? `${o.percent} %` : ''].filter(Boolean).join(', ');
   return <span className={classes.at}>{text}</span>;

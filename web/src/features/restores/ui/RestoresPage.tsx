@@ -6,6 +6,7 @@ import type { Backup, Restore } from '~/api/schema';
 import { asOf, BackupDialog, backupsOfQuery } from '~/features/backups';
 import { clusterQuery, useDialog } from '~/features/clusters';
 import { useClock } from '~/shared/lib/clock';
+import { errorOf, statusOf } from '~/shared/lib/failure';
 import { localTimes } from '~/shared/lib/localTimes';
 import { lookOf, trouble } from '~/shared/lib/statuses';
 import { serverNow } from '~/shared/lib/now';
@@ -73,10 +74,10 @@ export function RestoresPage() {
                   <>
                     <Group justify="space-between" wrap="nowrap" gap="sm">
                       <Time at={r.started_at} />
-                      <StatusBadge noun="restore" status={r.status} />
+                      <StatusBadge noun="restore" status={statusOf(r)} />
                     </Group>
                     <Text size="sm" c="dimmed" component="div">
-                      {r.error ?? <OldData restore={r} />} {undo(r)}
+                      {errorOf(r) ?? <OldData restore={r} />} {undo(r)}
                     </Text>
                   </>
                 )}
@@ -149,12 +150,12 @@ function columns(backups: readonly Backup[], undo: (r: Restore) => ReactNode): C
     {
       id: 'status',
       head: 'Status',
-      sort: (r) => trouble(lookOf('restore', r.status).tone),
-      text: (r) => lookOf('restore', r.status).word,
+      sort: (r) => trouble(lookOf('restore', statusOf(r)).tone),
+      text: (r) => lookOf('restore', statusOf(r)).word,
       cell: (r) => (
         <>
-          <StatusBadge noun="restore" status={r.status} />
-          {r.error ? <span className={classes.error}>{r.error}</span> : null}
+          <StatusBadge noun="restore" status={statusOf(r)} />
+          {errorOf(r) ? <span className={classes.error}>{errorOf(r)}</span> : null}
           {r.differences?.length ? <span className={classes.error}>Accepted differences: {r.differences.join('; ')}</span> : null}
         </>
       ),
