@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { goneIn, inBin } from './model';
+import { backupsOf, goneIn, inBin } from './model';
 
 const now = Date.parse('2026-11-20T12:00:00Z');
 
@@ -15,11 +15,17 @@ it('counts down in days, then in hours, then says it loud', () => {
   expect(goneIn(null, now).tone).toBe('idle');
 });
 
+it('does not count the backups of a namesake', () => {
+  const all = ['cl_1', 'cl_2'].map((id) => ({ cluster: 'shop', cluster_id: id, status: 'completed' }));
+  expect(backupsOf({ id: 'cl_2', name: 'shop' } as never, all as never)).toEqual([all[1]]);
+});
+
 it('holds deleted clusters alone, the first to go first', () => {
   const all = [
-    { name: 'a', status: 'deleted', deleted_until: '2026-12-05T00:00:00Z' },
+    { name: 'a', status: 'deleted', in_recycle_bin: true, deleted_until: '2026-12-05T00:00:00Z' },
+    { name: 'purged', status: 'deleted' },
     { name: 'b', status: 'running' },
-    { name: 'c', status: 'deleted', deleted_until: '2026-11-21T00:00:00Z' },
+    { name: 'c', status: 'deleted', in_recycle_bin: true, deleted_until: '2026-11-21T00:00:00Z' },
   ];
   expect(inBin(all as never).map((c) => c.name)).toEqual(['c', 'a']);
 });

@@ -18,6 +18,6 @@ export function goneIn(until: string | null | undefined, now: number): { text: s
 
 /** Those that go first come first. */
 export const inBin = (clusters: readonly Cluster[]): Cluster[] =>
-  clusters.filter((c) => c.status === 'deleted').toSorted((a, b) => (a.deleted_until ?? '9').localeCompare(b.deleted_until ?? '9'));
+  clusters.filter((c) => c.in_recycle_bin).toSorted((a, b) => (a.deleted_until ?? '9').localeCompare(b.deleted_until ?? '9'));
 
-export const backupsOf = (c: Cluster, all: readonly Backup[]): Backup[] => all.filter((b) => b.cluster === c.name && (b.status === 'completed' || b.status === 'partial'));
+export const backupsOf = (c: Cluster, all: readonly Backup[]): Backup[] => all.filter((b) => b.cluster_id === c.id && (b.status === 'completed' || b.status === 'partial'));

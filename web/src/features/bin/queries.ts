@@ -49,7 +49,7 @@ export const purgePlanQuery = (project: string, id: string) =>
     queryKey: keys.plan(project, 'clusters', id, 'purge'),
     queryFn: async () => {
       const { tag } = await askTagged(api.GET('/api/v1/clusters/{id}', { params: { path: { id }, query: { project } } }));
-      return { plan: (await ask(api.DELETE('/api/v1/clusters/{id}', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: {} }))) as Plan, tag };
+      return { plan: (await ask(api.DELETE('/api/v1/clusters/{id}', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: { now: true } }))) as Plan, tag };
     },
     gcTime: 0,
     staleTime: 0,
@@ -60,7 +60,7 @@ export function usePurge(project: string, cluster: Cluster) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ tag }: { tag?: string }) =>
-      ask(api.DELETE('/api/v1/clusters/{id}', { params: { path: { id: cluster.id }, query: { project }, header: { 'If-Match': tag } }, body: { confirm: cluster.name } })),
+      ask(api.DELETE('/api/v1/clusters/{id}', { params: { path: { id: cluster.id }, query: { project }, header: { 'If-Match': tag } }, body: { now: true, confirm: cluster.name } })),
     onSuccess: (operation) => {
       began(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.lists(project, 'clusters') });
