@@ -17,6 +17,7 @@ import { Time } from '~/shared/ui/Time';
 import { channelTitle, eventsText, notifierLook } from '../model';
 import { notifiersQuery, usePatchNotifier, useRemoveNotifier, useTestNotifier } from '../queries';
 import { AddNotifierDialog } from './AddNotifierDialog';
+import { AddressDialog } from './AddressDialog';
 import { EventsDialog } from './EventsDialog';
 import classes from './Alerts.module.css';
 
@@ -53,12 +54,13 @@ export function Notifiers({ project }: { project: string }) {
 }
 
 function Row({ project, notifier: n }: { project: string; notifier: Notifier }) {
-  const [asked, setAsked] = useState<'events' | 'remove'>();
+  const [asked, setAsked] = useState<'events' | 'address' | 'remove'>();
   const owner = useMay('owner');
   const patch = usePatchNotifier(project, n.id);
   const test = useTestNotifier(project, n.id);
   const items: MenuItem[] = [
     { label: 'Choose events…', onClick: () => setAsked('events') },
+    ...(n.kind === 'email' ? [] : [{ label: 'Change address…', onClick: () => setAsked('address') }]),
     { label: 'Remove…', danger: true, divided: true, onClick: () => setAsked('remove') },
   ];
   return (
@@ -103,6 +105,7 @@ function Row({ project, notifier: n }: { project: string; notifier: Notifier }) 
         </>
       ) : null}
       {asked === 'events' ? <EventsDialog project={project} notifier={n} onClose={() => setAsked(undefined)} /> : null}
+      {asked === 'address' ? <AddressDialog project={project} notifier={n} onClose={() => setAsked(undefined)} /> : null}
       {asked === 'remove' ? <RemoveDialog project={project} notifier={n} onClose={() => setAsked(undefined)} /> : null}
     </li>
   );
