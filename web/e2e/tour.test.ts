@@ -1,0 +1,102 @@
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import type { BrowserContext, Page } from 'playwright-core';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { Asking } from './pages/clusters';
+import { fill, inspect, leave, menu, see, visit, type Stop } from './tour/guide';
+import { stage, STAGED_DIALOGS } from './tour/staged';
+import { CLUSTER_DIALOGS, LAST_DIALOGS, PAGES, PROJECT_DIALOGS } from './tour/stops';
+import { expectComplaints, seededWorld } from './world';
+
+const world = seededWorld();
+const receiver = createServer((_, response) => response.end());
+let context: BrowserContext;
+let hook = '';
+
+beforeAll(async () => {
+  await once(receiver.listen(0, '127.0.0.1'), 'listening');
+  hook = `http://127.0.0.1:${(receiver.address() as AddressInfo).port}/hook`;
+  world.sql('kept', 'CREATE EXTENSION citext; CREATE TABLE orders AS SELECT n AS id, md5(n::text) AS customer FROM generate_series(1, 30) n');
+  const [backup] = JSON.parse(world.cli('backup', 'list', 'sessions', '--output', 'json')) as { id: string }[];
+  const commands = [
+    'backup create kept',
+    'database create kept reports',
+    'db-user create kept analyst --access read-only',
+    'token create nightly --role operator',
+    `notifier add ops --kind slack --url ${hook}`,
+    'cluster copy sessions --new staging',
+    `restore run ${backup?.id} --to sessions --yes`,
+    'cluster create old --engine valkey --mode single',
+    'cluster delete old --yes',
+  ];
+  for (const command of commands) world.cli(...command.split(' '));
+  context = await world.newContext();
+});
+afterAll(() => void receiver.close());
+
+async function newTab(prepare?: (page: Page) => Promise<void>): Promise<Page> {
+  const page = await world.newTab(context);
+  // A dialog that shows why its plan is refused is worth a picture too.
+  expectComplaints(page, /status of 4\d\d/);
+  await prepare?.(page);
+  await page.goto('/p/default/bin');
+  await page.getByRole('heading', { level: 1 }).waitFor();
+  page.setDefaultTimeout(Number(process.env.TOUR_TIMEOUT_MS ?? 30_000));
+  return page;
+}
+
+/** Each stop is a test. They share a tab, which is replaced after a miss. */
+function tour(kind: 'page' | 'dialog' | 'staged', stops: Stop[]) {
+  describe(kind, () => {
+    let page: Page | undefined;
+    const close = async () => {
+      await page?.unrouteAll({ behavior: 'ignoreErrors' });
+      await page?.close();
+      page = undefined;
+    };
+    afterAll(close);
+    for (const stop of stops) {
+      it(stop[0], async () => {
+        page ??= await newTab(kind === 'staged' ? stage : undefined);
+        const missed = await visit(page, stop).then(() => [], (error: Error) => [error.message]);
+        const faults = await inspect(page, `${kind}-${stop[0]}`, kind !== 'page');
+        if (missed.length > 0 || !(await leave(page))) await close();
+        expect([...missed, ...faults].join('\n')).toBe('');
+      });
+    }
+  });
+}
+
+const channelSecret: Stop = ['channel-secret', 'alerts', 'Add channel', fill('Name', 'second'), (page) => page.getByLabel('Address').fill(hook), 'Add channel', see('Copy the secret')];
+
+tour('page', PAGES);
+tour('dialog', [...CLUSTER_DIALOGS, ...PROJECT_DIALOGS, channelSecret]);
+tour('staged', STAGED_DIALOGS);
+for (const stop of LAST_DIALOGS) tour('dialog', [stop]);
+
+it('points to the warnings that the footer covers', async () => {
+  const page = await world.newPage({ width: 390 });
+  await page.goto('/p/default/clusters/kept/backups?restore=newest&to=this');
+  await page.getByRole('button', { name: /^Show \d warnings? below/ }).click();
+  const box = await page.getByText('What is lost').boundingBox();
+  expect(box?.y).toBeLessThan(600);
+  await world.close(page);
+});
+
+it('changes the address of a notification channel', async () => {
+  const page = await newTab();
+  await visit(page, ['', 'alerts', menu('ops'), 'Change address…', fill('New address', `${hook}/moved`)]);
+  await new Asking(page, 'Change the address of ops').confirm('Change address');
+  const paths: unknown[] = [];
+  receiver.on('request', (request) => paths.push(request.url));
+  await page.getByRole('button', { name: 'Send a test to ops' }).click();
+  await expect.poll(() => paths, { timeout: 30_000 }).toContain('/hook/moved');
+  await page.close();
+});
+
+it('empties the recycle bin', async () => {
+  const page = await newTab();
+  await visit(page, ['', 'bin', /^Delete permanently/, fill('Type old to confirm', 'old'), 'Delete permanently', see('The recycle bin is empty')]);
+  await page.close();
+});
