@@ -1,5 +1,5 @@
 export { allBackupsQuery, backupQuery, backupsOfQuery } from './queries';
-export { asOf, backupKind, isGoing, nameOf, restorable, sound } from './model';
+export { asOf, isGoing, kindOf, nameOf, restorable, sound } from './model';
 export { backupsSearch, type BackupsSearch } from './search';
 export { BackupDialog } from './ui/BackupDialog';
 export { BrowseBackup } from './ui/BrowseBackup';

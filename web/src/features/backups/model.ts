@@ -17,6 +17,9 @@ export const backupKinds = Object.keys(kinds);
 
 export const backupKind = (kind: string): string => (Object.hasOwn(kinds, kind) ? (kinds[kind] ?? kind) : kind.replaceAll('_', ' '));
 
+/** A backup that Mainstay made by itself has the kind `scheduled` too, but no schedule. */
+export const kindOf = (b: Backup): string => (b.kind === 'scheduled' && !b.schedule ? 'Automatic' : backupKind(b.kind));
+
 /** Names of the checks that the server makes; one that is not listed reads as it is called. */
 const checks: Record<string, string> = {
   source_read: 'Read from the cluster',

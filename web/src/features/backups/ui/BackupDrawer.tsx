@@ -16,7 +16,7 @@ import { ActButton, RoleGate } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
-import { addedBytes, backupKind, checkTitle, isGoing, isLetGo, stayOf, tookSeconds, unusable } from '../model';
+import { addedBytes, kindOf, checkTitle, isGoing, isLetGo, stayOf, tookSeconds, unusable } from '../model';
 import { backupQuery } from '../queries';
 import { Kept } from './backupColumns';
 import type { BackupAsk } from './BackupDialog';
@@ -104,7 +104,7 @@ function About({ backup: b }: { backup: Backup }) {
         ['Data as of', b.data_as_of ? <Time key="d" at={b.data_as_of} /> : <Unknown key="d" why="The data has not been read yet" />],
         ['Status', <StatusBadge key="s" noun="backup" status={statusOf(b)} />],
         ['Verification', <StatusBadge key="p" noun="proof" status={b.proof} />],
-        ['Kind', backupKind(b.kind)],
+        ['Kind', kindOf(b)],
         ['Method', b.method],
         ['Engine', engineTitle(b.engine, b.engine_version)],
         ...(b.shards ? ([['Shards', b.shards]] as const) : []),

@@ -10,7 +10,7 @@ import type { Column } from '~/shared/ui/DataTable';
 import { Duration } from '~/shared/ui/Duration';
 import { StatusBadge, StatusIcon } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
-import { addedBytes, backupKind, copyName, isGoing, keptBecause, tookSeconds, trouble } from '../model';
+import { addedBytes, kindOf, copyName, isGoing, keptBecause, tookSeconds, trouble } from '../model';
 import classes from './Backups.module.css';
 
 const running = 'The backup is still running';
@@ -92,7 +92,7 @@ export function backupColumns(link: (b: Backup) => ReactNode, cluster?: (b: Back
       sort: (b) => b.proof,
       cell: (b) => (b.status === 'running' || b.status === 'failed' ? <Unknown why="Nothing to verify" /> : <StatusBadge noun="proof" status={b.proof} />),
     },
-    { id: 'kind', head: 'Kind', width: 120, sort: (b) => b.kind, cell: (b) => <Tooltip label={b.method}><span>{backupKind(b.kind)}</span></Tooltip> },
+    { id: 'kind', head: 'Kind', width: 120, sort: (b) => b.kind, cell: (b) => <Tooltip label={b.method}><span>{kindOf(b)}</span></Tooltip> },
     { id: 'data', head: 'Data', number: true, sort: (b) => b.data_bytes, cell: (b) => <Bytes value={b.data_bytes} none={b.status === 'running' ? running : 'No data was read'} /> },
     { id: 'added', head: 'New data', number: true, sort: addedBytes, cell: (b) => <Bytes value={addedBytes(b)} none={b.status === 'running' ? running : 'Nothing was stored'} /> },
     { id: 'took', head: 'Duration', number: true, sort: tookSeconds, cell: (b) => <Duration seconds={tookSeconds(b)} none={running} /> },

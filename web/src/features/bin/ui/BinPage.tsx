@@ -3,7 +3,7 @@ import { Group, Stack, Text } from '@mantine/core';
 import { useInfiniteQuery, useQuery } from '@tanstack/react-query';
 import { Link, useParams } from '@tanstack/react-router';
 import type { Backup, Cluster } from '~/api/schema';
-import { allBackupsQuery, backupKind } from '~/features/backups';
+import { allBackupsQuery, kindOf } from '~/features/backups';
 import { useEngineTitle, type EngineTitle } from '~/features/clusters';
 import { localTimes } from '~/shared/lib/localTimes';
 import { serverNow, useNow } from '~/shared/lib/now';
@@ -143,7 +143,7 @@ function Backups({ project, backups }: { project: string; backups: readonly Back
         columns={[
           { id: 'cluster', head: 'Cluster', name: true, cell: (b) => b.cluster },
           { id: 'taken', head: 'Taken', sort: (b) => parse(b.created_at), cell: (b) => <Time at={b.created_at} /> },
-          { id: 'kind', head: 'Kind', cell: (b) => backupKind(b.kind) },
+          { id: 'kind', head: 'Kind', cell: (b) => kindOf(b) },
           { id: 'data', head: 'Data', number: true, sort: (b) => b.data_bytes, cell: (b) => <Bytes value={b.data_bytes} /> },
           { id: 'gone', head: 'Deleted permanently', sort: (b) => parse(b.deleting_until), cell: (b) => <Gone until={b.deleting_until} /> },
           { id: 'keep', head: 'Actions', cell: act },

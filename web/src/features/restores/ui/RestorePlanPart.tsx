@@ -73,6 +73,11 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
           <Message text={text} />
         </Sentence>
       ))}
+      {plan.notes?.map((text) => (
+        <Sentence key={text} tone="idle">
+          <Message text={text} />
+        </Sentence>
+      ))}
       <details open={plan.steps.length <= 9}>
         <summary>Steps ({plan.steps.length})</summary>
         <ol className={classes.lost}>

@@ -135,6 +135,7 @@ function From({ restore: r, backups }: { restore: Restore; backups: readonly Bac
   const clock = useClock();
   const found = backups.find((b) => b.id === r.backup);
   const until = parse(r.until);
+  if (r.undoes) return 'Undo of an earlier restore';
   if (until !== undefined) return <span title={exact(until)}>as it was at {inWords(until, serverNow(), clock)}</span>;
   if (!found) return <span title={r.backup}>A backup that is not listed here</span>;
   return (
