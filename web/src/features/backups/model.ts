@@ -1,5 +1,6 @@
 import type { Backup, BackupCopy } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
+import { withButtonNames } from '~/shared/lib/commands';
 import { errorOf, statusOf } from '~/shared/lib/failure';
 import { lookOf } from '~/shared/lib/statuses';
 import { moment, parse, type Clock } from '~/shared/lib/time';
@@ -93,7 +94,7 @@ export function copyName(c: BackupCopy): string {
 export function trouble(b: Backup): string | undefined {
   if (b.error || b.cancelled) return errorOf(b);
   const bad = b.copies.find((c) => c.error && !isLetGo(c));
-  return bad ? `${bad.storage}: ${bad.error}` : undefined;
+  return bad ? withButtonNames(`${bad.storage}: ${bad.error}`) : undefined;
 }
 
 /** The server says why it is kept with the time in UTC; the reader's zone is said in its own column. */

@@ -10,6 +10,7 @@ import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { RowMenu, type MenuItem } from '~/shared/ui/DataTable';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Badge } from '~/shared/ui/StatusBadge';
@@ -89,7 +90,7 @@ function Row({ project, notifier: n }: { project: string; notifier: Notifier }) 
                 Failing since <Time at={n.failing_since} />:{' '}
               </>
             ) : null}
-            {n.error}
+            <Message text={n.error} />
           </span>
         ) : null}
         {test.data ? <Sentence tone={test.data.ok ? 'good' : 'bad'}>{test.data.said}</Sentence> : null}

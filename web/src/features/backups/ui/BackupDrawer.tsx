@@ -163,7 +163,7 @@ function CopiesPart({ backup: b, onAct }: { backup: Backup; onAct: (ask: BackupA
                 , <Bytes value={c.added_bytes} none="nothing added" /> added
               </span>
               {b.status === 'deleting' ? null : <CopyStay copy={c} pinned={b.pinned} />}
-              {c.error && !b.cancelled && !isLetGo(c) ? <span className={classes.error}>{c.error}</span> : null}
+              {c.error && !b.cancelled && !isLetGo(c) ? <span className={classes.error}>{asSentence(c.error)}</span> : null}
             </div>
             <StatusBadge noun="copy" status={statusOf({ ...c, cancelled: b.cancelled })} />
           </li>

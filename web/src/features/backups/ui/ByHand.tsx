@@ -3,6 +3,7 @@ import { useQuery } from '@tanstack/react-query';
 import type { Backup } from '~/api/schema';
 import { CopyField } from '~/shared/ui/CopyField';
 import { Loaded } from '~/shared/ui/Loaded';
+import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { restorable } from '../model';
 import { commandsQuery } from '../queries';
@@ -29,7 +30,7 @@ export function ByHand({ project, backup }: { project: string; backup: Backup })
                   </Text>
                 ) : null}
                 {copy.error ? (
-                  <Sentence tone="warn">{copy.error}</Sentence>
+                  <Sentence tone="warn"><Message text={copy.error} /></Sentence>
                 ) : (
                   <CopyField value={copy.commands.join('\n')} what={`the commands${copy.storage ? ` for ${copy.storage}` : ''}`} multiline />
                 )}

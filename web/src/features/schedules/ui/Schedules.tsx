@@ -113,7 +113,7 @@ function Row({ project, schedule: s, named, name, onEdit, onRemove }: RowProps) 
         {s.waiting ? <Sentence tone="warn"><Message text={s.waiting} /></Sentence> : null}
         {missed?.reason ? (
           <Sentence tone="warn">
-            The run of <Time at={missed.at} /> was {missed.status === 'missed' ? 'missed' : 'skipped'}: {missed.reason}
+            The run of <Time at={missed.at} /> was {missed.status === 'missed' ? 'missed' : 'skipped'}. <Message text={missed.reason} />
           </Sentence>
         ) : null}
         {pause.error ? <Sentence tone="bad"><Message text={pause.error.message} /></Sentence> : null}
