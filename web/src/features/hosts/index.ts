@@ -1,3 +1,2 @@
 export { placeText } from './model';
 export { useHosts } from './queries';
-export { HostSelect } from './ui/HostSelect';

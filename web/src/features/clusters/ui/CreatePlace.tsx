@@ -2,7 +2,7 @@ import { Button, Group, Radio, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { Link } from '@tanstack/react-router';
 import type { Host, SizePlan } from '~/api/schema';
-import { HostSelect } from '~/features/hosts';
+import { HostSelect } from '~/features/hosts/ui/HostSelect';
 import { MachinePicker, useProviders } from '~/features/providers';
 import { useStanding } from '~/shared/lib/role';
 import { Loaded } from '~/shared/ui/Loaded';
