@@ -40,6 +40,7 @@ export function Breadcrumbs({ project }: { project: string }) {
   const { data: deleted } = useQuery({ ...clusterQuery(project, id?.text ?? ''), enabled: id !== undefined });
   if (id && deleted) id.text = deleted.name;
   const above = all.at(all.length > 3 ? -3 : -2);
+  if (small && above?.to === pathname) return above.text;
   if (small && above) {
     return (
       <nav aria-label="Breadcrumbs">

@@ -17,6 +17,7 @@ const COMMANDS: Partial<Record<string, string>> = {
   'cluster undelete': '“Restore cluster”',
   'cluster upgrade --undo': '“Undo upgrade”',
   'coordination show': 'the Hosts page',
+  'engine update': '“Check for updates”',
   'host add': '“Add host”',
   'host show': 'the Hosts page',
   'node add': '“Add node”',

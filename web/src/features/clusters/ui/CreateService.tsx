@@ -4,6 +4,7 @@ import { Sentence } from '~/shared/ui/Sentence';
 import type { CreateSearch } from '~/search';
 import { canChoose, found } from '../catalogue';
 import type { Choice } from '../create';
+import { titlesOf } from '../model';
 import { Catalogue } from './Catalogue';
 import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
@@ -24,7 +25,7 @@ export function CreateService({ engines, plans, search, choice, change }: Props)
       <Catalogue engines={engines} plans={plans} search={search} choice={choice} change={change} />
       {choice ? (
         <Group justify="flex-end" gap="sm" className={classes.buttons}>
-          {isHidden ? <span className={classes.dim}>{choice.engine.title} is selected.</span> : null}
+          <span className={classes.dim}>{titlesOf([choice.engine])(choice.engine.name, isHidden ? undefined : choice.version)} is selected.</span>
           <Button onClick={() => change({ step: 2, engine: choice.engine.name }, false)}>Continue</Button>
         </Group>
       ) : null}

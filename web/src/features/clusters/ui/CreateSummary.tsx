@@ -29,7 +29,7 @@ export function CreateSummary({ project, choice, kept, name, isLast }: { project
         {titlesOf([choice.engine])(choice.engine.name, choice.version)}
         {choice.postgis ? ' with PostGIS' : ''}
       </strong>
-      {name ? <span>{name}</span> : null}
+      {name ? <span>Name: {name}</span> : null}
       <span>{nodesText(choice)}</span>
       {rented ? (
         <span>

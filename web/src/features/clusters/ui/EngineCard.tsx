@@ -65,7 +65,7 @@ function Version({ choice: { engine: e, version, postgis }, change }: Part) {
   const build = postgisBuild(e, version);
   const advisories = advisoriesOf(e, version);
   return (
-    <Group gap="sm">
+    <Group gap="md">
       {versions.length > 1 ? (
         <Select
           aria-label={`Version of ${e.title}`}

@@ -95,7 +95,7 @@ export function NodesPage() {
                 <StatusBadge noun="node" status={n.status} look={nodeLook(n)} />
               </Group>
               <Text size="sm" c="dimmed">
-                {roleText(cluster, n)} · {placeText(hosts, n.host)}
+                {roleText(cluster, n)} on {placeText(hosts, n.host)}
                 {n.role === 'primary' ? null : (
                   <>
                     {' · '}

@@ -30,7 +30,7 @@ function Drawing({ cluster, hosts, onOpen, shard }: Props & { shard?: number }) 
   const foot = others.some((p) => p.node.host === first?.host) ? 0 : FRAME.foot;
   return (
     <div className={classes.place}>
-      <svg viewBox={`0 0 ${width} ${height}`} width={width} height={height} role="group" aria-label={`Topology of ${shard ? `shard ${shard}` : cluster.name}`}>
+      <svg overflow="visible" viewBox={`0 0 ${width} ${height}`} width={width} height={height} role="group" aria-label={`Topology of ${shard ? `shard ${shard}` : cluster.name}`}>
         {frames.map(({ host, ...box }) => (
           <rect key={host} className={classes.frame} rx={12} {...box} />
         ))}
@@ -76,7 +76,7 @@ function EndpointMark({ label, x, y, small }: { label: string; x: number; y: num
 function Way({ from, to, foot }: { from: Placed; to: Placed; foot: number }) {
   const kind = edge(to.node);
   const [x1, y1, x2, y2] = [from.x + BOX.w / 2, from.y + BOX.h + foot, to.x + BOX.w / 2, to.y];
-  const text = kind === 'no_news' ? '?' : (lagText(to.node) ?? (kind === 'streaming' ? 'connected' : 'catching up'));
+  const text = kind === 'no_news' ? 'Lag unknown' : (lagText(to.node) ?? (kind === 'streaming' ? 'Connected' : 'Catching up'));
   return (
     <g className={classes.edge} data-kind={kind} data-testid="topology-edge">
       <path d={`M${x1} ${y1} C${x1} ${y1 + 40} ${x2} ${y2 - 40} ${x2} ${y2 - 2}`} />
