@@ -12,7 +12,7 @@ type Words = Vec<Value>;
 const STORAGES: [&str; 5] = ["local", "s3", "sftp", "borg", "snapshot"];
 const PROVIDERS: [&str; 3] = ["hetzner", "digitalocean", "ec2"];
 const CHANNELS: [&str; 6] = ["email", "webhook", "slack", "discord", "teams", "ntfy"];
-const CAPABILITIES: [&str; 24] = [
+const CAPABILITIES: [&str; 25] = [
     "failover",
     "synchronous",
     "sessions",
@@ -23,6 +23,7 @@ const CAPABILITIES: [&str; 24] = [
     "point_in_time",
     "terminal",
     "extract",
+    "partial_restore",
     "attached",
     "locale",
     "migration",
