@@ -10,6 +10,7 @@ mod dry_runs;
 mod events;
 mod isolation;
 mod journey;
+mod latest_backup;
 mod maintenance_window;
 mod node_logs;
 mod notices;

@@ -1,0 +1,37 @@
+//! Which backup `latest` means in a restore.
+
+use crate::support::{Served, serve_world};
+use mainstay_model::{
+    BackupId,
+    backup::{Backup, BackupKind, Proof},
+};
+use mainstay_store as store;
+use serde_json::{Value, json};
+
+async fn back_up(s: &Served, change: fn(&mut Backup)) -> Value {
+    let id = s.does("POST", "/clusters/shop/backups", json!({})).await.output["backup"].clone();
+    let mut tx = s.app.store.begin_write().await.unwrap();
+    let mut backup = store::backups::get(&mut tx, &BackupId::parse(id.as_str().unwrap()).unwrap()).await.unwrap();
+    change(&mut backup);
+    store::backups::update(&mut tx, &backup).await.unwrap();
+    store::commit(tx).await.unwrap();
+    id
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_skips_a_safety_backup_and_refuses_a_suspicious_one() {
+    let s = serve_world().await;
+    s.does("POST", "/clusters", json!({ "name": "shop", "engine": "memo" })).await;
+    let request = json!({ "backup": "latest", "to": "shop" });
+    assert_eq!(s.problem("POST", "/restores/plan", request.clone()).await.1, "no_backup");
+
+    back_up(&s, |_| {}).await;
+    let newest = back_up(&s, |_| {}).await;
+    back_up(&s, |backup| backup.kind = BackupKind::PreRestore).await;
+    assert_eq!(s.admin("POST", "/restores/plan", request.clone()).await.1["backup"], newest);
+
+    let suspicious = back_up(&s, |backup| backup.proof = Proof::Suspicious).await;
+    let (status, _, problem) = s.problem("POST", "/restores/plan", request).await;
+    assert_eq!(status, 409);
+    assert!(problem["detail"].as_str().unwrap().contains(suspicious.as_str().unwrap()), "{problem}");
+}
