@@ -47,7 +47,7 @@ async function newTab(prepare?: (page: Page) => Promise<void>): Promise<Page> {
 }
 
 /** Each stop is a test. They share a tab, which is replaced after a miss. */
-function tour(kind: 'page' | 'dialog' | 'staged', stops: Stop[]) {
+function tour(kind: 'page' | 'dialog' | 'staged', stops: Stop[], prepare?: (page: Page) => Promise<void>) {
   describe(kind, () => {
     let page: Page | undefined;
     const close = async () => {
@@ -58,7 +58,7 @@ function tour(kind: 'page' | 'dialog' | 'staged', stops: Stop[]) {
     afterAll(close);
     for (const stop of stops) {
       it(stop[0], async () => {
-        page ??= await newTab(kind === 'staged' ? stage : undefined);
+        page ??= await newTab(prepare);
         const missed = await visit(page, stop).then(() => [], (error: Error) => [error.message]);
         const faults = await inspect(page, `${kind}-${stop[0]}`, kind !== 'page');
         if (missed.length > 0 || !(await leave(page))) await close();
@@ -72,8 +72,8 @@ const channelSecret: Stop = ['channel-secret', 'alerts', 'Add channel', fill('Na
 
 tour('page', PAGES);
 tour('dialog', [...CLUSTER_DIALOGS, ...PROJECT_DIALOGS, channelSecret]);
-tour('staged', STAGED_DIALOGS);
-for (const stop of LAST_DIALOGS) tour('dialog', [stop]);
+tour('staged', STAGED_DIALOGS, stage);
+tour('page', [['first-administrator', '/welcome#token=example', see('Create administrator')]], stage);
 
 it('points to the warnings that the footer covers', async () => {
   const page = await world.newPage({ width: 390 });
@@ -100,3 +100,5 @@ it('empties the recycle bin', async () => {
   await visit(page, ['', 'bin', /^Delete permanently/, fill('Type old to confirm', 'old'), 'Delete permanently', see('The recycle bin is empty')]);
   await page.close();
 });
+
+for (const stop of LAST_DIALOGS) tour('dialog', [stop]);

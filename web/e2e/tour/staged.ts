@@ -10,8 +10,9 @@ type Item = Record<string, unknown>;
 type Body = Item & { items: Item[] };
 
 const now = new Date().toISOString();
+const earlier = new Date(Date.now() - 3_600_000).toISOString();
 const later = new Date(Date.now() + 3_600_000).toISOString();
-const plan = { kind: 'staged', summary: ['the server describes the change here'], warnings: ['the server warns here'], steps: [] };
+const plan = { kind: 'staged', summary: ['the server describes the change here'], warnings: ['the server warns here'], steps: [{ name: 'change', title: 'Make the change' }] };
 const session = { id: '42', node: 'kept-1', user: 'app', database: 'kept', state: 'active', seconds: 90, query: 'SELECT pg_sleep(600)', blocked_by: [] };
 const operation = { id: 'op_stuck', kind: 'resize', cluster: 'kept', status: 'stuck', percent: 0, sentence: '', steps: [], requested_by: 'user:ada@example.org', created_at: now, failure: 'could not resize kept: the disk is full; free some space' };
 
@@ -31,6 +32,9 @@ const REPLACED: Record<string, object> = {
   'me/second-factor': { enabled: true, has_password: true, recovery_codes_left: 8, required: false },
   'projects/default/recovery-keys/rotate': { name: 'default', key: 'example' },
   'clusters/kept/sessions': { sessions: [session], warnings: [] },
+  'clusters/kept/point-in-time': { on: true, from: earlier, to: now, gaps: [], breaks: [], storages: [] },
+  'restores/plan': { ...plan, target: 'kept', storage: 'local', until: now, space_needed_bytes: 0, loses: ['the server names the loss here'], steps: [] },
+  'welcome/look': { kind: 'first', known: false },
   'clusters/kept/slots': { items: [{ name: 'feed', database: 'kept', active: false, failover: true, lost: false }] },
 };
 
@@ -88,6 +92,7 @@ export const STAGED_DIALOGS: Stop[] = [
   ['sso-remove-mapping', '/sso', menu('.*admins.*'), 'Remove…'],
   ['cluster-start', 'clusters/staging', 'Start'],
   ['cluster-attach', 'clusters/new?engine=rke2&step=2'],
+  ['restore-moment', 'clusters/kept/restores', 'Restore…', /^This cluster/, (page) => page.getByText('Point in time', { exact: true }).click(), see('no additional disk space')],
   ['restore-steps', 'clusters/sessions/backups?restore=newest'],
   ['cluster-undo-upgrade', 'clusters/kept', menu('kept'), 'Undo upgrade…'],
   ['cluster-release-reserve', 'clusters/kept', 'Release reserve…'],

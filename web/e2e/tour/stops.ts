@@ -34,11 +34,12 @@ export const CLUSTER_DIALOGS: Stop[] = [
   ['cluster-import-validation', KEPT, menu('kept'), 'Import a dump…', (page) => page.locator('[type="file"]').setInputFiles({ name: 'dump.sql', mimeType: 'text/plain', buffer: Buffer.from('CREATE TABLE t (n int);\n') }), 'Upload and check', see('Check again')],
   ['cluster-shards', 'clusters/sessions', menu('sessions'), /shards…$/],
   ['cluster-refresh', 'clusters/staging', menu('staging'), 'Refresh copy…'],
+  ['cluster-expiry', 'clusters/staging', 'Change expiry or refresh…'],
   ['node', `${KEPT}/nodes?node=kept-1`],
   ...each('node', `${KEPT}/nodes`, ['Promote…', 'Restart…', 'Remove…'], menu('kept-2')),
   ...each('backup', BACKUPS, ['Open', 'Verify again', 'Copy to storage…', 'Browse…', 'Download…', 'Delete…'], BACKUP),
   ...each('backups', BACKUPS, ['Add schedule', 'Change rules…']),
-  ['backups-checks', BACKUPS, 'Add checks…', 'Add check'],
+  ['backups-checks', BACKUPS, 'Add checks…'],
   ['backups-pitr', BACKUPS, /PITR…$/],
   ['schedule-remove', BACKUPS, menu('the schedule default'), 'Remove…'],
   ['restore-test', `${KEPT}/restores`, 'Test restore'],
@@ -55,6 +56,15 @@ export const CLUSTER_DIALOGS: Stop[] = [
   ['require-tls', `${KEPT}/access`, 'Require TLS…'],
   ['extension-add', `${KEPT}/settings`, 'Add extension…'],
   ['extension-remove', `${KEPT}/settings`, 'Remove citext'],
+];
+
+const limitedToken: Step[] = [
+  'Create token',
+  fill('Name', 'previews'),
+  (page) => page.getByLabel('Role in default').first().click(),
+  (page) => page.getByRole('option', { name: /^limited/ }).click(),
+  (page) => page.getByLabel('Cluster to copy').selectOption('kept'),
+  fill('Masking script', "UPDATE orders SET customer = '';"),
 ];
 
 export const PROJECT_DIALOGS: Stop[] = [
@@ -80,7 +90,9 @@ export const PROJECT_DIALOGS: Stop[] = [
   ['member-invite', 'members', 'Invite member'],
   ['member-link', 'members', 'Invite member', fill('E-mail', 'eve@example.org'), 'Invite', see('Copy the link')],
   ['token-create', 'tokens', 'Create token'],
-  ['token-shown', 'tokens', 'Create token', fill('Name', 'report'), 'Create token', see('I have copied it')],
+  ['token-limited', 'tokens', ...limitedToken],
+  ['token-shown', 'tokens', ...limitedToken, 'Create token', see('I have copied it')],
+  ['token-limits', 'tokens', menu('.*previews'), 'Show limits'],
   ['token-revoke', 'tokens', menu('.*nightly'), 'Revoke…'],
   ...each('recovery', 'recovery', ['Export key…', 'Add key…', 'Rotate key…', 'Save control-plane kit…']),
   ['recovery-key-shown', 'recovery', 'Export key…', 'Export', see('I have saved it')],
@@ -101,7 +113,7 @@ const addRanges: Step[] = [fill('Address or range', '203.0.113.0/24, 198.51.100.
 export const LAST_DIALOGS: Stop[] = [
   ['allow-list', `${KEPT}/access`, ...addRanges, 'Review and apply (2 changes)'],
   ['leave-page', `${KEPT}/access`, ...addRanges, (page) => page.getByRole('link', { name: 'Hosts' }).click()],
-  ['settings-review', `${KEPT}/settings?q=work_mem`, fill('work_mem', '65536'), press('Tab'), see('Add a unit'), fill('work_mem', '64MB'), 'Review…'],
+  ['settings-review', `${KEPT}/settings`, /^Memory/, fill('work_mem', '65536'), press('Tab'), see('Add a unit'), fill('work_mem', '64MB'), 'Review…'],
   ['table-copy', BACKUPS, BACKUP, 'Browse…', 'Open backup', (page) => page.getByRole('button', { name: /^First rows of/ }).first().waitFor({ timeout: 60_000 }), /^Copy .*orders to a cluster/],
   ['sign-in-again', 'clusters', (page) => page.evaluate(() => new BroadcastChannel('mainstay-session').postMessage({ what: 'out' }))],
 ];
