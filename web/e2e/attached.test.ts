@@ -34,8 +34,8 @@ it.skipIf(isMissing(etcd))('attaches rke2, backs it up and leads through its res
   await mouse.press('Continue');
   const attach = new Asking(page, 'Attach rke2');
   await attach.dialog.getByRole('textbox', { name: 'Name', exact: true }).fill('kube');
-  await attach.dialog.getByRole('textbox', { name: 'data_dir' }).fill(data);
-  await attach.dialog.getByRole('textbox', { name: 'url' }).fill(`https://${address}`);
+  await attach.dialog.getByRole('textbox', { name: 'Data directory' }).fill(data);
+  await attach.dialog.getByRole('textbox', { name: 'URL' }).fill(`https://${address}`);
   await shot('dialog');
   await attach.confirm('Attach cluster');
   await clusters.status('Running').waitFor({ timeout: 60_000 });

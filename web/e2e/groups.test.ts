@@ -68,7 +68,7 @@ describe('a group', () => {
     await row.getByRole('button', { name: 'More actions for the schedule nightly of shop' }).click();
     await page.getByRole('menuitem', { name: 'Remove…' }).click();
     const remove = new Asking(page, 'Remove the schedule nightly');
-    await remove.dialog.getByText('no longer backs up the group shop').waitFor();
+    await remove.dialog.getByText('no longer back up the group shop').waitFor();
     await remove.confirm('Remove schedule');
     await row.waitFor({ state: 'detached' });
   });

@@ -7,6 +7,7 @@ it('reads actions and actors as words', () => {
   expect(['createHostToken', 'joinHost', 'moveNode'].map(actionTitle)).toEqual(['Create host token', 'Join host', 'Move node']);
   expect(['addProvider', 'destroyMachine', 'upgradeHosts'].map(actionTitle)).toEqual(['Add provider', 'Destroy machine', 'Upgrade hosts']);
   expect(actionTitle('rebuildCoordination')).toBe('Rebuild etcd');
+  expect(['patchMe', 'drillBackup', 'addNotifier'].map(actionTitle)).toEqual(['Change profile', 'Test a restore of a backup', 'Add notification channel']);
   expect(actionTitle('sign_in')).toBe('Sign in');
   expect(actorName('token:administrator')).toBe('administrator (token)');
   expect(actorName('user:ann@example.org')).toBe('ann@example.org');

@@ -19,6 +19,10 @@ export function actionTitle(action: string): string {
     .replaceAll('_', ' ')
     .toLowerCase()
     .replace(/\bsso\b/, 'SSO')
+    .replace(/^patch /, 'change ')
+    .replace(/^drill /, 'test a restore of a ')
+    .replace(/ me$/, ' profile')
+    .replace('notifier', 'notification channel')
     .replace(' db ', ' database ');
   return words.charAt(0).toUpperCase() + words.slice(1);
 }

@@ -30,7 +30,7 @@ const COMMANDS: Partial<Record<string, string>> = {
   'restore undo': '“Undo restore”',
   'schedule resume': '“Resume”',
   'storage add': '“Add storage”',
-  'storage check': '“Check”',
+  'storage check': '“Check now”',
   'storage repair': '“Repair”',
 };
 

@@ -46,7 +46,7 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
   const { example, hint } = channels[draft.kind];
   if (drawn) {
     return (
-      <ConfirmDialog opened onClose={onClose} title={`Secret of ${draft.name}`} action="I have copied it" onConfirm={onClose} focus="action">
+      <ConfirmDialog opened onClose={onClose} title={`Secret of ${draft.name}`} action="I have copied it" onConfirm={onClose} result>
         <Sentence tone="warn">Copy the secret now; it is not shown again. Your webhook needs it to check the signature of messages.</Sentence>
         <CopyField value={drawn} what="the secret" />
       </ConfirmDialog>

@@ -47,9 +47,9 @@ const words: Record<BackupVerb, { title: string; action: string; says: (b: Backu
   drill: {
     title: 'Test a restore of the backup of',
     action: 'Test restore',
-    says: () => 'The backup is restored to a temporary instance, started, checked and removed. The cluster is not affected.',
+    says: () => 'The backup will be restored to a temporary instance, started, checked and removed. The cluster is not affected.',
   },
-  verify: { title: 'Verify the backup of', action: 'Verify again', says: () => 'Every copy is read again and compared with what was written.' },
+  verify: { title: 'Verify the backup of', action: 'Verify again', says: () => 'Every copy will be read again and compared with what was written.' },
   copy: { title: 'Copy the backup of', action: 'Copy', says: () => 'The copy is made from a good copy, read back and checked. The cluster is not affected.' },
   delete: { title: 'Delete the backup of', action: 'Delete backup', says: (b) => `The backup will be deleted from ${placesOf(b).length === 1 ? 'its storage' : `all ${placesOf(b).length} storages`}.` },
 };
@@ -86,7 +86,7 @@ function VerbDialog({ project, backup, verb, all, onClose }: Omit<Props, 'asked'
         {says(backup)} {verb === 'delete' ? whatIsLeft(backup, all) : ''}
       </p>
       {nowhere ? (
-        <Sentence tone="idle">Every storage of {project} already has a copy of this backup. {copiesGoing(backup) ? 'To keep a copy that is being removed, choose “Keep copies” in the backup’s menu.' : 'To make another copy, add a storage.'}</Sentence>
+        <Sentence tone="idle">Every storage already has a copy of this backup. {copiesGoing(backup) ? 'To keep a copy that is being removed, choose “Keep copies” in the backup’s menu.' : 'To make another copy, add a storage.'}</Sentence>
       ) : verb === 'copy' ? (
         <Select label="Storage" placeholder="Choose a storage" data={places} value={storage || null} onChange={(next) => setStorage(next ?? '')} allowDeselect={false} />
       ) : null}

@@ -13,6 +13,12 @@ import { clustersQuery, useAttachCluster } from '../queries';
 
 const plain = { autoComplete: 'off', autoCapitalize: 'off', spellCheck: false };
 
+/** `data_dir` reads "Data directory". */
+function labelOf(parameter: string): string {
+  const words = parameter.replaceAll('_', ' ').replace(/\bdir\b/, 'directory').replace(/\burl\b/, 'URL');
+  return words.charAt(0).toUpperCase() + words.slice(1);
+}
+
 /** Where a cluster is that runs without Mainstay. The server checks the connection before it saves anything. */
 export function AttachDialog({ project, engine, onClose }: { project: string; engine: EngineEntry; onClose: () => void }) {
   const [name, setName] = useState('');
@@ -54,7 +60,7 @@ export function AttachDialog({ project, engine, onClose }: { project: string; en
           {...plain}
           key={p.name}
           id={`attach-settings.${p.name}`}
-          label={p.name}
+          label={labelOf(p.name)}
           description={p.description}
           placeholder={p.default}
           value={settings[p.name] ?? ''}

@@ -11,7 +11,7 @@ import { PlanText } from '~/shared/ui/PlanText';
 
 const words: Record<Exclude<Verb, 'restart'>, { title: string; action: string; says: (name: string) => string }> = {
   start: { title: 'Start', action: 'Start cluster', says: (n) => `The nodes of ${n} will start, the primary first.` },
-  stop: { title: 'Stop', action: 'Stop cluster', says: (n) => `${n} is unavailable until you start it again. Open sessions are closed. Data and backups are kept. No backups are made while the cluster is stopped.` },
+  stop: { title: 'Stop', action: 'Stop cluster', says: (n) => `${n} will be unavailable until you start it again. Open sessions will be closed. Data and backups are kept. No backups are made while the cluster is stopped.` },
   rotate: {
     title: 'Rotate the password of',
     action: 'Rotate password',

@@ -51,10 +51,10 @@ export function GroupCard({ project, group: g, schedule, onSchedule }: Props) {
             {g.name}
             <span className={classes.sub}>{standing(g, members)}</span>
           </h2>
-          <ActButton needs="operator" variant="default" onClick={() => setAsked({ what: 'backup' })} aria-label={`Back up group now, ${g.name}`}>
+          <ActButton needs="operator" variant="default" size="compact-sm" onClick={() => setAsked({ what: 'backup' })} aria-label={`Back up group now, ${g.name}`}>
             Back up group now
           </ActButton>
-          <ActButton needs="operator" variant="default" blocked={!newest && 'No complete group backup yet.'} onClick={() => newest && setAsked({ what: 'restore', backup: newest })} aria-label={`Restore group…, ${g.name}`}>
+          <ActButton needs="operator" variant="default" size="compact-sm" blocked={!newest && 'No complete group backup yet.'} onClick={() => newest && setAsked({ what: 'restore', backup: newest })} aria-label={`Restore group…, ${g.name}`}>
             Restore group…
           </ActButton>
           {admin ? <RowMenu name={g.name} items={() => items} /> : null}

@@ -9,7 +9,7 @@ export function ReplaceGatewayDialog({ project, host: h, onClose }: { project: s
   return (
     <ConfirmDialog opened onClose={onClose} title={`Replace the gateway on ${h.name}`} action="Close connections" busy={act.isPending} error={act.error} onConfirm={() => act.mutate(undefined, { onSuccess: onClose })}>
       <p style={{ margin: 0 }}>
-        {h.gateway?.outdated ? `All connections through host ${h.name} are closed.` : `Mainstay closes ${count(open, 'connection')} that the former gateway still holds.`} Clients can connect again at once.
+        {h.gateway?.outdated ? `All connections through host ${h.name} will be closed.` : `Mainstay closes ${count(open, 'connection')} that the former gateway still holds.`} Clients can connect again at once.
         Databases keep running.
       </p>
     </ConfirmDialog>

@@ -116,7 +116,7 @@ function RemoveDialog({ project, member, onClose }: { project: string; member: M
   return (
     <ConfirmDialog opened onClose={onClose} title={`Remove ${member.name}`} action="Remove member" danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(member.id, { onSuccess: onClose })}>
       <p style={{ margin: 0 }}>
-        {member.sso_role ? `${member.name} keeps the role ${member.sso_role} through a group of the identity provider.` : `${member.name} loses access to ${project} immediately.`} Their past actions stay in the audit log.
+        {member.sso_role ? `${member.name} keeps the role ${member.sso_role} through a group of the identity provider.` : `${member.name} will lose access to the project ${project} immediately.`} Their past actions stay in the audit log.
       </p>
     </ConfirmDialog>
   );

@@ -51,7 +51,7 @@ export function MigrateDialog({ project, cluster, dump = false, onClose }: { pro
   const step = operation ? 2 : plan ? 1 : 0;
   return (
     <Modal opened onClose={onClose} title={`${isDump ? 'Import a dump' : 'Migrate a database'} into ${cluster.name}`} size={720} fullScreen={small} closeOnClickOutside={false} closeButtonProps={{ 'aria-label': 'Close' }} data-modal-content>
-      <Stepper active={step} size="sm" allowNextStepsSelect={false}>
+      <Stepper active={step} size="sm" iconSize={small ? 24 : undefined} styles={small ? { separator: { marginInline: 4 } } : undefined} allowNextStepsSelect={false}>
         <Stepper.Step label={isDump ? 'Upload' : 'Configure'}>
           {isDump ? (
             <Upload project={project} cluster={cluster.name} named={named} error={check.error} busy={check.isPending} onUploaded={() => look(draft)} onClose={onClose} />

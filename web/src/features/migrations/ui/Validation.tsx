@@ -21,7 +21,7 @@ export function Validation({ plan, isDump, error, busy, onBack, onAgain, onStart
     <Stack gap="md">
       {sorted(plan.checks).map((check) => (
         <Sentence key={`${check.name} ${check.detail}`} tone={tones[check.result]}>
-          <strong>{check.name}</strong>: {check.detail}
+          <strong>{check.name.charAt(0).toUpperCase() + check.name.slice(1)}</strong>: {check.detail}
           {check.fix ? (
             <Text size="sm" c="dimmed">
               <Message text={check.fix} />

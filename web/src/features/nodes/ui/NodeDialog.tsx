@@ -51,7 +51,7 @@ function saysOfShard(verb: NodeVerb, cluster: Cluster, node?: Node): string | un
 
 function says(verb: NodeVerb, cluster: Cluster, keeps: boolean, node?: Node): string {
   if (isMultiPrimary(cluster) && verb === 'add') return `The new node gets a copy of the data of ${cluster.name}. After that, it accepts writes like the others.`;
-  if (isMultiPrimary(cluster) && verb === 'reboot') return `${node?.name} restarts, and its sessions are closed. During the restart, clients are sent to another node.`;
+  if (isMultiPrimary(cluster) && verb === 'reboot') return `${node?.name} will restart, and its sessions will be closed. During the restart, clients are sent to another node.`;
   const ofShard = isSharded(cluster) && saysOfShard(verb, cluster, node);
   if (ofShard) return ofShard;
   const primary = cluster.nodes.find((n) => n.role === 'primary');
@@ -65,9 +65,9 @@ function says(verb: NodeVerb, cluster: Cluster, keeps: boolean, node?: Node): st
     case 'reboot':
       return node?.role === 'primary'
         ? `${node.name} is the primary: its sessions are closed, and it accepts no writes until the restart is complete.`
-        : `${node?.name} restarts, and its sessions are closed. The primary keeps running.`;
+        : `${node?.name} will restart, and its sessions will be closed. The primary keeps running.`;
     case 'remove':
-      return `${node?.name} is removed from the cluster, and its data is deleted. The other nodes keep running and keep their data.`;
+      return `${node?.name} will be removed from the cluster, and its data will be deleted. The other nodes keep running and keep their data.`;
   }
 }
 

@@ -42,7 +42,7 @@ export function Choices({ project, operation: o }: { project: string; operation:
         <ConfirmDialog
           opened
           onClose={() => setAsked(undefined)}
-          title={asked === 'skip' ? `Skip a step of ${title(o)}` : `Abandon ${title(o)}`}
+          title={asked === 'skip' ? `Skip a step of “${title(o)}”` : `Abandon “${title(o)}”`}
           action={asked === 'skip' ? 'Skip step' : 'Abandon'}
           danger
           busy={choose.isPending}

@@ -2,7 +2,7 @@ import { Group, Stack, Text } from '@mantine/core';
 import type { Operation } from '~/api/schema';
 import { actorName } from '~/shared/lib/actor';
 import { failureText } from '~/shared/lib/failure';
-import { active, neededSteps, progress } from '~/shared/ui/OperationBar';
+import { neededSteps, progress } from '~/shared/ui/OperationBar';
 import { RoleGate } from '~/shared/ui/RoleGate';
 import { Elapsed } from '~/shared/ui/Duration';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
@@ -19,7 +19,7 @@ export function OperationSteps({ project, operation: o }: { project: string; ope
       <Group gap="sm">
         <StatusBadge noun="operation" status={o.status} />
         <Text size="sm" c="dimmed">
-          {active(o) ? `${progress(o)}, ` : ''}
+          {progress(o) ? `${progress(o)}, ` : ''}
           <Elapsed from={o.created_at} to={o.finished_at} />, by {actorName(o.requested_by)}, <Time at={o.created_at} />
         </Text>
       </Group>

@@ -150,7 +150,7 @@ function Filters({ all, search, change }: { all: readonly Operation[]; search: O
 function At({ operation: o }: { operation: Operation }) {
   const failure = failureText(o);
   if (failure) return <span className={classes.error}>{failure}</span>;
-  if (!active(o)) return o.finished_at ? <Time at={o.finished_at} /> : <Unknown why="No end time" />;
+  if (!active(o)) return o.finished_at ? <>Finished <Time at={o.finished_at} /></> : <Unknown why="No end time" />;
   const text = [progress(o), o.sentence || currentStep(o), o.percent > 0 ? `${o.percent} %` : ''].filter(Boolean).join(', ');
   return <span className={classes.at}>{text}</span>;
 }

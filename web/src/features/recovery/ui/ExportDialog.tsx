@@ -17,7 +17,7 @@ export function ExportDialog({ project, onClose }: { project: string; onClose: (
   if (kit.data) return <KitShown project={project} kit={kit.data} onClose={onClose} />;
   if (key.data) {
     return (
-      <ConfirmDialog opened onClose={onClose} title={`Recovery key of ${project}`} action="I have saved it" onConfirm={onClose} focus="action">
+      <ConfirmDialog opened onClose={onClose} title={`Recovery key of ${project}`} action="I have saved it" onConfirm={onClose} result>
         <KeyShown project={project} name="default" value={key.data.key} />
       </ConfirmDialog>
     );
@@ -25,7 +25,7 @@ export function ExportDialog({ project, onClose }: { project: string; onClose: (
   return (
     <ConfirmDialog opened onClose={onClose} title="Export the recovery key" action="Export" busy={act.isPending} error={act.error} onConfirm={() => act.mutate()}>
       <p style={{ margin: 0 }}>
-        Anyone with this file and access to a storage can read every backup of {project}. The key is shown once. The export is recorded in the audit log.
+        Anyone with this file and access to a storage can read every backup of the project {project}. The key is shown once. The export is recorded in the audit log.
       </p>
       <Checkbox label="Include storage addresses and credentials" description="Everything needed to recover on an empty machine. The file alone gives access to the backups" checked={whole} onChange={(e) => setWhole(e.currentTarget.checked)} />
     </ConfirmDialog>
@@ -35,9 +35,9 @@ export function ExportDialog({ project, onClose }: { project: string; onClose: (
 function KitShown({ project, kit, onClose }: { project: string; kit: RecoveryKit; onClose: () => void }) {
   const unread = kit.borg.filter((b) => b.error);
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Recovery kit of ${project}`} action="I have saved it" onConfirm={onClose} focus="action">
+    <ConfirmDialog opened onClose={onClose} title={`Recovery kit of ${project}`} action="I have saved it" onConfirm={onClose} result>
       <Sentence tone="warn" banner>
-        Anyone with this file can read every backup of {project} and sign in to {count(kit.storages.length, 'storage')}. Keep it on another machine.
+        Anyone with this file can read every backup of the project {project} and sign in to {count(kit.storages.length, 'storage')}. Keep it on another machine.
       </Sentence>
       {unread.map((b) => (
         <Sentence key={b.repository} tone="bad">

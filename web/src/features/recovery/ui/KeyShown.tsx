@@ -18,7 +18,7 @@ export function KeyShown({ project, name, value }: { project: string; name: stri
   return (
     <Stack gap="sm">
       <Sentence tone="warn" banner>
-        Anyone with this file and access to a storage can read every backup of {project}. Keep it on another machine. Viewing it is logged.
+        Anyone with this file and access to a storage can read every backup of the project {project}. Keep it on another machine. Viewing it is logged.
       </Sentence>
       <CopyField value={value} what="the recovery key" />
       <Group>

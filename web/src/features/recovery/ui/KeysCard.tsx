@@ -22,7 +22,7 @@ export function KeysCard({ project }: { project: string }) {
   const close = () => setAsked(undefined);
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Keys">
-      <h2 className={classes.title}>1 Keys</h2>
+      <h2 className={classes.title}>1. Keys</h2>
       <Loaded query={query} things="the recovery keys">
         {({ items, in_place, check }) => (
           <>
@@ -83,7 +83,7 @@ function AddDialog({ project, onClose }: { project: string; onClose: () => void 
   const act = useAddKey(project);
   if (act.data) {
     return (
-      <ConfirmDialog opened onClose={onClose} title={`Recovery key ${act.data.name}`} action="I have saved it" onConfirm={onClose} focus="action">
+      <ConfirmDialog opened onClose={onClose} title={`Recovery key ${act.data.name}`} action="I have saved it" onConfirm={onClose} result>
         <KeyShown project={project} name={act.data.name} value={act.data.key} />
       </ConfirmDialog>
     );
@@ -91,7 +91,7 @@ function AddDialog({ project, onClose }: { project: string; onClose: () => void 
   const blocked = nameWrong(name);
   return (
     <ConfirmDialog opened onClose={onClose} title="Add a recovery key" action="Add key" busy={act.isPending} error={act.error} blocked={blocked} focus="action" onConfirm={() => act.mutate({ key, name })}>
-      <p style={{ margin: 0 }}>Creates an additional key that opens every backup of {project}, for another person or location. The key is shown once. This is recorded in the audit log.</p>
+      <p style={{ margin: 0 }}>Creates an additional key that opens every backup of the project {project}, for another person or location. The key is shown once. This is recorded in the audit log.</p>
       <TextInput label="Name" placeholder="safe-deposit" description="a-z, 0-9 and -, starting with a letter" value={name} onChange={(e) => setName(e.currentTarget.value)} autoComplete="off" spellCheck={false} />
     </ConfirmDialog>
   );
@@ -102,7 +102,7 @@ function RotateDialog({ project, onClose }: { project: string; onClose: () => vo
   const act = useRotateKey(project);
   if (act.data) {
     return (
-      <ConfirmDialog opened onClose={onClose} title={`New recovery key of ${project}`} action="I have saved it" onConfirm={onClose} focus="action">
+      <ConfirmDialog opened onClose={onClose} title={`New recovery key of ${project}`} action="I have saved it" onConfirm={onClose} result>
         <KeyShown project={project} name={act.data.name} value={act.data.key} />
       </ConfirmDialog>
     );

@@ -43,7 +43,7 @@ export function RestoreDialog({ project, cluster, ...rest }: Props) {
   const clusters = useQuery(clustersQuery(project));
   const moments = useQuery(momentsQuery(project, cluster.name));
   return (
-    <Modal opened onClose={rest.onClose} title={`Restore ${cluster.name}`} size={1240} fullScreen={small} closeOnClickOutside={false} closeButtonProps={{ 'aria-label': 'Close' }} data-modal-content>
+    <Modal opened onClose={rest.onClose} title={`Restore ${cluster.name}`} size={1240} centered={false} fullScreen={small} closeOnClickOutside={false} closeButtonProps={{ 'aria-label': 'Close' }} data-modal-content>
       <Loaded query={query} things="the backups">
         {(data) => (
           <Loaded query={clusters} things="the clusters">

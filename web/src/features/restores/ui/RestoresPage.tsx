@@ -77,7 +77,7 @@ export function RestoresPage() {
                       <StatusBadge noun="restore" status={statusOf(r)} />
                     </Group>
                     <Text size="sm" c="dimmed" component="div">
-                      {errorOf(r) ?? <OldData restore={r} />} {undo(r)}
+                      {errorOf(r) ?? <>Old data: <OldData restore={r} /></>} {undo(r)}
                     </Text>
                   </>
                 )}

@@ -135,7 +135,7 @@ function RemoveDialog({ project, of, schedule, onClose }: { project: string; of:
   return (
     <ConfirmDialog opened onClose={onClose} title={`Remove the schedule ${schedule.name}`} action="Remove schedule" danger busy={remove.isPending} error={remove.error} onConfirm={() => remove.mutate(schedule.id, { onSuccess: onClose })}>
       <p style={{ margin: 0 }}>
-        This schedule no longer backs up {of.kind === 'groups' ? `the group ${of.name}` : of.name}. Existing backups keep their retention period.
+        This schedule will no longer back up {of.kind === 'groups' ? `the group ${of.name}` : of.name}. Existing backups keep their retention period.
       </p>
     </ConfirmDialog>
   );

@@ -96,7 +96,7 @@ function RemoveDialog({ project, cluster, database, name, onClose }: Props & { n
   return (
     <ConfirmDialog opened onClose={onClose} title={`Remove ${name}`} action="Remove extension" typed={name} danger busy={set.isPending} error={set.error} onConfirm={() => set.mutate({ name, wanted: false }, { onSuccess: onClose })}>
       <p style={{ margin: 0 }}>
-        The extension {name} and all database objects that belong to it are removed from {database ? `the database ${database} of ${cluster}` : cluster}.
+        The extension {name} and all database objects that belong to it will be removed from {database ? `the database ${database} of ${cluster}` : cluster}.
       </p>
     </ConfirmDialog>
   );

@@ -69,7 +69,7 @@ function UnmapDialog({ mapping, onClose }: { mapping: SsoMapping; onClose: () =>
   return (
     <ConfirmDialog opened onClose={onClose} title={`Remove the mapping of ${mapping.group}`} action="Remove mapping" danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(mapping, { onSuccess: onClose })}>
       <Text>
-        The group {mapping.group} no longer makes its members {rights(mapping)}. This applies immediately, also to their API tokens.
+        The group {mapping.group} will no longer make its members {rights(mapping)}. This applies immediately, also to their API tokens.
       </Text>
     </ConfirmDialog>
   );

@@ -60,7 +60,7 @@ function RequireDialog(props: { required: boolean; onClose: () => void }) {
     <ConfirmDialog opened onClose={props.onClose} title={action} action={action} busy={act.isPending} error={act.error} onConfirm={() => act.mutate(required, { onSuccess: props.onClose })}>
       <Text>
         {required
-          ? 'Passwords are refused, and users who are not linked to the provider are signed out. API tokens and password reset links keep working.'
+          ? 'Passwords will be refused, and users who are not linked to the provider will be signed out. API tokens and password reset links keep working.'
           : 'Users who are not linked to the provider can sign in with their password again.'}
       </Text>
     </ConfirmDialog>

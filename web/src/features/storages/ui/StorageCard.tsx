@@ -43,7 +43,6 @@ export function StorageCard({ project, storage: s, warn, onAsk }: { project: str
               · {kindTitleOf(s.kind)}
               {s.region ? ` · ${s.region}` : ''}
             </span>
-            <span className={classes.where}>{s.location}</span>
           </h2>
           <ActButton needs="operator" variant="default" size="compact-sm" loading={check.isPending} onClick={() => check.mutate()} aria-label={`Check now, ${s.name}`}>
             Check now
@@ -53,6 +52,7 @@ export function StorageCard({ project, storage: s, warn, onAsk }: { project: str
           </ActButton>
           {owner ? <RowMenu name={s.name} items={() => items} /> : null}
         </div>
+        <span className={classes.where}>{s.location}</span>
         <Verdict storage={s} />
         {madeDirectory(s) ? (
           <Sentence tone="warn" banner>

@@ -31,7 +31,7 @@ export function CreateTokenDialog({ project, onClose }: { project: string; onClo
   };
   if (act.data) {
     return (
-      <ConfirmDialog opened onClose={onClose} title={`Token ${name}`} action="I have copied it" onConfirm={onClose} focus="action">
+      <ConfirmDialog opened onClose={onClose} title={`Token ${name}`} action="I have copied it" onConfirm={onClose} result>
         <Sentence tone="warn">Copy the token now; it is not shown again.</Sentence>
         <CopyField value={act.data.token} what="the token" />
       </ConfirmDialog>

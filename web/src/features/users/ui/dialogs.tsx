@@ -66,7 +66,7 @@ export function DeleteSlotDialog({ project, cluster, slot, onClose }: Props & { 
   const act = useDeleteSlot(project, cluster, slot);
   return (
     <ConfirmDialog opened onClose={onClose} title={`Delete replication slot ${slot}`} action="Delete slot" typed={slot} danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(undefined, { onSuccess: onClose })}>
-      <Text>The WAL that this slot retains is freed. Its consumer loses the changes that it has not read, and must start again with a new slot.</Text>
+      <Text>The WAL that this slot retains will be freed. Its consumer will lose the changes that it has not read, and must start again with a new slot.</Text>
     </ConfirmDialog>
   );
 }

@@ -177,8 +177,8 @@ function Blocking({ blocker: { id, node, session, waiting }, onTerminate }: { bl
 }
 
 const words = {
-  cancel: { title: 'Cancel the query of', action: 'Cancel query', says: 'The running query fails with an error. The client stays connected.', done: 'Query cancelled' },
-  terminate: { title: 'Terminate', action: 'Terminate session', says: 'The connection is closed, and an open transaction is rolled back.', done: 'Session terminated' },
+  cancel: { title: 'Cancel the query of', action: 'Cancel query', says: 'The running query will fail with an error. The client stays connected.', done: 'Query cancelled' },
+  terminate: { title: 'Terminate', action: 'Terminate session', says: 'The connection will be closed, and an open transaction will be rolled back.', done: 'Session terminated' },
 };
 
 function EndDialog({ project, cluster, session, verb, onClose }: { project: string; cluster: string; session: DbSession; verb: Ending; onClose: () => void }) {
