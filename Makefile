@@ -3,7 +3,7 @@ CARGO ?= cargo
 ENGINE_DIRS := $(CURDIR)/.deps/valkey
 export MAINSTAY_ENGINE_DIRS ?= $(ENGINE_DIRS)
 
-.PHONY: build package demo test test-full soak test-package test-machine check rules check-web bench clean web
+.PHONY: build package demo test test-full soak test-package test-machine check rules check-web bench clean web terraform-provider
 
 build:
 	@scripts/setup.sh build
@@ -21,6 +21,10 @@ demo:
 	@$(MAKE) --no-print-directory web
 	$(CARGO) build --profile demo --locked -p mainstay
 	target/demo/mainstay demo
+
+# It needs Go, and neither Rust nor Node.
+terraform-provider:
+	@terraform/install.sh
 
 # tests/tiers.toml says which tests each of these runs.
 test:

@@ -1,0 +1,95 @@
+package api
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+)
+
+type reply struct {
+	status int
+	body   string
+}
+
+func refusal(status int, code string) reply {
+	return reply{status, fmt.Sprintf(`{"type":"about:blank#%s","code":%[1]q,"status":%d,"operation":"op_0"}`, code, status)}
+}
+
+func operation(status string) reply {
+	return reply{200, fmt.Sprintf(`{"id":"op_1","status":%q}`, status)}
+}
+
+// serve gives the replies in order, repeats the last one, and records the key and body of each request.
+func serve(t *testing.T, replies ...reply) (*Client, *[]string) {
+	firstRetry = 0
+	var requests []string
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		next := replies[min(len(requests), len(replies)-1)]
+		body, _ := io.ReadAll(r.Body)
+		requests = append(requests, r.Header.Get("Idempotency-Key")+string(body))
+		w.Header().Set("Location", "/elsewhere")
+		w.WriteHeader(next.status)
+		io.WriteString(w, next.body)
+	}))
+	t.Cleanup(server.Close)
+	client, err := Connect(server.URL, "token", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return client, &requests
+}
+
+func findOrders(t *testing.T, replies ...reply) error {
+	client, _ := serve(t, replies...)
+	_, err := Find("orders", func(d Database) string { return d.Name }, func(*string) (*http.Response, error) {
+		return client.ListDatabases(t.Context(), "shop", nil)
+	})
+	return err
+}
+
+func TestOnlyMainstaySaysThatAnObjectIsGone(t *testing.T) {
+	for answer, isGone := range map[reply]bool{
+		refusal(404, "not_found"):     true,
+		{200, `{"items":[]}`}:         true,
+		refusal(404, "no_such_route"): false,
+		refusal(403, "forbidden"):     false,
+		{404, "<h1>Not Found</h1>"}:   false,
+		{404, `{"code":"not_found"}`}: false,
+		{200, "<h1>Sign in</h1>"}:     false,
+		{200, "{}"}:                   false,
+		{302, ""}:                     false,
+		{502, ""}:                     false,
+	} {
+		if err := findOrders(t, answer); err == nil || IsNotFound(err) != isGone {
+			t.Errorf("%v: %v", answer, err)
+		}
+	}
+}
+
+func TestAnObjectOnALaterPageIsFound(t *testing.T) {
+	if err := findOrders(t, reply{200, `{"items":[],"next":"a"}`}, reply{200, `{"items":[{"name":"orders"}]}`}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestARepeatedPostKeepsItsKeyAndBody(t *testing.T) {
+	client, requests := serve(t, reply{502, ""}, refusal(409, "idempotency_in_progress"), operation("queued"))
+	_, err := client.AddNode(t.Context(), "shop", nil, AddNode{})
+	if sent := *requests; err != nil || len(sent) != 3 || sent[0] != sent[2] || strings.Index(sent[0], "{") < 1 {
+		t.Fatal(sent, err)
+	}
+}
+
+func TestRunReportsTheEndOfItsOwnOperation(t *testing.T) {
+	for _, end := range []reply{operation("succeeded"), operation("failed"), operation("stuck"), refusal(404, "not_found")} {
+		client, _ := serve(t, refusal(409, "operation_in_progress"), operation("failed"), operation("queued"), end)
+		err := client.Run(t.Context(), func() (*http.Response, error) { return client.AddNode(t.Context(), "shop", nil, AddNode{}) })
+		if (err == nil) != (end == operation("succeeded")) || errors.Is(err, ErrFailed) != (end == operation("failed")) || IsNotFound(err) {
+			t.Errorf("%v: %v", end, err)
+		}
+	}
+}

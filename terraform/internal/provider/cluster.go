@@ -1,0 +1,213 @@
+package provider
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/hashicorp/terraform-plugin-framework/attr"
+	"github.com/hashicorp/terraform-plugin-framework/types"
+
+	"mainstay/terraform/internal/api"
+)
+
+var clusterAttributes = inProject(attributes{
+	"name":               {types.StringType, required | immutable, "Name of the cluster."},
+	"engine":             {types.StringType, required | immutable | normalized, "Database engine, such as postgres."},
+	"version":            {types.StringType, defaulted, "Version to start with, such as 18. Upgrades do not change it."},
+	"install":            {types.BoolType, 0, "Whether to download the engine if no installed version matches."},
+	"locale":             {types.StringType, immutable, "Sort order of text, such as en-US."},
+	"multi_primary":      {types.BoolType, defaulted | immutable, "Whether all nodes accept writes."},
+	"shards":             {types.Int32Type, defaulted | immutable, "Number of shards."},
+	"plan":               {types.StringType, defaulted | normalized, "Plan that sets the size of each node."},
+	"replicas":           {types.Int32Type, defaulted, "Number of nodes besides the first, in each shard."},
+	"settings":           {stringMap, normalized, "Engine parameters. Those that are not named are left alone."},
+	"allow_list":         {stringSet, defaulted | normalized, "Addresses and networks that can connect. If empty, all can."},
+	"require_tls":        {types.BoolType, defaulted, "Whether clients without TLS are refused."},
+	"auto_failover":      {types.BoolType, defaulted, "Whether a replica takes over if the primary fails."},
+	"protected":          {types.BoolType, defaulted, "Whether termination protection is on."},
+	"pitr_days":          {types.Int64Type, defaulted, "Days of point-in-time recovery. 0 turns it off."},
+	"pitr_storages":      {stringSet, defaulted, "Names of the storages for the WAL archive."},
+	"maintenance_window": {types.StringType, defaulted | normalized, "Weekly window, such as sun 03:00-05:00, or off."},
+	"time_zone":          {types.StringType, defaulted | normalized, "Time zone of the maintenance window."},
+	"auto_upgrade":       {types.BoolType, defaulted, "Whether patch releases are applied in the window."},
+	"weekly_restart":     {types.BoolType, defaulted, "Whether the nodes restart in the window every week."},
+	"running_version":    {types.StringType, output, "Version that runs now."},
+	"read_only_url":      {types.StringType, output | sensitive, "Connection URL of the replicas."},
+}).withLogin()
+
+type cluster struct {
+	InProject
+	Login
+	Engine         types.String `tfsdk:"engine"`
+	Version        types.String `tfsdk:"version"`
+	Install        types.Bool   `tfsdk:"install"`
+	Locale         types.String `tfsdk:"locale"`
+	MultiPrimary   types.Bool   `tfsdk:"multi_primary"`
+	Shards         types.Int32  `tfsdk:"shards"`
+	Plan           types.String `tfsdk:"plan"`
+	Replicas       types.Int32  `tfsdk:"replicas"`
+	Settings       types.Map    `tfsdk:"settings"`
+	AllowList      types.Set    `tfsdk:"allow_list"`
+	RequireTLS     types.Bool   `tfsdk:"require_tls"`
+	AutoFailover   types.Bool   `tfsdk:"auto_failover"`
+	Protected      types.Bool   `tfsdk:"protected"`
+	PITRDays       types.Int64  `tfsdk:"pitr_days"`
+	PITRStorages   types.Set    `tfsdk:"pitr_storages"`
+	Window         types.String `tfsdk:"maintenance_window"`
+	TimeZone       types.String `tfsdk:"time_zone"`
+	AutoUpgrade    types.Bool   `tfsdk:"auto_upgrade"`
+	WeeklyRestart  types.Bool   `tfsdk:"weekly_restart"`
+	RunningVersion types.String `tfsdk:"running_version"`
+	ReadOnlyURL    types.String `tfsdk:"read_only_url"`
+}
+
+func (c *cluster) validate() error {
+	if isSet(c.PITRStorages) && c.PITRDays.IsNull() {
+		return errors.New("pitr_storages does not turn on point-in-time recovery; set pitr_days too")
+	}
+	return nil
+}
+
+func (c *cluster) create(ctx context.Context, s session, key *string) error {
+	body := api.CreateCluster{
+		Name:              c.name(),
+		Engine:            c.Engine.ValueString(),
+		Version:           toString(c.Version),
+		Install:           toBool(c.Install),
+		Locale:            toString(c.Locale),
+		Shards:            toInt32(c.Shards),
+		Plan:              toString(c.Plan),
+		Replicas:          toInt32(c.Replicas),
+		Settings:          new(c.settings()),
+		AllowList:         new(c.allowList(nil)),
+		RequireTls:        toBool(c.RequireTLS),
+		AutoFailover:      toBool(c.AutoFailover),
+		PointInTime:       new(c.pitr()),
+		MaintenanceWindow: new(c.windowChange(&cluster{})),
+	}
+	if c.MultiPrimary.ValueBool() {
+		body.Mode = new(api.ModeMultiPrimary)
+	}
+	// Ctrl-C does not cancel this request, because the state needs the ID in its answer.
+	uninterrupted := context.WithoutCancel(ctx)
+	operation, err := api.Decode[api.Operation](s.CreateCluster(uninterrupted, &api.CreateClusterParams{IdempotencyKey: key}, body))
+	if err != nil {
+		return err
+	}
+	c.ID = types.StringValue(orZero(operation.Object).Id)
+	if err := s.Wait(ctx, operation.Id); err != nil {
+		return err
+	}
+	// A repeated key may have led to a cluster that was deleted since.
+	if _, err := s.liveCluster(ctx, c.id()); err != nil {
+		return err
+	}
+	return c.updateFlags(ctx, s, &cluster{AutoFailover: c.AutoFailover})
+}
+
+func (c *cluster) read(ctx context.Context, s session) error {
+	found, err := s.liveCluster(ctx, cmp.Or(c.id(), c.name()))
+	if err != nil {
+		return err
+	}
+	if orZero(found.Attached) {
+		return errors.New("the cluster is attached, and the provider manages only clusters that Mainstay runs")
+	}
+	c.observe(found)
+	// The cluster exists, so the following errors are not wrapped and cannot count as "not found".
+	if err := c.readSettings(ctx, s); err != nil {
+		return fmt.Errorf("its settings could not be read: %v", err)
+	}
+	credentials, err := api.Decode[api.Credentials](s.ShowCredentials(ctx, c.id(), nil))
+	if err != nil {
+		return fmt.Errorf("its credentials could not be read: %v", err)
+	}
+	c.Login = loginOf(credentials)
+	c.ReadOnlyURL = urlAt(credentials, found.Endpoints.ReadOnly)
+	return nil
+}
+
+// observe takes nothing that a failover changes, and keeps the version that was asked for.
+func (c *cluster) observe(found api.Cluster) {
+	c.Named = Named{types.StringValue(found.Id), types.StringValue(found.Name)}
+	c.Engine = types.StringValue(found.Engine)
+	c.RunningVersion = types.StringValue(found.Version)
+	if !isSet(c.Version) {
+		major, _, _ := strings.Cut(found.Version, ".")
+		c.Version = types.StringValue(major)
+	}
+	shards := len(orZero(found.Shards))
+	c.Shards = types.Int32Value(int32(shards))
+	c.Replicas = types.Int32Value(int32(len(found.Nodes)/max(shards, 1) - 1))
+	c.MultiPrimary = types.BoolValue(found.Mode == api.ModeMultiPrimary)
+	c.Plan = types.StringPointerValue(found.Plan)
+	c.RequireTLS = types.BoolValue(orZero(found.RequireTls))
+	c.AutoFailover = types.BoolValue(found.AutoFailover)
+	c.Protected = types.BoolValue(found.Protected)
+
+	var networks []string
+	for _, entry := range found.AllowList {
+		networks = append(networks, entry.Cidr)
+	}
+	c.AllowList = fromStrings(networks)
+
+	pitr := orZero(found.PointInTime)
+	var storages []string
+	for _, each := range pitr.Storages {
+		storages = append(storages, each.Storage)
+	}
+	c.PITRDays = types.Int64Value(orZero(pitr.KeepDays))
+	if pitr.On {
+		c.PITRStorages = fromStrings(storages)
+	}
+
+	window := orZero(found.MaintenanceWindow)
+	c.Window = types.StringValue(cmp.Or(window.Window, "off"))
+	c.TimeZone = types.StringValue(window.TimeZone)
+	c.AutoUpgrade = types.BoolValue(window.AutoUpgrade)
+	c.WeeklyRestart = types.BoolValue(window.WeeklyRestart)
+}
+
+// readSettings reads only the named settings, because Mainstay chooses others to suit the plan.
+func (c *cluster) readSettings(ctx context.Context, s session) error {
+	if !isSet(c.Settings) {
+		return nil
+	}
+	found, err := api.Decode[api.Settings](s.ShowSettings(ctx, c.id(), nil))
+	if err != nil {
+		return err
+	}
+	values := map[string]attr.Value{}
+	for name := range c.settings() {
+		if value, ok := found.Settings[name]; ok {
+			values[name] = types.StringValue(value)
+		}
+	}
+	c.Settings = types.MapValueMust(types.StringType, values)
+	for _, waiting := range orZero(found.Waiting) {
+		s.warn("A setting waits for a restart", "%s takes effect after `mainstay cluster restart %s`.", waiting.Name, c.name())
+	}
+	return nil
+}
+
+func (c *cluster) checkDestroy(ctx context.Context, s session) error {
+	if err := s.requireUnprotected(ctx, c.id()); err != nil {
+		return err
+	}
+	// The dry run fails if the token may not delete the cluster, or if no final backup can be made.
+	_, err := s.DeleteCluster(ctx, c.id(), &api.DeleteClusterParams{DryRun: new("true")}, api.DeleteCluster{})
+	if api.HasCode(err, "operation_in_progress") {
+		return nil
+	}
+	return err
+}
+
+func (c *cluster) destroy(ctx context.Context, s session) error {
+	return s.Run(ctx, func() (*http.Response, error) {
+		return s.DeleteCluster(ctx, c.id(), nil, api.DeleteCluster{Confirm: toString(c.Name)})
+	})
+}

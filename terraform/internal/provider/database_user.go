@@ -1,0 +1,95 @@
+package provider
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/hashicorp/terraform-plugin-framework/types"
+
+	"mainstay/terraform/internal/api"
+)
+
+var databaseUserAttributes = inProject(attributes{
+	"cluster_id":           {types.StringType, required | replaces, "ID of the cluster."},
+	"name":                 {types.StringType, required | replaces, "Name of the user."},
+	"access":               {types.StringType, required, "One of read-only, read-write, owner and replication."},
+	"databases":            {stringSet, defaulted, "Databases that the user is limited to. If empty, it can use all."},
+	"keys":                 {stringSet, defaulted, "Patterns of the keys that the user is limited to. If empty, it can use all."},
+	"connection_limit":     {types.Int32Type, defaulted, "Most connections to each node. 0 means no limit."},
+	"statement_timeout_ms": {types.Int32Type, defaulted, "Milliseconds after which a statement is cancelled. 0 means no limit."},
+}).withLogin()
+
+type databaseUser struct {
+	InCluster
+	Login
+	Access           types.String `tfsdk:"access"`
+	Databases        types.Set    `tfsdk:"databases"`
+	Keys             types.Set    `tfsdk:"keys"`
+	ConnectionLimit  types.Int32  `tfsdk:"connection_limit"`
+	StatementTimeout types.Int32  `tfsdk:"statement_timeout_ms"`
+}
+
+func (u *databaseUser) create(ctx context.Context, s session, key *string) error {
+	noLimit := types.Int32Value(0)
+	body := api.CreateDbUser{
+		Name:               u.name(),
+		Access:             api.DbAccess(u.Access.ValueString()),
+		Databases:          toStrings[string](u.Databases),
+		Keys:               toStrings[string](u.Keys),
+		ConnectionLimit:    toInt32(changed(u.ConnectionLimit, noLimit)),
+		StatementTimeoutMs: toInt32(changed(u.StatementTimeout, noLimit)),
+	}
+	return s.Run(ctx, func() (*http.Response, error) {
+		return s.CreateDbUser(ctx, u.clusterID(), &api.CreateDbUserParams{IdempotencyKey: key}, body)
+	})
+}
+
+func (u *databaseUser) read(ctx context.Context, s session) error {
+	if _, err := u.readCluster(ctx, s); err != nil {
+		return err
+	}
+	found, err := api.Find(u.name(), func(each api.DbUser) string { return each.Name }, func(cursor *string) (*http.Response, error) {
+		return s.ListDbUsers(ctx, u.clusterID(), &api.ListDbUsersParams{Cursor: cursor})
+	})
+	if err != nil {
+		return err
+	}
+	credentials, err := api.Decode[api.Credentials](s.ShowDbUserCredentials(ctx, u.clusterID(), u.name(), nil))
+	if err != nil {
+		return err
+	}
+	u.ID = types.StringValue(u.address())
+	u.Login = loginOf(credentials)
+	u.Access = types.StringValue(string(found.Access))
+	u.Databases = fromStrings(found.Databases)
+	u.Keys = fromStrings(found.Keys)
+	u.ConnectionLimit = types.Int32Value(orZero(found.ConnectionLimit))
+	u.StatementTimeout = types.Int32Value(orZero(found.StatementTimeoutMs))
+	return nil
+}
+
+// planChange expects new URLs, since they name one of the user's databases.
+func (u *databaseUser) planChange(prior *databaseUser) error {
+	if !u.Databases.Equal(prior.Databases) {
+		u.URL = types.StringUnknown()
+		u.TLSURL = types.StringUnknown()
+	}
+	return nil
+}
+
+func (u *databaseUser) update(ctx context.Context, s session, prior *databaseUser) error {
+	body := api.PatchDbUser{
+		Access:             new(api.DbAccess(u.Access.ValueString())),
+		Databases:          toStrings[string](changed(u.Databases, prior.Databases)),
+		Keys:               toStrings[string](changed(u.Keys, prior.Keys)),
+		ConnectionLimit:    toInt32(changed(u.ConnectionLimit, prior.ConnectionLimit)),
+		StatementTimeoutMs: toInt32(changed(u.StatementTimeout, prior.StatementTimeout)),
+	}
+	return s.Run(ctx, func() (*http.Response, error) { return s.SetDbUser(ctx, u.clusterID(), u.name(), nil, body) })
+}
+
+func (u *databaseUser) destroy(ctx context.Context, s session) error {
+	return s.Run(ctx, func() (*http.Response, error) {
+		return s.DeleteDbUser(ctx, u.clusterID(), u.name(), nil, api.Confirm{Confirm: toString(u.Name)})
+	})
+}

@@ -1,0 +1,126 @@
+package provider
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/terraform-plugin-framework/path"
+	"github.com/hashicorp/terraform-plugin-framework/resource"
+	"github.com/hashicorp/terraform-plugin-go/tftypes"
+
+	"mainstay/terraform/internal/api"
+)
+
+// addressAttributes name an object, in the order of an import's ID.
+var addressAttributes = []string{"project", "cluster_id", "name"}
+
+// dataHolder is a resource that must never be replaced.
+type dataHolder interface {
+	checkDestroy(ctx context.Context, s session) error
+}
+
+// changePlanner is a resource that refuses some changes, or whose outputs follow from a change.
+type changePlanner[M any] interface {
+	planChange(prior *M) error
+}
+
+// ModifyPlan runs in the plan, and again before each change is applied. Values that are unknown at first are checked then.
+func (l *lifecycle[M, P]) ModifyPlan(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
+	_, holdsData := any(new(M)).(dataHolder)
+	switch {
+	case !req.State.Raw.IsNull() && !req.Plan.Raw.IsNull():
+		l.planAttributes(req, resp, holdsData)
+		l.planChange(ctx, req, resp)
+	case holdsData && req.Plan.Raw.IsNull():
+		l.checkDestroy(ctx, req, resp)
+	case holdsData:
+		l.checkCreate(ctx, req, resp)
+	}
+}
+
+func (l *lifecycle[M, P]) ValidateConfig(ctx context.Context, req resource.ValidateConfigRequest, resp *resource.ValidateConfigResponse) {
+	if object, ok := any(new(M)).(interface{ validate() error }); ok {
+		resp.Diagnostics.Append(req.Config.Get(ctx, object)...)
+		if err := object.validate(); err != nil {
+			resp.Diagnostics.AddError("Invalid argument", err.Error())
+		}
+	}
+}
+
+func (l *lifecycle[M, P]) planAttributes(req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse, holdsData bool) {
+	prior := fields(req.State.Raw)
+	planned := fields(req.Config.Raw)
+	for name, each := range l.attributes {
+		switch {
+		case each.is(defaulted|output) && planned[name].IsNull():
+			planned[name] = prior[name]
+		case planned[name].Equal(prior[name]):
+		case holdsData && slices.Contains(addressAttributes, name) && !planned[name].IsKnown():
+			detail := "Its value is not known in the plan, which could hide a replacement. Use a value that is known before the apply."
+			resp.Diagnostics.AddAttributeError(path.Root(name), "Cannot change "+name, detail)
+		case each.is(replaces), each.is(removalReplaces) && planned[name].IsNull():
+			resp.RequiresReplace.Append(path.Root(name))
+		case each.is(immutable) && planned[name].IsKnown():
+			detail := "Mainstay cannot change it in place, and the provider does not replace the object, which could lose data. " +
+				"Use the value that the state has, or add a second resource with another name."
+			resp.Diagnostics.AddAttributeError(path.Root(name), "Cannot change "+name, detail)
+		}
+	}
+	resp.Plan.Raw = tftypes.NewValue(req.Plan.Raw.Type(), planned)
+}
+
+func (l *lifecycle[M, P]) planChange(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
+	prior := new(M)
+	resp.Diagnostics.Append(req.State.Get(ctx, prior)...)
+	// A pending key would let a replacement pass checkCreate in a run without a refresh.
+	l.pending(prior).forget()
+	planner, ok := any(new(M)).(changePlanner[M])
+	if !ok {
+		return
+	}
+	if resp.Diagnostics.Append(resp.Plan.Get(ctx, planner)...); resp.Diagnostics.HasError() {
+		return
+	}
+	if err := planner.planChange(prior); err != nil {
+		resp.Diagnostics.AddError("Cannot change "+l.title(prior), err.Error())
+	}
+	resp.Diagnostics.Append(resp.Plan.Set(ctx, planner)...)
+}
+
+// checkDestroy refuses in the plan, since Terraform destroys a cluster's users and schedules before it comes to the cluster.
+func (l *lifecycle[M, P]) checkDestroy(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
+	l.perform(ctx, "destroy", req.State, &resp.Diagnostics, func(object P, s session) error {
+		if err := any(object).(dataHolder).checkDestroy(ctx, s); !api.IsNotFound(err) {
+			return err
+		}
+		return nil
+	})
+}
+
+// checkCreate refuses a name that is in use. That also stops a taint, -replace and a renamed block, which all destroy and create.
+func (l *lifecycle[M, P]) checkCreate(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
+	for name, value := range fields(req.Config.Raw) {
+		if !value.IsKnown() && slices.Contains(addressAttributes, name) {
+			return
+		}
+	}
+	object := P(new(M))
+	resp.Diagnostics.Append(req.Plan.Get(ctx, object)...)
+	s, err := object.open(ctx, l.connection, &resp.Diagnostics)
+	// The same run may create the project.
+	if errors.Is(err, errNoProject) || l.pending(object).key() != "" {
+		return
+	}
+	if err == nil {
+		err = object.read(ctx, s)
+	}
+	if err == nil {
+		err = fmt.Errorf("it exists already, and is never replaced; import it with the ID %s, "+
+			"add a moved block if you renamed the resource, or untaint it", object.address())
+	}
+	if !api.IsNotFound(err) {
+		resp.Diagnostics.AddError("Cannot create "+l.title(object), err.Error())
+	}
+}

@@ -1,0 +1,105 @@
+package provider
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/hashicorp/terraform-plugin-framework/types"
+
+	"mainstay/terraform/internal/api"
+)
+
+// Each cluster is created with a schedule of this name.
+const defaultSchedule = "default"
+
+var scheduleAttributes = inProject(attributes{
+	"cluster_id":     {types.StringType, required | replaces, "ID of the cluster."},
+	"name":           {types.StringType, required | replaces, "Name of the schedule. Each cluster starts with the one named default."},
+	"days":           {stringSet, defaulted | normalized, "Days of the week, mon to sun."},
+	"times":          {stringSet, defaulted | normalized, "Times of day, such as 02:30."},
+	"time_zone":      {types.StringType, defaulted | normalized, "Time zone, such as Europe/Berlin."},
+	"storages":       {stringSet, defaulted | normalized, "Names of the storages that get a copy."},
+	"retention_days": {types.Int64Type, defaulted, "Days to keep backups."},
+	"keep_last":      {types.Int32Type, defaulted, "Number of recent backups to keep, regardless of age."},
+	"enabled":        {types.BoolType, defaulted, "Whether the schedule runs."},
+})
+
+type schedule struct {
+	InCluster
+	Days          types.Set    `tfsdk:"days"`
+	Times         types.Set    `tfsdk:"times"`
+	TimeZone      types.String `tfsdk:"time_zone"`
+	Storages      types.Set    `tfsdk:"storages"`
+	RetentionDays types.Int64  `tfsdk:"retention_days"`
+	KeepLast      types.Int32  `tfsdk:"keep_last"`
+	Enabled       types.Bool   `tfsdk:"enabled"`
+}
+
+// create looks first, because the request would overwrite the retention of somebody else's schedule.
+func (c *schedule) create(ctx context.Context, s session, _ *string) error {
+	_, err := c.find(ctx, s)
+	if err == nil && c.name() != defaultSchedule {
+		return fmt.Errorf("it exists already; import it with the ID %s", c.address())
+	}
+	if err != nil && !api.IsNotFound(err) {
+		return err
+	}
+	return c.update(ctx, s, &schedule{})
+}
+
+func (c *schedule) find(ctx context.Context, s session) (*api.Schedule, error) {
+	if _, err := c.readCluster(ctx, s); err != nil {
+		return nil, err
+	}
+	return api.Find(c.name(), func(each api.Schedule) string { return each.Name }, func(cursor *string) (*http.Response, error) {
+		return s.ListClusterSchedules(ctx, c.clusterID(), &api.ListClusterSchedulesParams{Cursor: cursor})
+	})
+}
+
+func (c *schedule) read(ctx context.Context, s session) error {
+	found, err := c.find(ctx, s)
+	if err != nil {
+		return err
+	}
+	c.ID = types.StringValue(found.Id)
+	c.Days = fromStrings(found.Days)
+	c.Times = fromStrings(orZero(found.Times))
+	c.TimeZone = types.StringValue(found.TimeZone)
+	c.Storages = fromStrings(found.Storages)
+	c.RetentionDays = types.Int64PointerValue(found.Retention.Days)
+	c.KeepLast = types.Int32PointerValue(found.Retention.KeepLast)
+	c.Enabled = types.BoolValue(found.Enabled)
+	return nil
+}
+
+func (c *schedule) update(ctx context.Context, s session, prior *schedule) error {
+	saved, err := api.Decode[api.Schedule](s.SetSchedule(ctx, c.clusterID(), nil, api.SetSchedule{
+		Name:          toString(c.Name),
+		Days:          toStrings[api.Weekday](changed(c.Days, prior.Days)),
+		Times:         toStrings[string](changed(c.Times, prior.Times)),
+		TimeZone:      toString(changed(c.TimeZone, prior.TimeZone)),
+		Storages:      toStrings[string](changed(c.Storages, prior.Storages)),
+		RetentionDays: toInt64(changed(c.RetentionDays, prior.RetentionDays)),
+		KeepLast:      toInt32(changed(c.KeepLast, prior.KeepLast)),
+	}))
+	if err != nil || !isSet(changed(c.Enabled, prior.Enabled)) || c.Enabled.ValueBool() == saved.Enabled {
+		return err
+	}
+	if saved.Enabled {
+		_, err = s.PauseSchedule(ctx, saved.Id, nil)
+	} else {
+		_, err = s.ResumeSchedule(ctx, saved.Id, nil)
+	}
+	return err
+}
+
+// destroy leaves the default schedule, because the cluster's final backup goes to the storages of its schedules.
+func (c *schedule) destroy(ctx context.Context, s session) error {
+	if c.name() == defaultSchedule {
+		s.warn("The default schedule is kept", "It stays with its cluster, and only leaves the state.")
+		return nil
+	}
+	_, err := s.RemoveSchedule(ctx, c.id(), nil)
+	return err
+}
