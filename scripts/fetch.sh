@@ -31,7 +31,8 @@ fetch() {
   released) released 23d561c ;;
   last-release) released 8d7ff56 ;;
   linters) python linter-requirements.txt ;;
-  minio) minio 2025.01.20.14.49.07 ;;
+  minio) conda minio-server=2025.01.20.14.49.07 ;;
+  opentofu) conda opentofu=1.11.5 ;;
   moto) python moto-requirements.txt ;;
   *) say "unknown program" >&2; exit 2 ;;
   esac
@@ -58,9 +59,10 @@ opensearch() {
   finish "$work/libexec/opensearch"
 }
 
-minio() {
+# The programs of a package of conda-forge that needs no other.
+conda() {
   begin usr/bin micromamba
-  micromamba create -q -y --no-deps --always-copy -p "$work" -c conda-forge "minio-server=$1" >/dev/null
+  micromamba create -q -y --no-deps --always-copy -p "$work" -c conda-forge "$1" >/dev/null
   finish "$work/bin"
 }
 

@@ -83,6 +83,12 @@ def manual() -> Iterator[Test]:
             yield Test(f"manual::{page.name}", [*command, page.name], outputs.script, ROOT / "scripts")
 
 
+def terraform() -> Iterator[Test]:
+    yield Test("terraform::go", [str(ROOT / "terraform/check.sh")], outputs.script)
+    for file in sorted((ROOT / "terraform/tests").glob("test_*.py")):
+        yield Test(f"terraform::{file.stem}", [sys.executable, "-m", "unittest", "-v", file.stem], outputs.unittest, file.parent)
+
+
 def machine(compiled: list[Test]) -> Test:
     limits = next(test.command[0] for test in compiled if test.suite == "runtimes/limits")
     return Test("machine::all", ["make", "test-machine"], outputs.cases, env={"MAINSTAY_LIMITS_TEST": limits})
@@ -90,4 +96,4 @@ def machine(compiled: list[Test]) -> Test:
 
 def discover(engines: list[str]) -> list[Test]:
     compiled = list(rust(engines))
-    return [*web(), *scripts(), *manual(), machine(compiled), *compiled]
+    return [*web(), *scripts(), *manual(), *terraform(), machine(compiled), *compiled]
