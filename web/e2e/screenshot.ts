@@ -1,6 +1,7 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
+import { Clusters } from './pages/clusters';
 import { ownWorld, quiet } from './world';
 
 const FILE = join(import.meta.dirname, '../../docs/dashboard.png');
@@ -15,7 +16,9 @@ it('takes the picture for the README', async () => {
 
   const page = await world.newPage({ width: 1280, timeZone: 'UTC' });
   await page.goto('/p/default/clusters/shop');
-  await page.getByRole('region', { name: 'Protection', exact: true }).waitFor();
+  await page.getByRole('region', { name: 'Usage' }).getByText(/% of \d+ CPU/).waitFor();
+  await new Clusters(page).idle();
+  await page.mouse.move(0, 0);
   await quiet(page);
   await page.screenshot({ path: FILE });
   expect(statSync(FILE).size).toBeLessThan(200_000);
