@@ -13,9 +13,9 @@ it('has a word for each status of the contract', () => {
   expect(of('cluster')).toBe('creating degraded deleted deleting failed failing_over restoring running stopped unreachable updating');
   expect(of('node')).toBe('ahead creating failed fenced lagging running seeding stopped unknown');
   expect(of('host')).toBe('drained ready unknown unreachable');
-  expect(of('backup')).toBe('completed deleting expired failed partial running');
+  expect(of('backup')).toBe('cancelled completed deleting expired failed partial running');
   expect(of('proof')).toBe('drilled none suspicious verified');
-  expect(of('restore')).toBe('completed failed running undone');
+  expect(of('restore')).toBe('cancelled completed failed running undone');
   expect(of('operation')).toBe('cancelled failed queued running stuck succeeded unwinding');
 });
 
