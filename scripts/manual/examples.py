@@ -49,6 +49,8 @@ def calls(text: str) -> list[list[str]]:
 
 def in_blocks(page: str, text: str) -> Iterator[Example]:
     for block in BLOCK.finditer(text):
+        if block[1] == "hcl":
+            continue
         prompt = r"\$ " if block[1] == "console" else " *"
         for found in re.finditer(rf"^{prompt}((?:.*\\\n)*.+)", block[2], re.MULTILINE):
             line = text.count("\n", 0, block.start(2) + found.start()) + 1
