@@ -71,7 +71,7 @@ function tour(kind: 'page' | 'dialog' | 'staged', stops: Stop[], prepare?: (page
 const channelSecret: Stop = ['channel-secret', 'alerts', 'Add channel', fill('Name', 'second'), (page) => page.getByLabel('Address').fill(hook), 'Add channel', see('Copy the secret')];
 
 tour('page', PAGES);
-tour('dialog', [...CLUSTER_DIALOGS, ...PROJECT_DIALOGS, channelSecret]);
+tour('dialog', [...CLUSTER_DIALOGS, channelSecret, ...PROJECT_DIALOGS]);
 tour('staged', STAGED_DIALOGS, stage);
 tour('page', [['first-administrator', '/welcome#token=example', see('Create administrator')]], stage);
 

@@ -34,7 +34,7 @@ const REPLACED: Record<string, object> = {
   'clusters/kept/sessions': { sessions: [session], warnings: [] },
   'clusters/kept/point-in-time': { on: true, from: earlier, to: now, gaps: [], breaks: [], storages: [] },
   'restores/plan': { ...plan, target: 'kept', storage: 'local', until: now, space_needed_bytes: 0, loses: ['the server names the loss here'], steps: [] },
-  'welcome/look': { kind: 'first', known: false },
+  'welcome/look': { kind: 'first', known: false, host: 'db1' },
   'clusters/kept/slots': { items: [{ name: 'feed', database: 'kept', active: false, failover: true, lost: false }] },
 };
 

@@ -98,13 +98,14 @@ export const PROJECT_DIALOGS: Stop[] = [
   ['recovery-key-shown', 'recovery', 'Export key…', 'Export', see('I have saved it')],
   ['recovery-kit-shown', 'recovery', 'Export key…', /^Include storage/, 'Export', see('I have saved it')],
   ['recovery-own-kit-shown', 'recovery', 'Save control-plane kit…', 'Export', see('I have saved it')],
-  ['recovery-key-added', 'recovery', 'Add key…', fill('Name', 'safe'), 'Add key', see('I have saved it')],
-  ['recovery-key-remove', 'recovery', /^Remove…, the key/],
   ['second-factor', '/me', 'Set up…'],
   ['second-factor-app', '/me', 'Set up…', fill('Password', PERSON.password), 'Continue', see('Add Mainstay to your app')],
   ['second-factor-require', '/users', 'Require…'],
   ['sso-provider', '/sso', 'Set up provider'],
   ['project-new', 'clusters', 'New project'],
+  // These come last, because their notification would cover the footer of a long dialog.
+  ['recovery-key-added', 'recovery', 'Add key…', fill('Name', 'safe'), 'Add key', see('I have saved it')],
+  ['recovery-key-remove', 'recovery', /^Remove…, the key/],
 ];
 
 const addRanges: Step[] = [fill('Address or range', '203.0.113.0/24, 198.51.100.7'), press('Enter')];

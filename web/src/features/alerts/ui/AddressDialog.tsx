@@ -22,7 +22,7 @@ export function AddressDialog({ project, notifier: n, onClose }: { project: stri
   const save = () => patch.mutate({ url: url.trim(), secret: secret || undefined }, { onSuccess: onClose });
   return (
     <ConfirmDialog opened onClose={onClose} title={`Change the address of ${n.name}`} action="Change address" busy={patch.isPending} error={error} blocked={url.trim() ? undefined : 'Enter an address.'} onConfirm={save}>
-      <Text>Messages now go to {n.target}.</Text>
+      <Text>Current address: {n.target}</Text>
       <TextInput label="New address" placeholder="https://…" value={url} onChange={(e) => setUrl(e.currentTarget.value)} error={faultOf('url')} autoComplete="off" spellCheck={false} data-autofocus />
       {secretField ? <PasswordInput {...secretField} value={secret} onChange={(e) => setSecret(e.currentTarget.value)} error={faultOf('secret')} autoComplete="off" visibilityToggleButtonProps={{ 'aria-label': 'Show value', tabIndex: 0 }} /> : null}
     </ConfirmDialog>

@@ -35,7 +35,7 @@ export function PurgeDialog({ project, cluster, onClose }: { project: string; cl
           </>
         ) : null}
       </Sentence>
-      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} /> : <ActError error={error} />}
+      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} summary={false} /> : <ActError error={error} />}
     </ConfirmDialog>
   );
 }

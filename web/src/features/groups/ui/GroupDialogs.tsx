@@ -53,7 +53,7 @@ export function DeleteGroupDialog({ project, group, onClose }: Props) {
   return (
     <ConfirmDialog opened onClose={onClose} title={`Delete the group ${group.name}`} action="Delete group" typed={group.name} danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(undefined, { onSuccess: onClose })}>
       <p style={{ margin: 0 }}>
-        {group.members.join(', ')} and their own backups are kept. These clusters are no longer backed up at the same point in time, and earlier backups of the group can no longer be restored together.
+        {group.members.join(', ')} and their own backups are kept. These clusters will no longer be backed up at the same point in time, and earlier backups of the group can no longer be restored together.
       </p>
     </ConfirmDialog>
   );

@@ -99,7 +99,7 @@ function FirstCodeDialog({ setup, onClose }: { setup: SecondFactorSetup; onClose
     <ConfirmDialog opened onClose={onClose} title="Add Mainstay to your app" action="Enable second factor" busy={act.isPending} error={otherThanFields(act.error)} onConfirm={() => act.mutate(code, { onSuccess: onClose })}>
       <SetupDetails setup={setup} />
       <CodeInput value={code} onChange={setCode} first error={faultOf(act.error, 'code')} />
-      <Text c="dimmed">Your other sessions end.</Text>
+      <Sentence tone="warn">Your other sessions will end.</Sentence>
     </ConfirmDialog>
   );
 }

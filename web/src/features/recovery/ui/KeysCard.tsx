@@ -109,7 +109,7 @@ function RotateDialog({ project, onClose }: { project: string; onClose: () => vo
   }
   return (
     <ConfirmDialog opened onClose={onClose} title="Rotate the recovery key" action="Rotate key" typed={project} danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(key)}>
-      <p style={{ margin: 0 }}>The key named “default” is replaced by a new key, which is shown once. The old key stops working: replace it everywhere you have saved it.</p>
+      <p style={{ margin: 0 }}>The key named “default” will be replaced by a new key, which is shown once. The old key stops working: replace it everywhere you have saved it.</p>
     </ConfirmDialog>
   );
 }
@@ -118,7 +118,7 @@ function RemoveDialog({ project, name, onClose }: { project: string; name: strin
   const act = useRemoveKey(project);
   return (
     <ConfirmDialog opened onClose={onClose} title={`Remove the key ${name}`} action="Remove key" typed={name} danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(name, { onSuccess: onClose })}>
-      <p style={{ margin: 0 }}>This key can no longer open backups of {project}. The other keys are not affected.</p>
+      <p style={{ margin: 0 }}>This key will no longer open backups of the project {project}. The other keys are not affected.</p>
     </ConfirmDialog>
   );
 }

@@ -48,7 +48,7 @@ export function MomentChoice({ window: w, backups, at, onChoose }: Props) {
           }}
           aria-describedby="moment-says"
           aria-invalid={fault !== undefined}
-          w={240}
+          w={280}
         />
         {at === undefined ? null : (
           <span className={classes.utc}>
