@@ -56,7 +56,7 @@ export function ReviewDialog({ project, cluster, changes, tag, onClose, onDone, 
           ))}
         </Table.Tbody>
       </Table>
-      {restarts ? <Sentence tone="warn">Nodes restart one after another. If possible, a replica takes over before the primary restarts.</Sentence> : null}
+      {restarts ? <Sentence tone="warn">Applying does not restart the cluster. Some of these changes wait for its next restart.</Sentence> : null}
       {plan ? <PlanText plan={plan} steps={false} /> : null}
     </ConfirmDialog>
   );
