@@ -251,7 +251,7 @@ class Bench:
             ratio = statistics.median(a.seconds / b.seconds for a, b in zip(ours, theirs, strict=False))
             ratios.append(f"{ratio:.2f} of the peer's time")
         if work in COPIES:
-            ratios.append(f"takes {cost.space / size:.1%} of the space")
+            ratios.append(f"takes {cost.space / size:z.1%} of the space")
         return f"| {work} | {cost} | {peer} | {'; '.join(ratios)} |"
 
     def run(self, works: list[str], rounds: int) -> list[str]:
