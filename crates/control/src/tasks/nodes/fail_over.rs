@@ -23,7 +23,7 @@ use mainstay_model::{
     leader::Replication,
     node::{EngineState, Node, Observed},
 };
-use mainstay_operations::Lock;
+use mainstay_operations::{Lock, Operation, Status};
 use mainstay_store as store;
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
@@ -116,8 +116,15 @@ async fn check_cluster(app: &App, outages: &Outages, cluster: &Cluster, primary:
         Decision::Wait if seen.serves() => Ok(Told::Nothing),
         Decision::Wait => Ok(Told::AsBefore),
         Decision::Promote(node) => promote(app, &topology, node).await.map(|()| Told::AsBefore),
+        Decision::Tell(_) if is_failing_over(app, cluster).await? => Ok(Told::AsBefore),
         Decision::Tell(sentence) => Ok(Told::Lost(sentence)),
     }
+}
+
+/// A running failover is recorded as the last one, which would otherwise be reported as the reason that there is none.
+async fn is_failing_over(app: &App, cluster: &Cluster) -> Result<bool> {
+    let holder = app.runner.holder(cluster.id.as_str()).await?;
+    Ok(holder.is_some_and(|operation| operation.kind == forced::ForcePromote::KIND && operation.status != Status::Stuck))
 }
 
 /// All nodes are primaries, so clients are sent to another one at once. The operation also starts the one that failed.
