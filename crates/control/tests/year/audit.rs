@@ -6,13 +6,14 @@ use crate::{
 };
 use mainstay_control::{
     plan::backups::pitr,
+    requests::restores::control_plane_kit,
     state::backups::damage::{self, Which},
 };
 use mainstay_drivers::{
     progress::Progress,
     storage::{self, FileSink, RepositoryRef, Sink, SnapshotEntry, Storage, StorageSpec, Storages},
 };
-use mainstay_model::{BackupId, Result, backup::Backup};
+use mainstay_model::{BackupId, ClusterId, Result, backup::Backup, control_plane_key};
 use mainstay_storages::OpenStorages;
 use mainstay_store as store;
 use mainstay_testkit::now;
@@ -119,16 +120,19 @@ fn assert_equal(scene: &Scene, backup: &Backup, contents: &Contents) {
 
 /// Stock restic finds no fault in the cluster's repository, nor in that of Mainstay's own backups.
 #[allow(clippy::disallowed_methods, reason = "restic is the judge")]
-pub fn check_with_restic(scene: &Scene, place: usize) {
+pub async fn check_with_restic(scene: &Scene, place: usize) {
+    let (_, kit) = control_plane_kit::make(scene.app()).await.unwrap();
     let place = &scene.places[place];
     let repositories: Vec<_> = std::fs::read_dir(place.root.join(place.repository.project.as_str())).unwrap().flatten().collect();
     assert!(repositories.len() >= 2, "{repositories:?}");
     for repository in repositories {
         let copy = scene.world.outside.scratch().join("restic");
         files::copy(&repository.path(), &copy);
+        let id = ClusterId::parse(&repository.file_name().to_string_lossy());
+        let key = if id.as_ref().is_some_and(control_plane_key::is_repository) { &kit.key } else { &place.repository.keys.recovery[0] };
         let mut restic = std::process::Command::new("restic");
         restic.args(["check", "--read-data", "--no-cache", "--no-lock", "--repo"]).arg(copy);
-        let Ok(output) = restic.env("RESTIC_PASSWORD", place.repository.keys.recovery[0].reveal()).output() else {
+        let Ok(output) = restic.env("RESTIC_PASSWORD", key.reveal()).output() else {
             return mainstay_testkit::missing("restic");
         };
         let text = [output.stdout, output.stderr].concat();

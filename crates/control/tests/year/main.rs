@@ -62,7 +62,7 @@ async fn backups_stay_good_and_nothing_grows() {
     operator::assert_healthy(&scene).await;
     for place in 0..scene.places.len() {
         audit::read_all(&mut scene, place).await;
-        audit::check_with_restic(&scene, place);
+        audit::check_with_restic(&scene, place).await;
     }
     let counts = &scene.counts;
     assert!(counts.restarts > 0 && counts.outages > 0 && counts.harmful_flips > 0 && counts.restores > 0, "{counts:?}");
