@@ -25,7 +25,7 @@ export function useListView<T>(options: ListOptions<T>, fields: readonly Field<T
   const [ownSort, setOwnSort] = useState<Sort>();
   const sort = options.onSort ? options.sort : ownSort;
   const onSort = options.onSort ?? setOwnSort;
-  // What a field sorts by is the same each time, though the fields are made anew.
+  // Each render creates new fields, but their sort keys stay the same.
   // oxlint-disable-next-line react/exhaustive-deps
   const wanted = useMemo(() => sorted(matching(rows, fields, text), fields, sort, order), [rows, text, sort?.by, sort?.down]);
   // A field that has text stays, even if the list has become short.
