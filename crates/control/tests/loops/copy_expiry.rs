@@ -15,6 +15,7 @@ use mainstay_testkit::{
 };
 use std::sync::{Arc, atomic::Ordering};
 
+const HOUR: i64 = 3600;
 const DAY: i64 = 86_400;
 
 struct Scene {
@@ -43,10 +44,15 @@ impl Scene {
         cluster(&self.desk.app, name).await.unwrap()
     }
 
-    /// Lets the days pass, and returns the names of the clusters that are left.
+    /// Lets the days and the hour of grace pass, and returns the names of the clusters that are left.
     async fn after(&self, days: i64) -> Vec<String> {
+        self.after_jump(days * DAY).await;
+        self.after_jump(HOUR).await
+    }
+
+    async fn after_jump(&self, seconds: i64) -> Vec<String> {
         let app = &self.desk.app;
-        self.clock.0.fetch_add(days * DAY, Ordering::SeqCst);
+        self.clock.0.fetch_add(seconds, Ordering::SeqCst);
         self.desk.run_task("expire_copies").await.unwrap();
         let active = mainstay_operations::Filter { active_only: true, ..Default::default() };
         for operation in app.runner.list(active, None, 100).await.unwrap().items {
@@ -70,6 +76,16 @@ impl Scene {
         }
         counts
     }
+}
+
+#[tokio::test]
+async fn a_clock_that_is_wrong_for_a_while_deletes_nothing() {
+    let s = Scene::new().await;
+    s.copy("young", 7).await;
+    for seconds in [30 * DAY, HOUR / 2, -30 * DAY, DAY] {
+        assert_eq!(s.after_jump(seconds).await, ["shop", "young"]);
+    }
+    s.desk.close().await;
 }
 
 #[tokio::test]

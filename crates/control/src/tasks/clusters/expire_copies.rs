@@ -6,13 +6,15 @@ use crate::{
         clusters::{self, Deletion},
         restores::reconcile::RECOVERED_AT,
     },
-    state::clusters::topology::census,
+    state::clusters::{change_copy, topology::census},
 };
 use mainstay_model::{Kind, Result, Time};
 use mainstay_store as store;
 
 /// A restored database of Mainstay may have an expiry that was extended or removed later. Users get this long to repeat that.
 const DAYS_AFTER_RECOVERY: i64 = 3;
+/// If a copy is overdue by more than this, the clock may have jumped. The copy then stays this long, so that the clock can be corrected.
+const GRACE_SECONDS: i64 = 3600;
 
 pub async fn all(app: &App) -> Result<()> {
     let recovered_at = store::kv::get(&mut *app.store.read().await?, RECOVERED_AT).await?;
@@ -24,6 +26,11 @@ pub async fn all(app: &App) -> Result<()> {
         let cluster = &topology.cluster;
         let is_due = cluster.expires_at().is_some_and(|at| at <= app.now());
         if !is_due || cluster.protected || app.runner.holder(cluster.id.as_str()).await?.is_some() {
+            continue;
+        }
+        if cluster.expires_at().is_some_and(|at| at.plus_seconds(GRACE_SECONDS) < app.now()) {
+            let later = app.now().plus_seconds(GRACE_SECONDS);
+            change_copy(app, cluster, |copy| copy.expires_at = copy.expires_at.map(|at| at.max(later))).await?;
             continue;
         }
         // Backups that somebody made of the copy go to the recycle bin with it.
