@@ -343,7 +343,7 @@ pub async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
         return accepted(&on.shared, &operation, None).await;
     }
     let (resync::State { nodes: chosen, .. }, _) = nodes::plan_rebuild(app, &cluster, &b.nodes, b.rewind).await?;
-    let mut would = Would::of::<resync::Resync>(format!("{}: the selected replicas will be rebuilt", cluster.name));
+    let mut would = Would::of::<resync::Resync>(format!("the selected replicas of {} will be rebuilt", cluster.name));
     for node in topology.nodes.iter().filter(|node| chosen.contains(&node.id)) {
         let name = &node.name;
         would = would.also(match b.rewind && node.is_fenced() {

@@ -53,14 +53,15 @@ pub async fn set_tls(on: OnCluster, Body(b): Body<dto::SetTls>) -> Answer {
         return accepted(s, &tls::set(&s.app, &on.caller.actor, &cluster, b.require_tls).await?, None).await;
     }
     tls::check(&s.app, &cluster, b.require_tls).await?;
-    let would = |summary: &str| Would::of::<SetTls>(format!("{}: {summary}", cluster.name)).locking(cluster.id.as_str());
+    let would = |summary: String| Would::of::<SetTls>(summary).locking(cluster.id.as_str());
     if !b.require_tls {
-        return would("clients will be able to connect with or without TLS").planned(s).await;
+        return would(format!("clients will be able to connect to {} with or without TLS", cluster.name)).planned(s).await;
     }
     let view = tls::show(&s.app, &cluster).await?;
     let clients = view.plain_text_clients;
     let is_complete = view.left_out.is_empty();
-    let mut would = would("every endpoint will refuse clients without TLS; their open connections will be closed");
+    let mut would =
+        would(format!("every endpoint of {} will refuse clients without TLS; their open connections will be closed", cluster.name));
     if is_complete && clients.is_empty() {
         would = would.also(format!("the log of connections has no client without TLS in the last {RECENT_DAYS} days"));
     }

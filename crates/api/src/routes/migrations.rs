@@ -75,7 +75,7 @@ pub async fn start(
             None => &["follow", WAIT, "stop_writes", "compare", "clean_source"],
         };
         let found = checked.survey.checks.iter().filter(|check| check.result != CheckResult::Ok).map(|check| check.detail.clone());
-        let would = Would::of::<Migrate>(format!("{}: data will be migrated into this cluster", checked.cluster.name)).without(unneeded);
+        let would = Would::of::<Migrate>(format!("data will be migrated into {}", checked.cluster.name)).without(unneeded);
         return would.warning(found.collect()).locking(checked.cluster.id.as_str()).planned(&s).await;
     }
     let missing = || {

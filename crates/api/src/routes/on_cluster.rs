@@ -97,7 +97,7 @@ impl OnCluster {
         let cluster = self.cluster().await?;
         let numbers = check(&cluster).await?;
         if self.is_dry_run() {
-            let would = Would::of::<O>(format!("{}: {summary}", cluster.name)).locking(cluster.id.as_str());
+            let would = Would::of::<O>(format!("in cluster {}, {summary}", cluster.name)).locking(cluster.id.as_str());
             return numbers.into_iter().fold(would, |would, (name, value)| would.number(name, value)).planned(&self.shared).await;
         }
         accepted(&self.shared, &act(&cluster).await?, None).await

@@ -89,7 +89,7 @@ pub async fn set(
     retention::check(&policy)?;
     let preview = retention::preview(&s.app, &cluster.id, &policy).await?;
     if q.is_true("dry_run") {
-        return planned(format!("{}: with this policy, {}", cluster.name, how_many(&preview)), &preview);
+        return planned(format!("with this policy for {}, {}", cluster.name, how_many(&preview)), &preview);
     }
     if !preview.is_empty() {
         confirmed(b.confirm.as_deref(), "name", cluster.name.as_str())?;
@@ -108,7 +108,7 @@ pub async fn apply(
     let cluster = find(&s, &c, &id).await?;
     if q.is_true("dry_run") {
         let preview = retention::due(&s.app, &cluster.id).await?;
-        return planned(format!("{}: {}", cluster.name, how_many(&preview)), &preview);
+        return planned(format!("in cluster {}, {}", cluster.name, how_many(&preview)), &preview);
     }
     confirmed(b.confirm.as_deref(), "name", cluster.name.as_str())?;
     let marked = retention::apply(&s.app, &cluster).await?;

@@ -65,7 +65,7 @@ pub async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettings>) ->
     let summary =
         format!("{} will be changed; parameters that need a restart take effect after `mainstay cluster restart`", names.join(", "));
     if on.is_dry_run() {
-        let mut would = Would::of::<configure::Configure>(format!("{}: {summary}", cluster.name)).locking(cluster.id.as_str());
+        let mut would = Would::of::<configure::Configure>(format!("in cluster {}, {summary}", cluster.name)).locking(cluster.id.as_str());
         if !warnings.is_empty() {
             would = would.number("primaries_without_room", Some(warnings.len() as u64)).warning(warnings);
         }
@@ -90,7 +90,7 @@ pub async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowList>) -> 
     let list = entries(b.allow_list)?;
     let act = async |cluster: &Cluster| clusters::set_allow_list(&on.shared.app, &on.caller.actor, cluster, list.clone()).await;
     let summary = match list.len() {
-        0 => "any address that can reach the cluster will be able to connect".into(),
+        0 => "any address that can reach an endpoint will be able to connect".into(),
         1 => "only this address or range will be able to connect; other open connections will be closed".into(),
         n => format!("only these {n} addresses or ranges will be able to connect; other open connections will be closed"),
     };
