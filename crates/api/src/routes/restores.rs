@@ -23,6 +23,7 @@ use mainstay_control::{
     ops::{
         self,
         restores::{
+            group_barrier::{GATHER, MEET},
             restore_delta::{DeltaRestore, SAFETY_BACKUP},
             restore_in_place, restore_new, undo_restore,
         },
@@ -101,7 +102,7 @@ pub async fn run(
             Some(_) => Would::of::<restore_in_place::RestoreInPlace>(summary),
             None => Would::of::<restore_new::RestoreNew>(summary),
         };
-        let would = plan.notes.into_iter().fold(would, Would::also);
+        let would = plan.notes.into_iter().fold(would.without(&[GATHER, MEET]), Would::also);
         return would.warning(plan.loses).warning(plan.warnings).planned(&s).await;
     }
     let missing = || {

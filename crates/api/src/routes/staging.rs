@@ -23,6 +23,7 @@ use mainstay_control::{
     ops::{
         clusters::delete::cluster::DeleteCluster,
         restores::{
+            group_barrier::MEET,
             latest::{CopyLatest, RefreshLatest},
             restore_in_place::RestoreInPlace,
             restore_new::RestoreNew,
@@ -85,7 +86,8 @@ async fn plan_copy(s: &Shared, source: &Cluster, new: &NewCopy) -> Answer {
     let mut would = match copy.latest {
         true => Would::of::<CopyLatest>(format!("{created} from a new backup, which is kept for one day")),
         false => Would::of::<RestoreNew>(format!("{created} from its backup of {}", planned.plan.recovery_point)),
-    };
+    }
+    .without(&[MEET]);
     // What the plan of the restore says names tables and nodes of the source.
     if copy.token.is_none() {
         would = planned.plan.notes.into_iter().fold(would, Would::also).warning(planned.plan.warnings);
