@@ -124,7 +124,12 @@ async fn check_cluster(app: &App, outages: &Outages, cluster: &Cluster, primary:
 /// A running failover is recorded as the last one, which would otherwise be reported as the reason that there is none.
 async fn is_failing_over(app: &App, cluster: &Cluster) -> Result<bool> {
     let holder = app.runner.holder(cluster.id.as_str()).await?;
-    Ok(holder.is_some_and(|operation| operation.kind == forced::ForcePromote::KIND && operation.status != Status::Stuck))
+    Ok(holder.is_some_and(|operation| is_running_failover(&operation.kind, operation.status)))
+}
+
+/// For an operation that holds the lock of a cluster, and so has not finished.
+fn is_running_failover(kind: &str, status: Status) -> bool {
+    kind == forced::ForcePromote::KIND && status != Status::Stuck
 }
 
 /// All nodes are primaries, so clients are sent to another one at once. The operation also starts the one that failed.
@@ -206,4 +211,17 @@ fn taken_over(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Option<C
 fn condition(cluster: &Cluster, object_kind: &str, object: &str, name: &str, sentence: String) -> Condition {
     let (object_kind, object, object_name) = (object_kind.into(), object.into(), name.into());
     Condition { object_kind, object, object_name, ..Condition::of_cluster(cluster, AlertKind::PrimaryLost, sentence) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_failover_that_is_not_stuck_holds_back_the_alert() {
+        assert!(is_running_failover("force_promote", Status::Queued));
+        assert!(is_running_failover("force_promote", Status::Running));
+        assert!(!is_running_failover("force_promote", Status::Stuck));
+        assert!(!is_running_failover("back_up", Status::Running));
+    }
 }
