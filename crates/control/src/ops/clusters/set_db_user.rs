@@ -71,15 +71,16 @@ impl Operation for SetDbUser {
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
-        match (step, &mut s.configure) {
-            (Effect::Apply, _) => {
-                apply(cx, &topology, &s.user.name).await?;
-                if s.disconnects { disconnect(cx, &topology, &s.user.name).await } else { Ok(()) }
-            }
+        let outcome = match (step, &mut s.configure) {
+            (Effect::Apply, _) => match apply(cx, &topology, &s.user.name).await {
+                Ok(()) if s.disconnects => disconnect(cx, &topology, &s.user.name).await,
+                applied => applied,
+            },
             (Effect::Configure, Some(state)) => configure::Configure.effect(configure::Effect::Apply, cx, state).await,
             (Effect::Remove, _) => apply_as(cx, topology, &s.user.name, None).await,
             (Effect::Configure, None) => Ok(()),
-        }
+        };
+        outcome.map_err(|e| name_user(e, &s.user.name))
     }
 
     async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
@@ -132,6 +133,11 @@ impl Operation for SetDbUser {
         let restart_needed = s.configure.as_ref().is_some_and(|state| state.restart_needed);
         output::DbUserSet { cluster: s.cluster.clone(), user: s.user.name.clone(), change: s.change, restart_needed }
     }
+}
+
+/// The sentence about a failed operation names only its cluster.
+fn name_user(error: Error, user: &str) -> Error {
+    Error { message: format!("for user {user}, {}", error.message), ..error }
 }
 
 impl State {
