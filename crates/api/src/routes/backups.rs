@@ -152,9 +152,10 @@ pub async fn delete(
         backups::unread(&s.app, &backup).await?;
         let would = Would::of::<delete_backup::DeleteBackup>(format!("backup {} of {} will be deleted", backup.id, backup.cluster_name));
         let last = backups::is_last_good(&s.app, &backup).await?.then(|| backups::last_good_warning(&backup));
-        let part = retention::whole_of(&s.app, &backup)
-            .await?
-            .map(|group| format!("the backup is part of group backup {group}, which cannot be restored without it"));
+        let part = retention::whole_of(&s.app, &backup).await?.map(|whole| {
+            let (group, at) = (whole.group_name, whole.created_at.in_utc());
+            format!("the backup is part of the backup of group {group} from {at}, which cannot be restored without it")
+        });
         return would.warning(last.into_iter().chain(part).collect()).locking(backup.id.as_str()).planned(&s).await;
     }
     confirmed(b.confirm.as_deref(), "id", backup.id.as_str())?;

@@ -144,7 +144,7 @@ pub fn restore(r: &Restore, undo: bool, end: End<'_>) -> Option<Draft> {
     let ended = reason(end)?;
     let name = &r.target_name;
     let what = match (undo, r.in_place) {
-        (true, _) => format!("Undoing restore {} of {name}", r.id),
+        (true, _) => format!("Undoing the restore of {name} that started at {}", r.started_at.in_utc()),
         (false, true) => format!("The restore of backup {} into {name}", r.backup),
         (false, false) => format!("The restore of backup {} as the new cluster {name}", r.backup),
     };

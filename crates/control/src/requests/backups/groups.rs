@@ -238,8 +238,8 @@ pub enum Into {
 pub async fn plan_restore(app: &App, project: &ProjectId, from: &GroupBackupView, into: &Into) -> Result<Vec<Planned>> {
     if !from.is_restorable() {
         let why = from.whole.error.clone().unwrap_or_else(|| "one of its backups was deleted or is damaged".into());
-        let sentence =
-            format!("group backup {} cannot be restored as a group: {why}; restore its backups one by one instead", from.whole.id);
+        let backup = format!("the backup of group {} from {}", from.whole.group_name, from.whole.created_at.in_utc());
+        let sentence = format!("{backup} cannot be restored as a group: {why}; restore its backups one by one instead");
         return Err(Error::conflict(ErrorCode::NotRestorable, sentence));
     }
     let mut plans = vec![];

@@ -15,9 +15,10 @@ use crate::{
     state::backups::{self, group_backups},
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, GroupBackupId, OptionalExtension, Result, StorageId, Time,
+    BackupId, ClusterId, Error, ErrorCode, OptionalExtension, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Copy, Deleting},
     cluster::Cluster,
+    group::GroupBackup,
     retention::BackupPolicy,
 };
 use mainstay_operations::Tx;
@@ -220,11 +221,11 @@ async fn cancel_deletion(app: &App, tx: &mut Tx, mut row: Backup) -> Result<Opti
 }
 
 /// The group backup that the backup belongs to, if that can be restored completely.
-pub async fn whole_of(app: &App, backup: &Backup) -> Result<Option<GroupBackupId>> {
+pub async fn whole_of(app: &App, backup: &Backup) -> Result<Option<GroupBackup>> {
     let Some(id) = &backup.part_of else { return Ok(None) };
     let whole = group_backups::find_backup(&mut *app.store.read().await?, id).await?;
     let is_part = |v: &group_backups::GroupBackupView| v.is_restorable() && v.parts.iter().any(|(part, _)| part.backup == backup.id);
-    Ok(whole.filter(is_part).map(|v| v.whole.id))
+    Ok(whole.filter(is_part).map(|v| v.whole))
 }
 
 /// The other members' backups of the same group backup.
