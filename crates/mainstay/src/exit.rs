@@ -103,6 +103,8 @@ impl From<Error> for Failure {
             ErrorCode::TableExists => " (--as NAME or --replace)",
             ErrorCode::KeyExists => " (--replace or --keys PATTERN)",
             ErrorCode::DatabaseExists if e.field.as_deref() == Some("rename") => " (--as NAME)",
+            ErrorCode::NameTaken if e.field.as_deref() == Some("as") => " (--as NAME)",
+            ErrorCode::BackupDamaged if e.field.as_deref() == Some("storage") => " (--storage STORAGE)",
             _ => "",
         };
         if e.code == ErrorCode::SessionEnded {
@@ -119,6 +121,14 @@ impl From<Error> for Failure {
 mod tests {
     use super::*;
     use mainstay_model::ErrorCode;
+
+    #[test]
+    fn a_refused_restore_names_the_option_that_helps() {
+        let taken = Error::conflict(ErrorCode::NameTaken, "taken").with_field("as");
+        assert_eq!(Failure::from(taken).message, "taken (--as NAME)");
+        let damaged = Error::new(Kind::Integrity, ErrorCode::BackupDamaged, "damaged").with_field("storage");
+        assert_eq!(Failure::from(damaged).message, "damaged (--storage STORAGE)");
+    }
 
     /// The published table, each kind once.
     #[test]

@@ -97,7 +97,7 @@ async fn a_deleted_cluster_comes_back_from_the_bin() {
     s.does("POST", "/clusters", json!({ "name": "shop", "engine": "memo" })).await;
     let (status, code, problem) = s.problem("POST", &format!("/clusters/{}/undelete", before["id"].as_str().unwrap()), json!({})).await;
     assert_eq!((status, code.as_str()), (409, "name_taken"));
-    assert!(problem["detail"].as_str().unwrap().contains("--as"), "{problem}");
+    assert!(problem["detail"].as_str().unwrap().contains("choose another name") && problem["field"] == "as", "{problem}");
     s.does("DELETE", "/clusters/shop", json!({ "confirm": "shop", "skip_final_backup": true })).await;
     // The namesake had no backup, so it is not in the recycle bin.
     let listed = s.get("/clusters?deleted=true").await["items"].clone();

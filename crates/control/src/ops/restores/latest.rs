@@ -112,7 +112,7 @@ async fn require_backup(cx: &Cx<App>, operation: &OperationId, backup: &BackupId
     };
     let Some(problem) = problem else { return Ok(()) };
     let sentence = format!("the present data of {} cannot be copied: {problem}", backup.cluster_name);
-    Err(Error::failed(ErrorCode::BackupFailed, sentence).with_hint("a copy without --latest gets the newest good backup"))
+    Err(Error::failed(ErrorCode::BackupFailed, sentence).with_hint("use the newest good backup instead of the present data"))
 }
 
 /// Shows the progress of the other operation until that has ended or is stuck.

@@ -234,7 +234,7 @@ async fn add_kept_data(app: &App, target: &Cluster, plan: &mut RestorePlan) -> R
         plan.warnings.push(format!("{} is stopped, so no safety backup can be made; the cluster runs after the restore", target.name));
         return Ok(());
     }
-    plan.notes.push("a safety backup will be made first; writes made after that backup can be recovered by undoing the restore".into());
+    plan.notes.push("a safety backup will be made first if the database can be read; only the kept data has later writes".into());
     let note = engines::backup_note(app, &target.engine).await?;
     plan.warnings.extend(note.map(|note| format!("the safety backup is made of the running cluster. {note}")));
     Ok(())
@@ -297,8 +297,9 @@ async fn newer_release(app: &App, topology: &Topology, backup: &Backup) -> Resul
 async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, new: &str, request: &RestoreRequest) -> Result<Planned> {
     let name = ClusterName::parse(new).map_err(|e| e.with_field("new"))?;
     if store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await.is_ok() {
-        let way_out = if request.is_copy { "choose another name, or refresh it if it is a copy" } else { "restore into it with --to" };
-        return Err(Error::conflict(ErrorCode::NameTaken, format!("a cluster {name} already exists; {way_out}")).with_field("new"));
+        let way_out = if request.is_copy { "refresh it if it is a copy" } else { "restore into the existing cluster" };
+        let why = format!("a cluster {name} already exists; choose another name, or {way_out}");
+        return Err(Error::conflict(ErrorCode::NameTaken, why).with_field("new"));
     }
     let shards = request.shards.or(source.backup.facts.as_ref().map(|facts| facts.shards.len() as u32)).filter(|shards| *shards > 0);
     shards.map_or(Ok(()), |shards| state::clusters::check_shards(app, shards))?;

@@ -253,10 +253,8 @@ async fn refuse_anothers(app: &App, project: &ProjectId, repository: &FoundRepos
 
 /// Returns the running recovery if the request is repeated.
 async fn repeated(app: &App, there: &Cluster, repository: &FoundRepository) -> Result<(Restore, OperationId)> {
-    let taken = || {
-        Error::conflict(ErrorCode::NameTaken, format!("a cluster {} already exists; choose another name with --as", there.name))
-            .with_field("as")
-    };
+    let taken =
+        || Error::conflict(ErrorCode::NameTaken, format!("a cluster {} already exists; choose another name", there.name)).with_field("as");
     let filter =
         Filter { cluster_key: Some(there.id.to_string()), kind: Some(recover_cluster::RecoverCluster::KIND.into()), ..Filter::default() };
     let operation = app.runner.list(filter, None, 1).await?.items.into_iter().next();

@@ -77,7 +77,7 @@ pub async fn name(app: &App, cluster: &Cluster, wanted: Option<&str>) -> Result<
 }
 
 fn name_taken(name: &ClusterName) -> Error {
-    let why = format!("a cluster named {name} already exists; choose another name for the restored one with `--as`");
+    let why = format!("a cluster named {name} already exists; choose another name for the restored one");
     Error::conflict(ErrorCode::NameTaken, why).with_field("as")
 }
 

@@ -84,7 +84,7 @@ pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreReques
     if let Some(backup) = named.as_ref().filter(|b| !is_usable(b)) {
         let error = state::backups::not_restorable(backup);
         return Err(if backup.may_have_sound_copy() {
-            error.with_hint("to try another copy, name its storage with --storage")
+            error.with_hint("to try another copy, choose its storage as the source").with_field("storage")
         } else {
             error
         });
@@ -177,7 +177,7 @@ pub(super) async fn choose_copy(app: &App, project: &ProjectId, backup: &Backup,
     if let Some(copy) = damaged {
         let why = copy.error.as_deref().unwrap_or("it failed a check");
         let sentence = format!("the copy of backup {} in storage {} is damaged: {why}", backup.id, copy.storage_name);
-        return Err(Error::invalid("storage", sentence).with_hint("restore without --storage").with_code(ErrorCode::BackupDamaged));
+        return Err(Error::invalid("storage", sentence).with_hint("choose another storage").with_code(ErrorCode::BackupDamaged));
     }
     Err(match storage {
         _ if !unreadable.is_empty() => {
