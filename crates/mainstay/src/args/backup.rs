@@ -27,14 +27,14 @@ pub enum Verb {
         kind: Option<String>,
     },
     /// Show a backup: copies, checks, and the commands to restore it without Mainstay
-    #[command(after_help = "Example:\n  mainstay backup show bk_…")]
-    Show(One),
+    #[command(after_help = "Examples:\n  mainstay backup show bk_…\n  mainstay backup show latest --from-cluster shop")]
+    Show(Selector),
     /// Read all data of a backup and check it for damage
     #[command(after_help = "Exits with 8 if the backup is damaged.\n\nExample:\n  mainstay backup verify bk_…")]
-    Verify(One),
+    Verify(Selector),
     /// Run a restore test: restore a backup to a temporary instance and check the data
     #[command(name = "test", alias = "drill", after_help = "Example:\n  mainstay backup test bk_…")]
-    Drill(One),
+    Drill(Selector),
     /// List the restore tests of a cluster, with result and duration
     #[command(name = "tests", alias = "drills", after_help = "Example:\n  mainstay backup tests shop")]
     Drills {
@@ -55,7 +55,7 @@ Example:
     Undelete(One),
     /// Keep a backup until it is unpinned
     #[command(after_help = "Example:\n  mainstay backup pin bk_…")]
-    Pin(One),
+    Pin(Selector),
     Copy(Copy),
     /// Unpin a backup, so that it can expire
     #[command(after_help = "Example:\n  mainstay backup unpin bk_…")]
@@ -140,8 +140,8 @@ is also read back and checked. Use this command to add the missing copy of a bac
 Example:
   mainstay backup copy bk_… --storage second")]
 pub struct Copy {
-    /// Backup ID
-    pub backup: String,
+    #[command(flatten)]
+    pub backup: Selector,
     /// Name or ID of the target storage
     #[arg(long, value_name = "STORAGE")]
     pub storage: String,
@@ -155,11 +155,20 @@ The file is NOT encrypted. The download is recorded in the audit log.
 Example:
   mainstay backup download bk_… --file shop.tar.zst")]
 pub struct Download {
-    /// Backup ID
-    pub backup: String,
+    #[command(flatten)]
+    pub backup: Selector,
     /// File to write; an existing file is only replaced with --yes
     #[arg(long, value_name = "FILE")]
     pub file: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub struct Selector {
+    /// Backup ID, or `latest` for the newest good backup of a cluster
+    pub backup: String,
+    /// Cluster whose newest good backup `latest` means
+    #[arg(long, alias = "cluster", value_name = "CLUSTER")]
+    pub from_cluster: Option<String>,
 }
 
 #[derive(Debug, Args)]

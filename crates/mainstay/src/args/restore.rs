@@ -58,10 +58,7 @@ Examples:
     #[command(
         after_help = "Mainstay does not run attached clusters, so you do the steps. In a pipe, all are printed at once.\n\nExample:\n  mainstay restore steps bk_…"
     )]
-    Steps {
-        /// ID of the backup
-        backup: String,
-    },
+    Steps(super::backup::Selector),
     /// List the restores of the project or of one cluster
     #[command(after_help = "Examples:\n  mainstay restore list\n  mainstay restore list shop")]
     List {

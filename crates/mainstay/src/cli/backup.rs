@@ -2,7 +2,7 @@
 
 use super::{control_plane, download};
 use crate::{
-    args::backup::{Create, Verb},
+    args::backup::{Create, Selector, Verb},
     exit::{Exit, Failure, Outcome},
     output::{Format, Row, Show, bytes, card, clean, grid, local, note, or_dash, passed, seconds, status_word, word, yes_no},
     session::Session,
@@ -11,6 +11,7 @@ use mainstay_api_types::{Backup, Commands, Confirm, CopyBackup, CopyCommands, Cr
 use mainstay_model::{
     BackupId,
     backup::{BackupKind, BackupStatus, Proof},
+    restore::is_latest,
 };
 use serde::de::DeserializeOwned;
 
@@ -18,19 +19,50 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Create(a) => create(s, a).await,
         Verb::List { of, status, kind } => list(s, of.name(), &[("status", status), ("kind", kind)]).await,
-        Verb::Show(a) => show(s, &a.backup).await,
-        Verb::Verify(a) => show_after(s, routes::verify_backup(&a.backup), |done| done.backup).await,
-        Verb::Drill(a) => show_after(s, routes::drill_backup(&a.backup), |done| done.backup).await,
+        Verb::Show(a) => show(s, &resolve(s, a).await?).await,
+        Verb::Verify(a) => show_after(s, routes::verify_backup(&resolve(s, a).await?), |done| done.backup).await,
+        Verb::Drill(a) => show_after(s, routes::drill_backup(&resolve(s, a).await?), |done| done.backup).await,
         Verb::Drills { cluster } => super::drill::list(s, &cluster).await,
         Verb::Download(a) => download::run(s, a).await,
         Verb::Delete(a) => delete(s, &a.backup).await,
         Verb::Undelete(a) => change(s, routes::undelete_backup, &a.backup, "undelete").await,
-        Verb::Pin(a) => change(s, routes::pin_backup, &a.backup, "pin").await,
-        Verb::Copy(a) => show_after(s, routes::copy_backup(&a.backup, &CopyBackup { storage: a.storage }), |done| done.backup).await,
+        Verb::Pin(a) => change(s, routes::pin_backup, &resolve(s, a).await?, "pin").await,
+        Verb::Copy(a) => {
+            show_after(s, routes::copy_backup(&resolve(s, a.backup).await?, &CopyBackup { storage: a.storage }), |done| done.backup).await
+        }
         Verb::Unpin(a) => change(s, routes::unpin_backup, &a.backup, "unpin").await,
         Verb::ControlPlane { save_kit: Some(file), rotate_key, .. } => control_plane::save_kit(s, file, rotate_key).await,
         Verb::ControlPlane { now, .. } => control_plane::run(s, now).await,
     }
+}
+
+/// The ID of the selected backup.
+pub(super) async fn resolve(s: &Session, selector: Selector) -> Outcome<String> {
+    match (is_latest(&selector.backup), selector.from_cluster) {
+        (false, None) => Ok(selector.backup),
+        (false, Some(_)) => Err(Failure::usage("--from-cluster needs `latest` in place of the backup's ID")),
+        (true, None) => Err(Failure::usage("`latest` needs a cluster; name it with --from-cluster")),
+        (true, Some(cluster)) => find_latest(s, &cluster).await,
+    }
+}
+
+/// Follows the server's rule for `latest` in a restore, so that a test of `latest` tests what would be restored.
+async fn find_latest(s: &Session, cluster: &str) -> Outcome<String> {
+    let newest_first = s.list(routes::list_cluster_backups(cluster)).await?;
+    let Some(backup) = newest_first.into_iter().find(|b| b.kind != BackupKind::PreRestore && is_restorable(b)) else {
+        return Err(Failure::new(Exit::Conflict, "the cluster has no good backup; a safety backup must be chosen by its ID"));
+    };
+    if !matches!(backup.proof, Proof::Verified | Proof::Drilled) {
+        let why = format!("the newest backup, {}, is suspicious or not verified; choose it or an older one by its ID", backup.id);
+        return Err(Failure::new(Exit::Conflict, why));
+    }
+    note(format!("latest: using backup {} from {}", backup.id, local(backup.data_as_of.unwrap_or(backup.created_at))));
+    Ok(backup.id)
+}
+
+fn is_restorable(backup: &Backup) -> bool {
+    matches!(backup.status, BackupStatus::Completed | BackupStatus::Partial)
+        && backup.copies.iter().any(|c| c.status == BackupStatus::Completed && c.snapshot.is_some() && c.verified_at.is_some())
 }
 
 async fn get(s: &Session, id: &str) -> Outcome<Backup> {

@@ -30,12 +30,13 @@ struct Downloaded {
 
 pub async fn run(s: &Session, a: Download) -> Outcome {
     refuse_existing(s, &a.file)?;
+    let backup = super::backup::resolve(s, a.backup).await?;
     if s.common.dry_run {
-        note(format!("would write backup {} to {} (not encrypted)", a.backup, a.file.display()));
+        note(format!("would write backup {backup} to {} (not encrypted)", a.file.display()));
         return Ok(Exit::Done);
     }
-    let written = save(s, &routes::download_backup(&a.backup), &a.file).await?;
-    s.show(&Downloaded { backup: a.backup, file: a.file, bytes: written, encrypted: false })?;
+    let written = save(s, &routes::download_backup(&backup), &a.file).await?;
+    s.show(&Downloaded { backup, file: a.file, bytes: written, encrypted: false })?;
     Ok(Exit::Done)
 }
 
