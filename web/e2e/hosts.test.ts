@@ -1,10 +1,14 @@
 import { join } from 'node:path';
-import { expect, it } from 'vitest';
+import { beforeAll, expect, it } from 'vitest';
 import type { Cluster, Host, HostFailover } from '../src/api/schema';
 import { Asking } from './pages/clusters';
-import { expectComplaints, seededWorld, SHOTS } from './world';
+import { expectComplaints, ownWorld, SHOTS } from './world';
 
-const world = seededWorld();
+const world = ownWorld();
+
+beforeAll(() => {
+  world.cli('cluster', 'create', 'kept', '--engine', 'postgres', '--mode', 'primary-replica', '--replicas', '1');
+});
 
 it('shows hosts, adds one, drains one and removes one that is gone', async () => {
   const page = await world.newPage();

@@ -1,9 +1,9 @@
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { expectComplaints } from './complaints';
-import { seededWorld, SHOTS } from './world';
+import { ownWorld, SHOTS } from './world';
 
-const world = seededWorld();
+const world = ownWorld();
 
 it('creates a cluster of a version that must be installed first', async () => {
   const page = await world.newPage();

@@ -1,8 +1,12 @@
-import { expect, it } from 'vitest';
+import { beforeAll, expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
-import { seededWorld } from './world';
+import { ownWorld } from './world';
 
-const world = seededWorld();
+const world = ownWorld();
+
+beforeAll(() => {
+  world.cli('cluster', 'create', 'kept', '--engine', 'valkey', '--mode', 'single');
+});
 
 it('generates the secret of a webhook that is given none, and shows it once', async () => {
   const page = await world.newPage();
@@ -24,6 +28,7 @@ it('generates the secret of a webhook that is given none, and shows it once', as
   expect(sent.events).toEqual(['problems']);
   expect(sent.secret).toMatch(/^[0-9a-f]{40}$/);
   expect(await shown.dialog.innerHTML()).toContain(sent.secret);
+  await world.close(page);
 });
 
 it('asks for the control-plane kit until it is downloaded', async () => {

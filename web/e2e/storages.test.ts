@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
 import { Asking } from './pages/clusters';
-import { expectComplaints, seededWorld } from './world';
+import { expectComplaints, ownWorld } from './world';
 
-const world = seededWorld();
+const world = ownWorld();
 
 const SECRET = 'a secret that goes in only';
 

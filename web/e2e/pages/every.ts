@@ -90,7 +90,8 @@ async function violations(page: Page, runOnly: string[]): Promise<string[]> {
   if (!(await page.evaluate(() => 'axe' in globalThis))) await page.evaluate(axe);
   const found = await page.evaluate(async (rules) => {
     const run = (globalThis as unknown as { axe: { run(options: object): Promise<{ violations: unknown[] }> } }).axe.run;
-    return (await run({ runOnly: rules })).violations;
+    // Otherwise axe also computes a selector for every element that passes.
+    return (await run({ runOnly: rules, resultTypes: ['violations'] })).violations;
   }, runOnly);
   return (found as Violation[]).flatMap((v) => v.nodes.map((n) => `${v.id}: ${n.target.join(' ')}: ${n.failureSummary.split('\n')[1]?.trim()}`));
 }
