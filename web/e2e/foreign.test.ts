@@ -74,7 +74,7 @@ it(`shows ${PAYLOADS.length} texts that are no texts as what they are`, async ()
 
 /** Fields of answers that hold words of people, of engines or of other machines. */
 const WORDS = new Set(
-  `action actor browser description detail email error expect form host install_command install_hint keep_reason lines location made_by message method note object
+  `action actor browser description detail email error expect failure form host install_command install_hint keep_reason lines location made_by message method note notes object
   on_the_wall purpose query reason region requested_by sentence status_reason storages summary text title trouble unavailable url warnings who`.split(/\s+/),
 );
 
