@@ -5,7 +5,9 @@ import type { BrowserContext, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { Asking } from './pages/clusters';
 import { fill, inspect, leave, menu, see, visit, type Stop } from './tour/guide';
-import { stage, STAGED_DIALOGS } from './tour/staged';
+import { OTHER_DIALOGS, OTHER_PAGES, otherStates } from './tour/other-states';
+import { SIGN_IN_PAGES } from './tour/sign-in';
+import { staged, STAGED_DIALOGS } from './tour/staged';
 import { CLUSTER_DIALOGS, LAST_DIALOGS, PAGES, PROJECT_DIALOGS } from './tour/stops';
 import { expectComplaints, seededWorld } from './world';
 
@@ -23,6 +25,10 @@ beforeAll(async () => {
     'backup create kept',
     'database create kept reports',
     'db-user create kept analyst --access read-only',
+    'db-user create kept billing --access read-only',
+    'db-user rotate kept billing --overlap 7d',
+    'db-user create kept intern --access read-only',
+    'db-user disable kept intern',
     'token create nightly --role operator',
     `notifier add ops --kind slack --url ${hook}`,
     'cluster copy sessions --new staging',
@@ -61,7 +67,7 @@ function tour(kind: 'page' | 'dialog' | 'staged', stops: Stop[], prepare?: (page
         page ??= await newTab(prepare);
         const missed = await visit(page, stop).then(() => [], (error: Error) => [error.message]);
         const faults = await inspect(page, `${kind}-${stop[0]}`, kind !== 'page');
-        if (missed.length > 0 || !(await leave(page))) await close();
+        if (missed.length > 0 || stop === stops.at(-1) || !(await leave(page))) await close();
         expect([...missed, ...faults].join('\n')).toBe('');
       });
     }
@@ -72,8 +78,9 @@ const channelSecret: Stop = ['channel-secret', 'alerts', 'Add channel', fill('Na
 
 tour('page', PAGES);
 tour('dialog', [...CLUSTER_DIALOGS, channelSecret, ...PROJECT_DIALOGS]);
-tour('staged', STAGED_DIALOGS, stage);
-tour('page', [['first-administrator', '/welcome#token=example', see('Create administrator')]], stage);
+tour('staged', STAGED_DIALOGS, staged);
+tour('staged', OTHER_DIALOGS, otherStates);
+tour('page', [...SIGN_IN_PAGES, ...OTHER_PAGES], otherStates);
 
 it('points to the warnings that the footer covers', async () => {
   const page = await world.newPage({ width: 390 });

@@ -9,13 +9,20 @@ export type Step = string | RegExp | ((page: Page) => Promise<unknown>);
 export type Stop = [name: string, path: string, ...steps: Step[]];
 
 const WIDE = { width: 1440, height: 900 };
-const PHONE = { width: 390, height: 844 };
+export const PHONE = { width: 390, height: 844 };
 const LAYER = '[aria-modal="true"]';
 
 export const fill = (label: string | RegExp, text: string): Step => (page) => page.getByLabel(label, { exact: true }).last().fill(text);
 export const press = (keys: string): Step => (page) => page.keyboard.press(keys);
 export const see = (text: string | RegExp): Step => (page) => page.getByText(text).first().waitFor();
+export const select = (label: string, value: string): Step => (page) => page.locator(LAYER).getByLabel(label, { exact: true }).selectOption(value);
 export const menu = (of: string): RegExp => new RegExp(`^More actions for ${of}$`);
+
+/** Chooses the first option of a list that is not a native one. */
+export const chooseFirst = (label: string): Step => async (page) => {
+  await page.locator(LAYER).getByLabel(label, { exact: true }).first().click();
+  await page.getByRole('listbox', { name: label }).getByRole('option').first().click();
+};
 
 async function click(page: Page, name: string | RegExp) {
   const layers = page.locator(`${LAYER}, [role="menu"]`);
@@ -25,11 +32,15 @@ async function click(page: Page, name: string | RegExp) {
 }
 
 /** Loading the dashboard takes longer than a stop, so the router changes the page wherever it can. */
-export async function visit(page: Page, [, path, ...steps]: Stop) {
+export const go = (path: string) => async (page: Page) => {
   const address = path.startsWith('/') ? path : `/p/default/${path}`;
-  await page.setViewportSize(WIDE);
   await page.evaluate((to) => location.pathname + location.search === to || history.pushState(history.state, '', to), address);
   await quiet(page);
+};
+
+export async function visit(page: Page, [, path, ...steps]: Stop) {
+  await page.setViewportSize(WIDE);
+  await go(path)(page);
   for (const step of steps) {
     await (typeof step === 'function' ? step(page) : click(page, step));
     await page.waitForTimeout(100);
@@ -39,7 +50,7 @@ export async function visit(page: Page, [, path, ...steps]: Stop) {
 /** Closes what a stop has opened. Returns false if the page cannot be used for the next stop. */
 export async function leave(page: Page): Promise<boolean> {
   await page.keyboard.press('Escape');
-  const closed = page.locator(LAYER).first().waitFor({ state: 'detached', timeout: 1500 });
+  const closed = page.locator(LAYER).first().waitFor({ state: 'detached', timeout: 5000 });
   return closed.then(() => true).catch(() => false);
 }
 

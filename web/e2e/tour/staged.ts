@@ -1,25 +1,22 @@
-import type { Page } from 'playwright-core';
-import { fill, menu, see, type Step, type Stop } from './guide';
+import type { MachinePlan, ProviderRegion } from '../../src/api/schema';
+import { chooseFirst, fill, menu, see, type Step, type Stop } from './guide';
+import { earlier, later, now, plan, refuse, stage, withItem, type Changes } from './responses';
 import { each } from './stops';
 
 /**
  * Some dialogs need more hosts, a provider or a fault, which would take minutes to set up. The browser gets made-up responses for them,
  * so these stops show the layout and the dashboard's own words, but not the server's.
  */
-type Item = Record<string, unknown>;
-type Body = Item & { items: Item[] };
 
-const now = new Date().toISOString();
-const earlier = new Date(Date.now() - 3_600_000).toISOString();
-const later = new Date(Date.now() + 3_600_000).toISOString();
-const plan = { kind: 'staged', summary: ['the server describes the change here'], warnings: ['the server warns here'], steps: [{ name: 'change', title: 'Make the change' }] };
+const offer: MachinePlan = { name: 'cx22', architecture: 'x86_64', cpus: 2, memory_bytes: 2 ** 32, storage_bytes: 40e9, price: { currency: 'EUR', includes_vat: true, per_hour: 0.0076, per_month: 4.75 } };
 const session = { id: '42', node: 'kept-1', user: 'app', database: 'kept', state: 'active', seconds: 90, query: 'SELECT pg_sleep(600)', blocked_by: [] };
 const operation = { id: 'op_stuck', kind: 'resize', cluster: 'kept', status: 'stuck', percent: 0, sentence: '', steps: [], requested_by: 'user:ada@example.org', created_at: now, failure: 'could not resize kept: the disk is full; free some space' };
 
-/** These take the place of the server's response. A dry run that is not listed gets `plan`. */
 const REPLACED: Record<string, object> = {
   coordination: { available: true, lease_seconds: 6, members: [{ host: 'second', answers: true }], sentence: 'etcd is healthy' },
   providers: { items: [{ id: 'cloud', name: 'cloud', kind: 'hetzner', created_at: now, experimental: true, machine_count: 1, max_machines: 5, ssh_public_keys: [] }] },
+  'providers/cloud/regions': { items: [{ name: 'fsn1', title: 'Falkenstein' } satisfies ProviderRegion] },
+  'providers/cloud/plans': { items: [offer] },
   machines: { items: [{ id: 'spare', name: 'spare', provider: 'cloud', region: 'fsn1', plan: 'cx22', status: 'no_host' }] },
   'hosts/tokens': { command: 'mainstay agent join --token example', expires_at: later, server: 'db1.example.com', token: 'example' },
   'hosts/second': { lost: ['the server says here what is left to do'] },
@@ -32,18 +29,14 @@ const REPLACED: Record<string, object> = {
   'me/second-factor': { enabled: true, has_password: true, recovery_codes_left: 8, required: false },
   'projects/default/recovery-keys/rotate': { name: 'default', key: 'example' },
   'clusters/kept/sessions': { sessions: [session], warnings: [] },
-  'clusters/kept/point-in-time': { on: true, from: earlier, to: now, gaps: [], breaks: [], storages: [] },
+  'clusters/kept/point-in-time': { on: true, from: earlier, to: now, gaps: [], breaks: [], storages: [{ storage: 'local', to: now }] },
   'restores/plan': { ...plan, target: 'kept', storage: 'local', until: now, space_needed_bytes: 0, loses: ['the server names the loss here'], steps: [] },
-  'welcome/look': { kind: 'first', known: false, host: 'db1' },
   'clusters/kept/slots': { items: [{ name: 'feed', database: 'kept', active: false, failover: true, lost: false }] },
 };
 
-/** Adds a changed copy of the first item to a list. */
-const withItem = (changes: Item) => (body: Body) => ({ items: [...body.items, { ...body.items[0], ...changes }] });
 const bob = { id: 'bob', user: 'bob', name: 'Bob', email: 'bob@example.org', role: 'viewer', administrator: false, second_factor: true };
 
-/** These fields are laid over the server's response. */
-const CHANGED: Record<string, (body: Body) => object> = {
+const CHANGED: Changes = {
   hosts: withItem({ id: 'second', name: 'second', first: false, nodes: [], node_count: 0, gateway: { outdated: 'it runs an older version', draining: [] } }),
   storages: withItem({ id: 'bucket', name: 'bucket', kind: 's3', location: 's3://backups' }),
   users: withItem(bob),
@@ -55,27 +48,23 @@ const CHANGED: Record<string, (body: Body) => object> = {
   engines: ({ items }) => ({ items: items.map((engine) => (engine.name === 'rke2' ? { ...engine, available: true, versions: ['1.31'] } : engine)) }),
 };
 
-export async function stage(page: Page) {
-  await page.route(/\/api\/v1\/(?!events)/, async (route) => {
-    const url = new URL(route.request().url());
-    const path = url.pathname.replace('/api/v1/', '').replace(/bk_\w+/, 'ID');
-    const json = url.searchParams.has('dry_run') ? plan : REPLACED[path];
-    const change = CHANGED[path];
-    if (json) return route.fulfill({ json });
-    if (!change) return route.continue();
-    const body = (await (await route.fetch()).json()) as Body;
-    return route.fulfill({ json: { ...body, ...change(body) } });
-  });
-}
+export const staged = stage(REPLACED, CHANGED);
 
 const confirm = (name: string) => fill(`Type ${name} to confirm`, name);
 const chooseHeir: Step[] = [(page) => page.getByLabel('New host').first().click(), (page) => page.getByRole('option').first().click()];
+const addOverSsh: Step[] = ['Add host', fill('Name', 'third'), fill(/^SSH login/, 'root@third.example.com'), 'Continue'];
+const chooseMachine: Step[] = ['Add host', 'At a provider', fill('Name', 'third'), chooseFirst('Region'), chooseFirst('Plan'), see('One machine costs')];
+const hostKey = (code: string) => refuse(/\/hosts\?.*dry_run/, { status: 409, code, choices: ['SHA256:nThbg6kXUpJWGl7E1IGOCspRomTxdCARLviKw6E5SY8'] });
 
 export const STAGED_DIALOGS: Stop[] = [
   ...each('hosts', 'hosts', ['Upgrade hosts…', 'Rebuild etcd…', 'Change lease…']),
   ['hosts-operation', 'hosts', 'Upgrade hosts…', /^Upgrade/, see('Could not resize')],
   ['hosts-join', 'hosts', 'Add host', 'With a command', 'Create command'],
-  ['hosts-add-plan', 'hosts', 'Add host', fill('Name', 'third'), fill(/^SSH login/, 'root@third.example.com'), 'Continue'],
+  ['hosts-add-plan', 'hosts', ...addOverSsh],
+  ['host-key-unknown', 'hosts', hostKey('host_key_unknown'), ...addOverSsh, see('does not know this host key')],
+  ['host-key-changed', 'hosts', hostKey('host_key_changed'), ...addOverSsh, see('The host key has changed')],
+  ['machine-picker', 'hosts', ...chooseMachine],
+  ['machine-rent', 'hosts', ...chooseMachine, 'Continue', see('Rent machine')],
   ...each('host', 'hosts', ['SSH login…', 'Replace gateway…', 'Drain…', 'Remove…'], menu('second')),
   ['host-replace', 'hosts', menu('second'), 'Replace…', ...chooseHeir],
   ['host-replaced', 'hosts', menu('second'), 'Replace…', ...chooseHeir, confirm('second'), 'Replace host'],
@@ -88,7 +77,7 @@ export const STAGED_DIALOGS: Stop[] = [
   ...each('member', 'members', ['Reset password…', 'Remove…'], menu('Bob')),
   ['second-factor-reset', '/users', menu('Bob'), 'Reset second factor…'],
   ...each('second-factor', '/me', ['Replace…', 'Disable…']),
-  ...each('sso', '/sso', ['Link to Keycloak', 'Require single sign-on', 'Remove provider', 'Map group']),
+  ...each('sso', '/sso', ['Link to Keycloak', 'Edit provider', 'Require single sign-on', 'Remove provider', 'Map group']),
   ['sso-remove-mapping', '/sso', menu('.*admins.*'), 'Remove…'],
   ['cluster-start', 'clusters/staging', 'Start'],
   ['cluster-attach', 'clusters/new?engine=rke2&step=2'],
@@ -96,8 +85,11 @@ export const STAGED_DIALOGS: Stop[] = [
   ['restore-steps', 'clusters/sessions/backups?restore=newest'],
   ['cluster-undo-upgrade', 'clusters/kept', menu('kept'), 'Undo upgrade…'],
   ['cluster-release-reserve', 'clusters/kept', 'Release reserve…'],
+  ['pitr-change', 'clusters/kept/backups', 'Change PITR…'],
+  ['pitr-disable', 'clusters/kept/backups', 'Change PITR…', /^Off/, see('the server warns here')],
   ['node-move', 'clusters/kept/nodes', menu('kept-2'), 'Move…'],
   ['slot-delete', 'clusters/kept/databases', menu('slot feed'), 'Delete…'],
   ...each('session', 'clusters/kept/activity', ['Cancel query…', 'Terminate session…'], menu('session 42')),
+  ['session-ended', 'clusters/kept/activity', refuse(/\/sessions\/42\/terminate/, { status: 404, code: 'session_ended' }), menu('session 42'), 'Terminate session…', 'Terminate session', see('has already ended')],
   ...each('operation', 'operations?op=op_stuck', ['Skip step…', 'Abandon…']),
 ];

@@ -1,5 +1,5 @@
 import { PERSON } from '../world';
-import { fill, menu, press, see, type Step, type Stop } from './guide';
+import { chooseFirst, fill, menu, press, see, select, type Step, type Stop } from './guide';
 
 const KEPT = 'clusters/kept';
 const BACKUPS = `${KEPT}/backups`;
@@ -7,6 +7,7 @@ const BACKUP = menu('the backup .*');
 
 const slug = (label: string) => label.toLowerCase().replaceAll('…', '').replaceAll(' ', '-');
 const firstLink: Step = (page) => page.getByRole('table').getByRole('link').first().click();
+const openBackup: Step[] = [BACKUP, 'Browse…', 'Open backup', (page) => page.getByRole('button', { name: /^First rows of/ }).first().waitFor({ timeout: 60_000 })];
 
 /** One stop for each of these buttons, or items of a menu. */
 export function each(prefix: string, path: string, labels: string[], ...before: Step[]): Stop[] {
@@ -20,10 +21,13 @@ export const PAGES: Stop[] = [
   ['overview', KEPT],
   ['overview-of-copy', 'clusters/staging'],
   ...['nodes', 'backups', 'restores', 'metrics', 'activity', 'logs', 'databases', 'data', 'terminal', 'users', 'access', 'audit', 'settings'].map((tab): Stop => [`tab-${tab}`, `${KEPT}/${tab}`]),
+  ['terminal-open', `${KEPT}/terminal`, 'Open console', see('kept=>')],
   ['topology', `${KEPT}/nodes?view=topology`],
   ['top-queries', `${KEPT}/activity?view=queries`],
   ['largest', `${KEPT}/activity?view=largest`],
   ['restores', 'clusters/sessions/restores'],
+  ['cluster-deleted', 'clusters/old', see('old was deleted')],
+  ['cluster-missing', 'clusters/nowhere', see('There is no cluster named')],
   ...['me', 'users', 'sso', 'cli-login', 'nowhere', 'sign-in', 'welcome'].map((path): Stop => [path, `/${path}`]),
 ];
 
@@ -41,21 +45,28 @@ export const CLUSTER_DIALOGS: Stop[] = [
   ...each('backups', BACKUPS, ['Add schedule', 'Change rules…']),
   ['backups-checks', BACKUPS, 'Add checks…'],
   ['backups-pitr', BACKUPS, /PITR…$/],
+  ['schedule-edit', BACKUPS, 'Edit the schedule default'],
   ['schedule-remove', BACKUPS, menu('the schedule default'), 'Remove…'],
   ['restore-test', `${KEPT}/restores`, 'Test restore'],
   ['restore-new', `${KEPT}/restores`, 'Restore…', see('gets the data')],
   ['restore-in-place', `${KEPT}/restores`, 'Restore…', /^This cluster/, see('What is lost')],
   ['restore-delta', `${KEPT}/restores`, 'Restore…', /^This cluster/, 'Delta restore', see('What is lost')],
   ['restore-tables', `${KEPT}/restores`, 'Restore…', /^Single tables/],
+  ['restore-other', 'clusters/sessions/restores', 'Restore…', /^Another cluster/, chooseFirst('Cluster to overwrite'), see('What is lost')],
   ['restore-undo', 'clusters/sessions/restores', 'Undo restore…'],
   ['rows', `${KEPT}/data`, /of .*orders$/],
   ['database-create', `${KEPT}/databases`, 'Create database'],
   ['database-delete', `${KEPT}/databases`, menu('database reports'), 'Delete…'],
   ['user-create', `${KEPT}/users`, 'Create user'],
   ...each('user', `${KEPT}/users`, ['Show credentials', 'Change access and limits…', 'Rotate password…', 'Disable…', 'Delete…'], menu('user analyst')),
+  ['user-review', `${KEPT}/users`, menu('user analyst'), 'Change access and limits…', fill('Connection limit', '5'), 'Review change', see('Change user analyst')],
+  ['user-enable', `${KEPT}/users`, menu('user intern'), 'Enable…'],
+  ['user-end-old-password', `${KEPT}/users`, menu('user billing'), 'End old password…'],
   ['require-tls', `${KEPT}/access`, 'Require TLS…'],
   ['extension-add', `${KEPT}/settings`, 'Add extension…'],
   ['extension-remove', `${KEPT}/settings`, 'Remove citext'],
+  // This comes last, because the cluster's bar shows the temporary instance until it has stopped.
+  ['backup-opened', BACKUPS, ...openBackup, /^First rows of .*orders/],
 ];
 
 const limitedToken: Step[] = [
@@ -77,13 +88,19 @@ export const PROJECT_DIALOGS: Stop[] = [
   ['group-create', 'groups', 'Create group'],
   ['group-back-up', 'groups', /^Back up group now/],
   ['group-restore', 'groups', /^Restore group/],
+  ['group-restore-members', 'groups', /^Restore group/, /^Existing member clusters/, see('to confirm')],
+  ['group-schedule', 'groups', 'Edit the schedule weekly of shop'],
   ...each('group', 'groups', ['Edit members…', 'Delete group…'], menu('shop')),
   ['storage-add', 'storages', 'Add storage'],
+  ...['SFTP', 'Borg', 'Local'].map((kind): Stop => [`storage-add-${slug(kind)}`, 'storages', 'Add storage', new RegExp(`^${kind}`)]),
   ['storage-repair', 'storages', 'Repair, local'],
   ...each('storage', 'storages', ['Set limits…', 'Change encryption key…', 'Remove…'], menu('local')),
   ...each('hosts', 'hosts', ['Add host', 'Add provider']),
+  ...each('hosts-add', 'hosts', ['Private key', 'With a command'], 'Add host'),
+  ['provider-add-ec2', 'hosts', 'Add provider', select('Type', 'ec2')],
   ['host-edit', 'hosts', menu('.*'), 'Edit…'],
   ...each('alerts', 'alerts', ['Thresholds…', 'Add channel']),
+  ...['email', 'slack', 'discord', 'teams', 'ntfy'].map((kind): Stop => [`channel-add-${kind}`, 'alerts', 'Add channel', select('Channel type', kind)]),
   ...each('channel', 'alerts', ['Choose events…', 'Change address…', 'Remove…'], menu('ops')),
   ['bin-restore', 'bin', /^Restore cluster/],
   ['bin-purge', 'bin', /^Delete permanently/, see('to confirm')],
@@ -101,6 +118,7 @@ export const PROJECT_DIALOGS: Stop[] = [
   ['second-factor', '/me', 'Set up…'],
   ['second-factor-app', '/me', 'Set up…', fill('Password', PERSON.password), 'Continue', see('Add Mainstay to your app')],
   ['second-factor-require', '/users', 'Require…'],
+  ['password-link', '/users', menu(PERSON.name), 'Reset password…', 'Create reset link', see('Copy the link')],
   ['sso-provider', '/sso', 'Set up provider'],
   ['project-new', 'clusters', 'New project'],
   // These come last, because their notification would cover the footer of a long dialog.
@@ -115,6 +133,6 @@ export const LAST_DIALOGS: Stop[] = [
   ['allow-list', `${KEPT}/access`, ...addRanges, 'Review and apply (2 changes)'],
   ['leave-page', `${KEPT}/access`, ...addRanges, (page) => page.getByRole('link', { name: 'Hosts' }).click()],
   ['settings-review', `${KEPT}/settings`, /^Memory/, fill('work_mem', '65536'), press('Tab'), see('Add a unit'), fill('work_mem', '64MB'), 'Review…'],
-  ['table-copy', BACKUPS, BACKUP, 'Browse…', 'Open backup', (page) => page.getByRole('button', { name: /^First rows of/ }).first().waitFor({ timeout: 60_000 }), /^Copy .*orders to a cluster/],
+  ['table-copy', BACKUPS, ...openBackup, /^Copy .*orders to a cluster/],
   ['sign-in-again', 'clusters', (page) => page.evaluate(() => new BroadcastChannel('mainstay-session').postMessage({ what: 'out' }))],
 ];
