@@ -67,7 +67,7 @@ function tour(kind: 'page' | 'dialog' | 'staged', stops: Stop[], prepare?: (page
         page ??= await newTab(prepare);
         const missed = await visit(page, stop).then(() => [], (error: Error) => [error.message]);
         const faults = await inspect(page, `${kind}-${stop[0]}`, kind !== 'page');
-        if (missed.length > 0 || stop === stops.at(-1) || !(await leave(page))) await close();
+        if (missed.length > 0 || !(await leave(page))) await close();
         expect([...missed, ...faults].join('\n')).toBe('');
       });
     }
