@@ -5,12 +5,12 @@ export const ownPlan = (node: Pick<Node, 'size'>): SizePlan | undefined => (node
 
 const hostCapacity = (node: Node | undefined, hosts: readonly Host[]) => hosts.find((host) => host.name === node?.host)?.capacity;
 
-/** What a node may use: its plan, or else its host. */
+/** What a node may use: its plan, or else the CPUs and the memory of its host. */
 export function capacityOf(node: Node, hosts: readonly Host[]): { cpus?: number; memory?: number; disk?: number } {
   const plan = ownPlan(node);
   if (plan) return { cpus: plan.cpus, memory: plan.memory_bytes, disk: plan.storage_bytes };
   const host = hostCapacity(node, hosts);
-  return { cpus: host?.cpus, memory: host?.memory_bytes, disk: host?.disk_total_bytes };
+  return { cpus: host?.cpus, memory: host?.memory_bytes };
 }
 
 /** Adds the series `cpus`, the number of busy CPUs, to each node whose host is known. The server sends a percentage of the host. */

@@ -10,12 +10,16 @@ const shared = { id: 'n', host: 'a', role: 'primary', limits: [{ name: 'connecti
 const small = { ...shared, size: { cpus: 1, memory_bytes: 2 * GB, storage_bytes: 20 * GB } } as Node;
 const curves = { step_seconds: 5, times: [0, 5], nodes: [{ id: 'n', series: { cpu_percent: [null, 10], memory_bytes: [null, GB] } }] } as unknown as Curves;
 
-const usage = (node: Node, known = hosts) => usageOf(node, known, withCpus(curves, [node], known), { data_bytes: 3 * GB });
+const usage = (node: Node, known = hosts) => usageOf(node, known, withCpus(curves, [node], known), { data_bytes: 3 * GB, disk_free_bytes: 87 * GB });
 const texts = (node: Node, known = hosts) => Object.values(usage(node, known)).map((u) => u && `${u.now} ${u.of}`);
 
 it('compares a node with its plan, or with its host if it has none', () => {
   expect(texts(small)).toEqual(['80 % of 1 CPU', '1 GB of 2 GB', '3 GB of 20 GB', '36 of 40']);
   expect(texts(shared)).toEqual(['10 % of 8 CPUs', '1 GB of 32 GB', '3 GB of 90 GB', '36 of 40']);
+});
+
+it('does not show room on a disk that other files have filled', () => {
+  expect(usageOf(shared, hosts, curves, { data_bytes: 3 * GB, disk_free_bytes: 0 }).Disk).toMatchObject({ of: 'of 3 GB', share: 1 });
 });
 
 it('never shows the unknown as zero', () => {

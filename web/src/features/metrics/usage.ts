@@ -26,15 +26,17 @@ function compare(used: number | null | undefined, max: number | undefined, forma
 }
 
 /** Compares what a node uses with its plan, or with its host if it has no plan. `curves` must have the series `cpus`. */
-export function usageOf(node: Node, hosts: readonly Host[], curves: Curves, disk?: Pick<NodeMetrics, 'data_bytes'>): NodeUsage {
+export function usageOf(node: Node, hosts: readonly Host[], curves: Curves, disk?: Pick<NodeMetrics, 'data_bytes' | 'disk_free_bytes'>): NodeUsage {
   const capacity = capacityOf(node, hosts);
   const curve = curves.nodes.find((c) => c.id === node.id);
   const connections = node.limits?.find((limit) => limit.name === 'connections');
   const cpu = compare(latest(curves, curve, 'cpus'), capacity.cpus, (n) => count(n, 'CPU'), curve?.series['cpus']);
+  // Without a plan, a node can only grow into what the other files of its host leave free.
+  const diskSize = capacity.disk ?? (disk && disk.data_bytes + disk.disk_free_bytes);
   return {
     CPU: cpu?.share === undefined ? undefined : { ...cpu, now: percent(cpu.share * 100) },
     Memory: compare(latest(curves, curve, 'memory_bytes'), capacity.memory, engineBytes, curve?.series['memory_bytes']),
-    Disk: compare(disk?.data_bytes, capacity.disk, engineBytes),
+    Disk: compare(disk?.data_bytes, diskSize, engineBytes),
     Connections: compare(connections?.used ?? latest(curves, curve, 'connections'), connections?.max, String, curve?.series['connections']),
   };
 }
