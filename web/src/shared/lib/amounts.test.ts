@@ -11,3 +11,9 @@ it('reads an amount in the unit of its field', () => {
 it.each(['', '1,5GB', '1Gbit', '20Mb/s', '-1', '1e3', 'much'])('does not guess what %o means', (text) => {
   expect([gigabytesOf(text), megabytesPerSecondOf(text), secondsOf(text)]).toEqual([text, text, text]);
 });
+
+it('reads durations of several parts, capitals, fractions and grouped digits', () => {
+  expect(['1h 30m', '1m30s', '5 Min', '1.1h', '3 600'].map(secondsOf)).toEqual([5400, 90, 300, 3960, 3600]);
+  expect(bytesOf('16 777 216')).toBe(2 ** 24);
+  for (const text of ['5M', '1h 30', '1 30']) expect(secondsOf(text)).toBe(text);
+});

@@ -1,8 +1,11 @@
+/** Removes the error of binary fractions, by which 1.1 hours would not be a whole number of seconds. */
+const rounded = (amount: number) => Number(amount.toPrecision(15));
+
 /** Reads a number with an optional unit. Text that cannot be read is returned as it is. */
 function amountOf(text: string, factorOf: (unit: string) => number | undefined): number | string {
-  const [, number, unit] = /^(\d+\.?\d*|\.\d+)\s*([a-z/]*)$/i.exec(text.trim()) ?? [];
+  const [, number, unit] = /^(\d{1,3}(?: \d{3})+|\d+\.?\d*|\.\d+)\s*([a-z/]*)$/i.exec(text.trim()) ?? [];
   const factor = unit ? factorOf(unit) : 1;
-  return number === undefined || factor === undefined ? text.trim() : Number(number) * factor;
+  return number === undefined || factor === undefined ? text.trim() : rounded(Number(number.replaceAll(' ', '')) * factor);
 }
 
 const powerOf = (unit: string) => 'kmgt'.indexOf(unit.charAt(0).toLowerCase()) + 1;
@@ -26,13 +29,16 @@ const TIME_UNITS: [names: RegExp, seconds: number][] = [
 ];
 
 function durationOf(text: string, secondsPerUnit: number): number | string {
-  return amountOf(text, (unit) => {
-    const seconds = TIME_UNITS.find(([names]) => names.test(unit))?.[1];
+  const factorOf = (unit: string) => {
+    // `M` may mean months.
+    const seconds = TIME_UNITS.find(([names]) => unit !== 'M' && names.test(unit.toLowerCase()))?.[1];
     return seconds && seconds / secondsPerUnit;
-  });
+  };
+  const parts = text.split(/(?<=[a-z])\s*(?=\d+\s*[a-z])/i).map((part) => amountOf(part, factorOf));
+  return parts.every((part) => typeof part === 'number') ? rounded(parts.reduce((sum, part) => sum + part, 0)) : text.trim();
 }
 
-/** `30`, `500ms` or `5 min`. */
+/** `30`, `500ms`, `5 min` or `1h 30m`. */
 export const secondsOf = (text: string) => durationOf(text, 1);
 
 export const minutesOf = (text: string) => durationOf(text, 60);
