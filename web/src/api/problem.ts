@@ -1,3 +1,4 @@
+import { plainText } from '~/shared/lib/localTimes';
 import type { InstallOffer, Problem } from './schema';
 
 /** What the server said when it said no. */
@@ -5,6 +6,7 @@ export class ApiProblem extends Error {
   readonly status: number;
   readonly code: string;
   readonly title: string;
+  /** The message as plain text, to show below a field. */
   readonly detail: string;
   readonly field?: string;
   /** Values with which the request can be repeated. */
@@ -25,7 +27,7 @@ export class ApiProblem extends Error {
     this.status = status;
     this.code = said.code ?? 'unknown';
     this.title = said.title ?? `HTTP ${status}`;
-    this.detail = this.message;
+    this.detail = plainText(this.message);
     this.field = said.field ?? undefined;
     this.choices = said.choices;
     this.operation = said.operation ?? undefined;

@@ -33,3 +33,8 @@ it('does not repeat what the operation says', () => {
   const busy = cluster({ status: 'updating', status_reason: 'restarting' });
   expect([problemsOf(busy, true).length, problemsOf(busy, false).length]).toEqual([0, 1]);
 });
+
+it('keeps the advice on which node has the newest writes', () => {
+  const text = 'shop-3 has more. To keep these writes, run `mainstay node promote shop shop-3 --allow-data-loss`; to give them up, run `mainstay node remove shop shop-3`';
+  expect(withoutCommands(text)).toBe(text);
+});

@@ -94,8 +94,8 @@ function remediesOf(a: Alert, c: Cluster): Remedy[] {
   return BY_KIND[a.kind] ?? [];
 }
 
-/** Commands for which the dashboard has a page or a dialog. Others must stay in the text. */
-const REPLACED = /`(mainstay )?(node |cluster (start|resync|reindex|replication)|backup test|host show|operation |coordination show|disk list)/;
+/** Commands for which the dashboard has a page or a dialog. Others must stay in the text, as must advice that decides which writes are lost. */
+const REPLACED = /`(mainstay )?(node (?!remove|[^`]*--allow-data-loss)|cluster (start|resync|reindex|replication)|backup test|host show|operation |coordination show|disk list)/;
 
 /** Without the clauses that advise such a command. The first clause says what is wrong, and always stays. */
 export function withoutCommands(sentence: string): string {

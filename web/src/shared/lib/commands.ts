@@ -1,37 +1,96 @@
-/** What the dashboard calls the commands that the server advises. A command with other options is not listed, so it stays a command. */
+/**
+ * What the dashboard calls the commands that the server advises. A command with other options is not listed, so it stays a command.
+ * `@` stands for the last argument, where it matters which node, host or session is meant.
+ */
 const COMMANDS: Partial<Record<string, string>> = {
   'backup create': '“Back up now”',
+  'backup delete': '“Delete”@',
   'backup list': 'the Backups tab',
   'backup test': '“Test restore”',
   'backup undelete': '“Keep backup”',
   'backup verify': '“Verify again”',
+  'cluster activity': 'the Activity page',
+  'cluster activity --cancel': '“Cancel query”@',
+  'cluster activity --terminate': '“Terminate session”@',
   'cluster allow': '“Network access”',
+  'cluster attach': '“Attach cluster”',
+  'cluster copy': '“Create staging copy”',
+  'cluster create': '“Create cluster”',
+  'cluster credentials': '“Connect”',
+  'cluster delete --now': '“Delete permanently”',
+  'cluster expire never': '“Never” in “Change expiry or refresh”',
   'cluster list --deleted': 'the recycle bin',
+  'cluster pitr': '“Point-in-time recovery” in the Backups tab',
+  'cluster pitr --storage': '“Change PITR”',
+  'cluster pooling off': '“Off” for pooling in the Settings tab',
+  'cluster protect off': '“Termination protection” in the Overview tab',
   'cluster reindex': '“Rebuild indexes”',
+  'cluster replication sync': '“Sync” replication in the Settings tab',
   'cluster resize': '“Resize”',
   'cluster restart': '“Restart”',
   'cluster resync': '“Resync”',
   'cluster resync --rewind': '“Resync” with a rewind',
+  'cluster rotate': '“Rotate credentials”',
   'cluster settings': 'the Settings tab',
+  'cluster shards': '“Shards” in the Overview tab',
+  'cluster slots --delete': '“Delete slot”@',
   'cluster start': '“Start”',
+  'cluster stop': '“Stop”',
+  'cluster tls': '“Network access”',
   'cluster undelete': '“Restore cluster”',
+  'cluster upgrade': '“Upgrade”',
+  'cluster upgrade --to': '“Upgrade”@',
   'cluster upgrade --undo': '“Undo upgrade”',
+  'coordination rebuild': '“Rebuild etcd”',
   'coordination show': 'the Hosts page',
+  'db-user enable': '“Enable”@',
+  'db-user end-overlap': '“End old password”',
   'engine update': '“Check for updates”',
   'host add': '“Add host”',
+  'host drain': '“Drain”@',
+  'host remove': '“Remove host”@',
+  'host remove --destroy': '“Remove host”@ with “Destroy the machine”',
+  'host remove --gone': '“Remove host”@ with “The machine is gone for good”',
+  'host replace-gateway': '“Replace gateway”@',
+  'host set --ssh': '“SSH login”@',
   'host show': 'the Hosts page',
+  'host token': '“Add host”',
+  'host upgrade --help': '“Upgrade hosts”',
+  'member role': 'the Members page',
+  'migration cutover': '“Cut over”',
   'node add': '“Add node”',
+  'node add --host': '“Add node”',
+  'node add --shard --host': '“Add node”',
   'node list': 'the Nodes tab',
+  'node logs': '“Logs”@',
+  'node metrics': 'the Metrics page',
+  'node move': '“Move”@ in the Nodes tab',
+  'node promote': '“Promote”@ in the Nodes tab',
+  'node promote --allow-data-loss': '“Promote”@ with “Promote even if recent writes may be lost”',
+  'node remove': '“Remove”@ in the Nodes tab',
+  'node restart': '“Restart”@ in the Nodes tab',
   'notifier test': '“Send a test”',
   'operation abandon': '“Abandon” in Operations',
   'operation cancel': '“Cancel and undo” in Operations',
+  'operation list': 'the Operations page',
   'operation retry': '“Retry step” in Operations',
+  'operation show': 'the Operations page',
+  'project recovery-key --rotate': '“Rotate key”',
+  'provider add': '“Add provider”',
+  'provider destroy-machine': '“Destroy machine”@',
+  'provider machines': 'the Hosts page',
   'restore run --delta': '“Delta restore”',
+  'restore run --to': '“Restore”@',
+  'restore steps': '“Restore”',
   'restore undo': '“Undo restore”',
   'schedule resume': '“Resume”',
   'storage add': '“Add storage”',
+  'storage add --region': '“Add storage”',
   'storage check': '“Check now”',
+  'storage rekey': '“Change encryption key”@',
   'storage repair': '“Repair”',
+  'storage set --ssh-key-file': '“Change credentials”@',
+  'token list': 'the Tokens page',
 };
 
 /** Options that stand in a sentence by themselves, and their fields in the dialogs. */
@@ -40,24 +99,29 @@ const OPTIONS: Partial<Record<string, string>> = {
   '--delta': 'Delta restore',
   '--gone': 'The machine is gone for good',
   '--keep-database': 'Other databases to keep',
+  '--latest': 'The present data',
   '--no-etcd': 'Do not install etcd',
   '--skip-final-backup': 'Skip the final backup',
   '--skip-safety-backup': 'Skip the safety backup',
+  '--terminate': 'Terminate session',
 };
 
 function nameOf(command: string): string | undefined {
-  const option = OPTIONS[command];
+  const option = command.startsWith('--') && OPTIONS[command];
   if (option) return `“${option}”`;
   const words = command.replace(/^mainstay /, '').split(' ');
-  return COMMANDS[words.filter((word, n) => n < 2 || word.startsWith('--')).join(' ')];
+  const key = words.filter((word, n) => n < 2 || word.startsWith('--') || (n > 2 && /^(on|off|never|sync|require)$/.test(word))).join(' ');
+  // An argument in capitals is a placeholder.
+  const target = words.slice(2).findLast((word) => /^[a-z\d]/.test(word));
+  return Object.hasOwn(COMMANDS, key) ? COMMANDS[key]?.replace('@', target ? ` for ${target}` : '') : undefined;
 }
 
 /** The server words its advice for the command line. This puts the names of buttons and pages in place of the commands. */
 export function withButtonNames(text: string): string {
-  // A command without backticks ends its sentence, and is matched so that its options stay as they are.
-  return text.replace(/(\b(?:[Rr]un|add) )?(`[^`]+`|--[a-z-]+)|: mainstay .*/g, (all, verb?: string, command?: string) => {
-    const name = command && nameOf(command.replaceAll('`', ''));
+  // A command without backticks follows a colon and ends its clause. It is matched as a whole, so that it keeps its options if it stays.
+  return text.replace(/(\b(?:[Rr]un|add) )?(`[^`]+`|--[a-z-]+|(?<=: )mainstay .*?(?=[.;] |\.?$))/gm, (all, verb: string | undefined, command: string) => {
+    const name = nameOf(command.replaceAll('`', ''));
     if (!name) return all;
-    return verb ? `${verb === 'Run ' ? 'Use' : 'use'} ${name}` : name;
+    return verb || command.startsWith('mainstay') ? `${verb === 'Run ' ? 'Use' : 'use'} ${name}` : name;
   });
 }

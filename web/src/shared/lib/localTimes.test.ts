@@ -20,7 +20,15 @@ it.each([
   ['delete it with `--skip-final-backup`', 'Delete it with “Skip the final backup”.'],
   ['restore without --delta', 'Restore without “Delta restore”.'],
   ['run `mainstay cluster resync shop --node shop-2`', 'Run “mainstay cluster resync shop --node shop-2”.'],
-  ['if it is gone: mainstay host remove b --gone', 'If it is gone: mainstay host remove b --gone.'],
+  ['if it is gone: mainstay host remove b --gone', 'If it is gone: use “Remove host” for b with “The machine is gone for good”.'],
+  ['to go back: mainstay restore run b --to shop --delta', 'To go back: mainstay restore run b --to shop --delta.'],
+  ['to apply that: mainstay cluster upgrade shop --to 18.1. It restarts', 'To apply that: use “Upgrade” for 18.1. It restarts.'],
+  ['check `node logs`', 'Check “Logs”.'],
+  ['run `mainstay node promote shop shop-3`', 'Use “Promote” for shop-3 in the Nodes tab.'],
+  ['turn it off with `cluster protect shop off`', 'Turn it off with “Termination protection” in the Overview tab.'],
+  ['run `mainstay host set b --ssh USER@ADDRESS`', 'Use “SSH login” for b.'],
+  ['run `mainstay cluster start sync`', 'Use “Start”.'],
+  ['the table `constructor` is missing', 'The table “constructor” is missing.'],
 ])('names the button for a command that has one: %s', (text, expected) => {
   expect(asSentence(text)).toBe(expected);
 });
@@ -40,4 +48,22 @@ it('tells commands that can be copied from parts of commands', () => {
 
 it('keeps the name etcd in lower case', () => {
   expect(asSentence('etcd runs on three hosts')).toBe('etcd runs on three hosts.');
+});
+
+it.each([
+  ['restore rs_ID cannot be undone', 'The restore from 14:00 today cannot be undone.'],
+  ['it is part of group backup gb_ID', 'It is part of the group backup from 14:00 today.'],
+  ['gb_ID cannot be restored', 'The group backup from 14:00 today cannot be restored.'],
+  ['the newest backup of group store (gb_ID) failed', 'The newest backup of group store failed.'],
+  ['could not restore bk_ID of cluster shop', 'Could not restore the backup of cluster shop from 14:00 today.'],
+  ['operation op_ID is running', 'The operation from 14:00 today is running.'],
+  ['run `mainstay backup download bk_ID`', 'Run “mainstay backup download bk_ID”.'],
+  ['cannot read backups/bk_ID or bk_ID.json', 'Cannot read backups/bk_ID or bk_ID.json.'],
+])('keeps an ID only in a command or a path: %s', (text, expected) => {
+  const id = '01m7wgnp400000000000000000';
+  expect(asSentence(text.replaceAll('ID', id), now, clock)).toBe(expected.replaceAll('ID', id));
+});
+
+it.each(['shop is stopped.', 'orders will be deleted.', 'blog has no backup.', 'It is stopped.', 'Clients will wait.', 'A stopped node stays.', 'Cluster shop is stopped.'])('gives no capital to a name: %s', (text) => {
+  expect(asSentence(text.toLowerCase())).toBe(text);
 });

@@ -23,7 +23,7 @@ export function Loaded<T>({ query, things, skeleton, children }: Props<T>) {
   if (isProblem(query.error, 403)) {
     return (
       <Sentence tone="warn" banner>
-        The {role} role has no access to {things} in {project}. <Message text={query.error.detail} />
+        The {role} role has no access to {things} in {project}. <Message text={query.error.message} />
       </Sentence>
     );
   }

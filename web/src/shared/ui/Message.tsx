@@ -1,6 +1,5 @@
 import { Fragment } from 'react';
-import { withButtonNames } from '~/shared/lib/commands';
-import { markedSentence, piecesOf } from '~/shared/lib/localTimes';
+import { markedSentence, markedText, piecesOf } from '~/shared/lib/localTimes';
 import { CopyButton } from './CopyField';
 import classes from './Message.module.css';
 
@@ -11,7 +10,7 @@ export function Message({ text }: { text: string }) {
 
 /** A text of the server without a capital or a full stop. Commands that have no button are code that can be copied. */
 export function WithCommands({ text }: { text: string }) {
-  return piecesOf(withButtonNames(text)).map((piece, n) => (
+  return piecesOf(markedText(text)).map((piece, n) => (
     <Fragment key={n}>
       {piece.kind === 'text' ? piece.text : <code className={classes.code}>{piece.text}</code>}
       {piece.kind === 'command' ? (

@@ -3,6 +3,7 @@ import { Card, Group, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { ClusterTls } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
+import { asSentence } from '~/shared/lib/localTimes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Message } from '~/shared/ui/Message';
@@ -27,7 +28,7 @@ export function TlsCard({ project, cluster }: { project: string; cluster: string
         <Loaded query={query} things="the TLS setting">
           {(tls) => (
             <>
-              {query.error ? <Sentence tone="unknown">The current state is unknown. {query.error.message}</Sentence> : <State tls={tls} />}
+              {query.error ? <Sentence tone="unknown">The current state is unknown. {asSentence(query.error.message)}</Sentence> : <State tls={tls} />}
               {tls.warnings.map((warning) => (
                 <Sentence key={warning} tone="warn">
                   <Message text={warning} />

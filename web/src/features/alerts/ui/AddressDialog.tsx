@@ -16,7 +16,7 @@ export function AddressDialog({ project, notifier: n, onClose }: { project: stri
   const [url, setUrl] = useState('');
   const [secret, setSecret] = useState('');
   const patch = usePatchNotifier(project, n.id);
-  const faultOf = (field: string) => (isProblem(patch.error, 422) && patch.error.field === field ? asSentence(patch.error.detail) : undefined);
+  const faultOf = (field: string) => (isProblem(patch.error, 422) && patch.error.field === field ? asSentence(patch.error.message) : undefined);
   const secretField = secrets[n.kind];
   const error = faultOf('url') || (secretField && faultOf('secret')) ? undefined : patch.error;
   const save = () => patch.mutate({ url: url.trim(), secret: secret || undefined }, { onSuccess: onClose });

@@ -26,7 +26,7 @@ const fields: Field<Alert>[] = [
   { id: 'raised', head: 'Raised', sort: (a) => Date.parse(a.raised_at) },
   { id: 'kind', head: 'Kind', text: (a) => alertKind(a.kind) },
   { id: 'object', head: 'Object', text: (a) => a.cluster ?? a.object_name },
-  { id: 'message', head: 'Message', text: (a) => a.sentence },
+  { id: 'message', head: 'Message', text: (a) => asSentence(a.sentence) },
 ];
 
 /** What is wrong now, and who is told? */

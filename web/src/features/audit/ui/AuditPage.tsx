@@ -1,6 +1,7 @@
 import { Button, Menu, Stack } from '@mantine/core';
 import { useNavigate, useParams, useSearch } from '@tanstack/react-router';
 import { count } from '~/shared/lib/bytes';
+import { asSentence } from '~/shared/lib/localTimes';
 import { useStanding } from '~/shared/lib/role';
 import { useTitle } from '~/shared/lib/title';
 import { PageHead } from '~/shared/ui/PageHead';
@@ -49,7 +50,7 @@ export function AuditPage() {
         {verify.data ? <Sentence tone="good">{count(verify.data.rows, 'entry', 'entries')} checked. No entry was changed or removed.</Sentence> : null}
         {verify.error ? (
           <Sentence tone="bad" banner>
-            {verify.error.message}
+            {asSentence(verify.error.message)}
           </Sentence>
         ) : null}
         <AuditList project={project} search={search} change={change} />

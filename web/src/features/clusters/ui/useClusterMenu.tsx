@@ -7,6 +7,7 @@ import { api, ask, newKey } from '~/api/client';
 import type { Cluster, Operation } from '~/api/schema';
 import { began } from '~/features/operations';
 import { say } from '~/shared/lib/announce';
+import { asSentence } from '~/shared/lib/localTimes';
 import { useMay } from '~/shared/lib/role';
 import type { MenuItem } from '~/shared/ui/DataTable';
 import { useOffline } from '~/shared/ui/RoleGate';
@@ -34,7 +35,7 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
     try {
       began(client, project, (await ask(api.POST('/api/v1/clusters/{id}/backups', { params, body: {} }))) as Operation);
     } catch (error) {
-      const message = error instanceof Error ? error.message : 'The backup did not start.';
+      const message = error instanceof Error ? asSentence(error.message) : 'The backup did not start.';
       notifications.show({ title: `Could not back up ${c.name}`, message, color: 'danger', autoClose: false, role: 'alert' });
     }
   };

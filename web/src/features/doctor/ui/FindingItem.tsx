@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { TextInput } from '@mantine/core';
 import type { Finding, FindingObject } from '~/api/schema';
-import { localTimes } from '~/shared/lib/localTimes';
+import { plainText } from '~/shared/lib/localTimes';
 import { useMay } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -47,7 +47,7 @@ function ObjectRow({ project, finding: f, object: o }: Props & { object: Finding
   return (
     <li className={classes.object} aria-label={label}>
       <span className={classes.about}>
-        {label}: <span className={classes.dim}>{localTimes(withoutCommands(o.detail))}.</span>
+        {label}: <span className={classes.dim}>{plainText(withoutCommands(o.detail))}.</span>
         {o.accepted ? (
           <>
             {' '}

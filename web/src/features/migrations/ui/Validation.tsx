@@ -2,7 +2,7 @@ import { Button, Stack, Text } from '@mantine/core';
 import type { MigrationPlan } from '~/api/schema';
 import { bytes } from '~/shared/lib/bytes';
 import { DialogFooter } from '~/shared/ui/DialogFooter';
-import { Message } from '~/shared/ui/Message';
+import { Message, WithCommands } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { impact, sorted, tones } from '../model';
 
@@ -21,7 +21,7 @@ export function Validation({ plan, isDump, error, busy, onBack, onAgain, onStart
     <Stack gap="md">
       {sorted(plan.checks).map((check) => (
         <Sentence key={`${check.name} ${check.detail}`} tone={tones[check.result]}>
-          <strong>{check.name.charAt(0).toUpperCase() + check.name.slice(1)}</strong>: {check.detail}
+          <strong>{check.name.charAt(0).toUpperCase() + check.name.slice(1)}</strong>: <WithCommands text={check.detail} />
           {check.fix ? (
             <Text size="sm" c="dimmed">
               <Message text={check.fix} />

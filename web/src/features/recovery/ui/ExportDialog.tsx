@@ -3,6 +3,7 @@ import { Button, Checkbox, Group } from '@mantine/core';
 import { IconDownload } from '@tabler/icons-react';
 import type { RecoveryKit } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
+import { plainText } from '~/shared/lib/localTimes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Sentence } from '~/shared/ui/Sentence';
 import { useExportKey, useExportKit } from '../queries';
@@ -41,7 +42,7 @@ function KitShown({ project, kit, onClose }: { project: string; kit: RecoveryKit
       </Sentence>
       {unread.map((b) => (
         <Sentence key={b.repository} tone="bad">
-          Could not get the key for {b.repository}: {b.error}
+          Could not get the key for {b.repository}: {plainText(b.error ?? '')}
         </Sentence>
       ))}
       <Group>

@@ -32,7 +32,7 @@ export function PointInTimeLine({ project, cluster }: { project: string; cluster
         ) : p ? (
           <Standing kept={p} />
         ) : query.error ? (
-          <Sentence tone="bad">{query.error.message}</Sentence>
+          <Sentence tone="bad">{asSentence(query.error.message)}</Sentence>
         ) : null}
       </div>
       {p && (can || p.on) ? (

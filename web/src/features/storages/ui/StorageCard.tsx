@@ -4,6 +4,7 @@ import { IconAlertTriangle, IconCircleCheck, IconCircleX } from '@tabler/icons-r
 import { useQuery } from '@tanstack/react-query';
 import type { Check, Storage } from '~/api/schema';
 import { bytes, count, engineBytes } from '~/shared/lib/bytes';
+import { plainText } from '~/shared/lib/localTimes';
 import { useMay } from '~/shared/lib/role';
 import { RowMenu, type MenuItem } from '~/shared/ui/DataTable';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -172,7 +173,7 @@ function Row({ row }: { row: Check }) {
       <Icon size={16} stroke={1.75} role="img" aria-label={word} color={`var(--ms-${ink}-ink)`} />
       <Group gap={4} style={{ minWidth: 0, flex: 1 }}>
         <span>
-          {checkName(row.name)} <span className={classes.detail}>{row.detail}</span>
+          {checkName(row.name)} <span className={classes.detail}>{plainText(row.detail)}</span>
           {way ? <span className={classes.way}>{way}</span> : null}
         </span>
       </Group>

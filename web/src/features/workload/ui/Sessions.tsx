@@ -5,6 +5,7 @@ import { isProblem } from '~/api/problem';
 import type { Cluster, DbSession } from '~/api/schema';
 import { say } from '~/shared/lib/announce';
 import { count } from '~/shared/lib/bytes';
+import { asSentence } from '~/shared/lib/localTimes';
 import { useMay } from '~/shared/lib/role';
 import { duration } from '~/shared/lib/time';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -91,7 +92,7 @@ export function Sessions({ project, cluster }: { project: string; cluster: Clust
         <Stack gap="md">
           {query.error ? (
             <Sentence tone="unknown">
-              Sessions as of <Time at={query.dataUpdatedAt} as="seconds" />. {query.error.message}
+              Sessions as of <Time at={query.dataUpdatedAt} as="seconds" />. {asSentence(query.error.message)}
             </Sentence>
           ) : null}
           <Warnings warnings={warnings} />
