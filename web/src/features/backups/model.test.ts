@@ -103,3 +103,12 @@ it('reads the rows of an answer', () => {
   expect(rowsOf('')).toEqual([]);
   expect(rowsOf('1\tann\n2\t')).toEqual([['1', 'ann'], ['2', '']]);
 });
+
+it('filters cancelled backups apart from failed ones', () => {
+  const all = [backup({ id: 'a', status: 'failed' }), backup({ id: 'b', status: 'failed', cancelled: true })];
+  expect(['failed', 'cancelled'].map((status) => filteredBackups(all, { status }).map((b) => b.id))).toEqual([['a'], ['b']]);
+});
+
+it('names the group backup that keeps a backup by its time', () => {
+  expect(keptBecause(backup({ keep_reason: 'part of group backup gb_01m7wgnp400000000000000000' }))).toMatch(/^part of the group backup from [^_]+$/);
+});

@@ -1,7 +1,7 @@
 import type { Backup, BackupCopy } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
-import { withButtonNames } from '~/shared/lib/commands';
 import { errorOf, statusOf } from '~/shared/lib/failure';
+import { plainText } from '~/shared/lib/localTimes';
 import { lookOf } from '~/shared/lib/statuses';
 import { moment, parse, type Clock } from '~/shared/lib/time';
 import type { BackupsSearch } from './search';
@@ -87,19 +87,19 @@ export function stayOf(c: BackupCopy): Stay | undefined {
 export function copyName(c: BackupCopy): string {
   const word = lookOf('copy', c.status).word.toLowerCase();
   if (c.status === 'expired') return `${c.storage}: ${word}, retention period ended`;
-  return `${c.storage}: ${word}${c.error && !isLetGo(c) ? `, ${c.error}` : ''}`;
+  return `${c.storage}: ${word}${c.error && !isLetGo(c) ? `, ${plainText(c.error)}` : ''}`;
 }
 
 /** Why it did not work, in one line: its own error, else that of a copy. */
 export function trouble(b: Backup): string | undefined {
   if (b.error || b.cancelled) return errorOf(b);
   const bad = b.copies.find((c) => c.error && !isLetGo(c));
-  return bad ? withButtonNames(`${bad.storage}: ${bad.error}`) : undefined;
+  return bad ? plainText(`${bad.storage}: ${bad.error}`) : undefined;
 }
 
 /** The server says why it is kept with the time in UTC; the reader's zone is said in its own column. */
 export function keptBecause(b: Backup): string {
-  return b.keep_reason.replace(/, until \d{4}-\d\d-\d\dT[\d:.]+Z$/, '');
+  return plainText(b.keep_reason.replace(/, until \d{4}-\d\d-\d\dT[\d:.]+Z$/, ''));
 }
 
 /** Of when its data is; until that is known, when it was begun. */
@@ -121,7 +121,7 @@ export function filteredBackups(all: readonly Backup[], s: BackupsSearch): Backu
     const at = from === undefined && until === undefined ? 0 : (parse(b.created_at) ?? 0);
     return (
       (!q || `${b.id} ${b.cluster} ${b.description} ${b.method} ${b.error ?? ''}`.toLowerCase().includes(q)) &&
-      (!s.status || b.status === s.status) &&
+      (!s.status || statusOf(b) === s.status) &&
       (!s.kind || b.kind === s.kind) &&
       (!s.cluster || b.cluster === s.cluster) &&
       (!s.storage || b.copies.some((c) => c.storage === s.storage)) &&

@@ -25,7 +25,9 @@ export function AllBackups() {
   useTitle('Backups', project);
   const minute = useNow(60_000);
   const small = useMediaQuery('(max-width: 767px)') ?? false;
-  const { status, kind, cluster } = search;
+  const { kind, cluster } = search;
+  // The API lists cancelled backups among the failed ones, and the table tells them apart.
+  const status = search.status === 'cancelled' ? 'failed' : search.status;
   const query = useInfiniteQuery(allBackupsQuery(project, clean({ status, kind, cluster })));
   // The strip is of all of them, whatever the table shows.
   const strip = useInfiniteQuery(allBackupsQuery(project));

@@ -4,7 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import type { Backup, BackupCopy, Check } from '~/api/schema';
 import { useEngineTitle } from '~/features/clusters';
 import { errorOf, statusOf } from '~/shared/lib/failure';
-import { asSentence } from '~/shared/lib/localTimes';
+import { asSentence, plainText } from '~/shared/lib/localTimes';
 import { duration } from '~/shared/lib/time';
 import { Bytes } from '~/shared/ui/Bytes';
 import { CopyField } from '~/shared/ui/CopyField';
@@ -186,7 +186,7 @@ function CheckRow({ check }: { check: Check }) {
       <Icon size={16} stroke={1.75} role="img" aria-label={check.ok ? 'Passed' : 'Failed'} color={`var(--ms-${ink}-ink)`} style={{ flex: 'none', marginTop: 2 }} />
       <div className={classes.grow}>
         {checkTitle(check.name)}
-        <span className={classes.detail}>{check.detail}</span>
+        <span className={classes.detail}>{plainText(check.detail)}</span>
       </div>
     </li>
   );

@@ -18,7 +18,7 @@ interface Props {
   children?: ReactNode;
 }
 
-const statuses = ['running', 'completed', 'partial', 'failed', 'deleting', 'expired'];
+const statuses = ['running', 'completed', 'partial', 'failed', 'cancelled', 'deleting', 'expired'];
 
 export function BackupFilters({ backups, search, change, clusters, children }: Props) {
   const input = useRef<HTMLInputElement>(null);

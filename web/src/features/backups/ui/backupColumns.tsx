@@ -40,7 +40,7 @@ export function Kept({ backup: b, labelled }: { backup: Backup; labelled?: boole
     );
   }
   if (b.pinned) return <>Kept while pinned</>;
-  if (b.status !== 'completed' && b.status !== 'partial') return <Unknown why={b.keep_reason || 'This backup is not kept'} />;
+  if (b.status !== 'completed' && b.status !== 'partial') return <Unknown why={keptBecause(b) || 'This backup is not kept'} />;
   return (
     <>
       {labelled && b.expires_at ? 'Expires ' : ''}
@@ -92,7 +92,7 @@ export function backupColumns(link: (b: Backup) => ReactNode, cluster?: (b: Back
       sort: (b) => b.proof,
       cell: (b) => (b.status === 'running' || b.status === 'failed' ? <Unknown why="Nothing to verify" /> : <StatusBadge noun="proof" status={b.proof} />),
     },
-    { id: 'kind', head: 'Kind', width: 100, sort: (b) => b.kind, cell: (b) => <Tooltip label={b.method}><span>{kindOf(b)}</span></Tooltip> },
+    { id: 'kind', head: 'Kind', width: 100, sort: kindOf, cell: (b) => <Tooltip label={b.method}><span>{kindOf(b)}</span></Tooltip> },
     { id: 'data', head: 'Data', number: true, sort: (b) => b.data_bytes, cell: (b) => <Bytes value={b.data_bytes} none={b.status === 'running' ? running : 'No data was read'} /> },
     { id: 'added', head: 'New data', number: true, sort: addedBytes, cell: (b) => <Bytes value={addedBytes(b)} none={b.status === 'running' ? running : 'Nothing was stored'} /> },
     { id: 'took', head: 'Duration', number: true, sort: tookSeconds, cell: (b) => <Duration seconds={tookSeconds(b)} none={running} /> },

@@ -1,6 +1,7 @@
 import { useState, type ReactNode } from 'react';
 import { notifications } from '@mantine/notifications';
 import type { Backup } from '~/api/schema';
+import { asSentence } from '~/shared/lib/localTimes';
 import { useMay } from '~/shared/lib/role';
 import type { MenuItem } from '~/shared/ui/DataTable';
 import { useOffline } from '~/shared/ui/RoleGate';
@@ -26,7 +27,7 @@ export function useBackupMenu({ project, all, show, restore }: Of): { menu: (b: 
   const marked = (b: Backup, how: 'pin' | 'unpin' | 'undelete') =>
     mark.mutate(
       { id: b.id, mark: how },
-      { onError: (e) => void notifications.show({ title: 'Nothing was changed', message: e.message, color: 'danger', autoClose: false, role: 'alert' }) },
+      { onError: (e) => void notifications.show({ title: 'Nothing was changed', message: asSentence(e.message), color: 'danger', autoClose: false, role: 'alert' }) },
     );
   const menu = (b: Backup): MenuItem[] => {
     const blocked = unusable(b);

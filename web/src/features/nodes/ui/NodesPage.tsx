@@ -134,7 +134,7 @@ function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => Re
     { id: 'lag', head: 'Lag', number: true, sort: (n) => n.lag_bytes, cell: (n) => <Lag node={n} /> },
     { id: 'host', head: 'Host', name: true, sort: (n) => n.host, cell: (n) => placeText(hosts, n.host) },
     ...(cluster.nodes.some((n) => planName(n) !== planName(cluster.nodes[0] ?? n)) ? [{ id: 'plan', head: 'Plan', cell: planName }] : []),
-    { id: 'address', head: 'Address', text: (n) => n.address, cell: (n) => <code>{`${n.address}:${n.port}`}</code> },
+    { id: 'address', head: 'Address', text: (n) => `${n.address}:${n.port}`, cell: (n) => <code>{`${n.address}:${n.port}`}</code> },
     used('CPU'),
     used('Memory'),
     used('Disk'),
