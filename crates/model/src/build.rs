@@ -231,7 +231,7 @@ pub fn choose(spec: &str, builds: &[EngineBuild]) -> Result<EngineBuild> {
         None if name.contains('/') || name.contains(".t") => "for a file, use --from".into(),
         None if names.is_empty() => "it has no builds for this kind of processor".into(),
         None if same.is_empty() => format!("it has builds of {}, and uses packages for the rest", Vec::from_iter(names).join(", ")),
-        None if wanted.tags.is_empty() => format!("choose a version that it can install: {}", summary(&same)),
+        None if wanted.tags.is_empty() => format!("it has {}; {OTHER_VERSIONS}", summary(&same)),
         None => format!("it has {}; extensions that are a part of the engine need no --with", summary(&same)),
     };
     Err(Error::invalid("engines", format!("Mainstay has no build of {}; {hint}", shown(spec))))
@@ -330,13 +330,9 @@ mod tests {
 
     #[test]
     fn a_refusal_says_what_there_is() {
-        for spec in ["memo@9.1", "memo@1", "memo@18.6.1"] {
-            assert!(
-                choose(spec, &builds()).unwrap_err().message.ends_with("it can install: 9.10, 18.4, 18.6 (extensions: maps)"),
-                "{spec}"
-            );
+        for spec in ["memo@9.1", "memo@1", "memo@9+maps", "memo@18.6.1"] {
+            assert!(choose(spec, &builds()).unwrap_err().message.contains("it has 9.10, 18.4, 18.6 (extensions: maps)"), "{spec}");
         }
-        assert!(choose("memo@9+maps", &builds()).unwrap_err().message.contains("it has 9.10, 18.4, 18.6 (extensions: maps)"));
         for (spec, hint) in [("other", "it has builds of memo"), ("maps", "install memo --with maps"), ("engines.tar", "--from")] {
             assert!(choose(spec, &builds()).unwrap_err().message.contains(hint), "{spec}");
         }

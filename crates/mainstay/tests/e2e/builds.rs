@@ -223,7 +223,7 @@ fn a_failed_download_installs_nothing() {
     let offline = Mainstay::start_with(&["--engine-mirror", &closed]);
     refused(offline.say(&words("cluster create cache --engine valkey --version 9 --yes")), 1, "engine bundle");
     assert_eq!(offline.cli(&["cluster", "list"]), serde_json::json!([]));
-    refused(offline.say(&words("engine install valkey@3")), 2, "it can install: 9.");
+    refused(offline.say(&words("engine install valkey@3")), 2, "it has 9.");
     refused(offline.say(&words("engine install kafka")), 2, "--from FILE");
 
     let m = Mainstay::start_through(&["env", "-u", "no_proxy", "-u", "NO_PROXY", &proxy], binary(), &["--engine-mirror", &closed]);
