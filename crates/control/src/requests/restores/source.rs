@@ -84,7 +84,7 @@ pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreReques
     if let Some(backup) = named.as_ref().filter(|b| !is_usable(b)) {
         let error = state::backups::not_restorable(backup);
         return Err(if backup.may_have_sound_copy() {
-            error.with_hint("to try another copy, choose its storage as the source").with_field("storage")
+            error.with_hint("to try another copy, name its storage with --storage")
         } else {
             error
         });
