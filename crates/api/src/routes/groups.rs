@@ -139,9 +139,9 @@ pub async fn restore(
     if q.is_true("dry_run") {
         let mut would = Would::of::<RestoreGroup>(format!("{} clusters will be restored to one consistent point in time", plans.len()));
         for planned in plans {
-            would = would
-                .also(format!("backup {} will be restored to {}", planned.plan.backup, planned.plan.target))
-                .warning(planned.plan.loses);
+            let plan = planned.plan;
+            let warnings = plan.warnings.iter().map(|warning| format!("for {}, {warning}", plan.target)).collect();
+            would = would.also(format!("backup {} will be restored to {}", plan.backup, plan.target)).warning(plan.loses).warning(warnings);
         }
         return would.planned(&s).await;
     }
