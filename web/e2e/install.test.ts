@@ -14,7 +14,7 @@ it('creates a cluster of a version that must be installed first', async () => {
   await page.getByRole('button', { name: 'Continue' }).click();
   await page.getByRole('button', { name: 'Continue' }).click();
   await page.getByRole('textbox', { name: 'Name' }).fill('fresh');
-  await page.getByRole('region', { name: 'Summary' }).getByText(/is installed first/).waitFor();
+  await page.getByRole('region', { name: 'Summary' }).getByText(/will be installed first/).waitFor();
   await page.getByRole('button', { name: 'Create cluster' }).click();
   await page.waitForURL(/clusters\/fresh/);
   await page.getByRole('main').getByText('Running', { exact: true }).first().waitFor({ timeout: 120_000 });

@@ -288,7 +288,8 @@ pub async fn emptied_by_undo(app: &App, restore: &Restore) -> Result<Option<Stri
 
 /// The cluster and the operation that an undo needs, or why the restore cannot be undone.
 pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_restore::State)> {
-    let gone = |why: &str| Error::conflict(ErrorCode::NothingToUndo, format!("restore {} cannot be undone: {why}", restore.id));
+    let gone =
+        |why: &str| Error::conflict(ErrorCode::NothingToUndo, format!("the restore of {} cannot be undone: {why}", restore.target_name));
     if !restore.in_place {
         return Err(gone("it created a new cluster; delete that cluster instead"));
     }

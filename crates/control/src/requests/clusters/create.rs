@@ -199,7 +199,7 @@ async fn installs(app: &App, new: &NewCluster, mode: Mode, missing: Option<&Engi
     let Some(build) = missing else { return Ok(None) };
     engines::choose(app, &new.engine, new.version.as_deref(), mode, new.install).await?;
     Ok(Some(format!(
-        "{} is installed first: {} to download, {} on disk{}",
+        "{} will be installed first: {} to download, {} on disk{}",
         build.label(),
         about(build.download_bytes),
         about(build.disk_bytes),

@@ -75,10 +75,9 @@ pub async fn plan(app: &App, order: &Order, machines: usize, name: Option<&str>,
         None => plan::hosts::machines::names(&account.name, &region, &add::taken_names(app).await?, machines),
     };
     let sentence = format!(
-        "{} of the plan {} {} rented from {} in {region}, for {}",
+        "{} of the plan {} will be rented from {} in {region}, for {}",
         count(machines, "machine"),
         plan.name,
-        if machines == 1 { "is" } else { "are" },
         account.name,
         Price::in_words(plan.price.as_ref(), machines)
     );
