@@ -85,6 +85,10 @@ fn a_working_bank_comes_back_at_one_point() {
     m.cli(&["group", "restore", id, "--in-place", "--yes"]);
     assert_eq!(balanced(&m, "shop", "cache"), then, "both ways back lead to the same point");
 
+    m.cli(&["cluster", "stop", "cache", "--yes"]);
+    let plan = m.cli(&["group", "restore", id, "--in-place", "--dry-run"]);
+    assert!(plan["warnings"].to_string().contains("cache is stopped, so no safety backup"), "{plan}");
+
     let listed = m.cli(&["group", "backups", "store"]);
     assert_eq!(listed.as_array().unwrap().len(), 3);
     // A part that is deleted takes the whole with it, and that is said.
