@@ -62,9 +62,25 @@ jobs:
       - if: ${{ !cancelled() }}
         run: npm --prefix web audit --omit=dev
 
+  audit-go:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    # The audit includes the standard library, so it needs the newest patch of Go.
+    container: golang:1.26-bookworm
+    defaults:
+      run:
+        working-directory: terraform
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: go generate ./...
+      - run: go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...
+
   package:
     if: github.event_name == 'push' || github.event_name == 'workflow_dispatch'
-    needs: [test, audit]
+    needs: [test, audit, audit-go]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # A program that is built on a newer system needs a newer C library.
