@@ -103,6 +103,7 @@ const OPTIONS: Partial<Record<string, string>> = {
   '--no-etcd': 'Do not install etcd',
   '--skip-final-backup': 'Skip the final backup',
   '--skip-safety-backup': 'Skip the safety backup',
+  '--storage': 'Read from',
   '--terminate': 'Terminate session',
 };
 

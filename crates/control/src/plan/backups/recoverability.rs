@@ -76,7 +76,7 @@ fn sentence(to: Option<Time>, contents: Option<&str>, verified: u32, copies: u32
         return "No good backup yet, so the cluster cannot be restored.".into();
     };
     let contents = contents.map(|contents| format!(" ({contents})")).unwrap_or_default();
-    format!("You can restore to {to}{contents}. {verified} of {copies} copies verified; {}.", drilled(drills))
+    format!("The latest restore point is {to}{contents}. {verified} of {copies} copies verified; {}.", drilled(drills))
 }
 
 /// If a later test did not pass, the sentence says so.
