@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Backup } from '~/api/schema';
-import { addedBytes, cellSentence, copiesGoing, copyName, filteredBackups, keptBecause, lanes, lastDays, placesOf, restorable, rowsOf, stayOf, tookSeconds, trouble, unusable, whatIsLeft } from './model';
+import { addedBytes, cellSentence, copiesGoing, copyName, filteredBackups, keptBecause, lacksBackup, lanes, lastDays, olderMayMatch, placesOf, restorable, rowsOf, stayOf, tookSeconds, trouble, unusable, whatIsLeft } from './model';
 
 const now = new Date(2026, 10, 20, 14).getTime();
 const at = (day: number, hour = 3) => new Date(2026, 10, day, hour).toISOString();
@@ -111,4 +111,27 @@ it('filters cancelled backups apart from failed ones', () => {
 
 it('names the group backup that keeps a backup by its time', () => {
   expect(keptBecause(backup({ keep_reason: 'part of group backup gb_01m7wgnp400000000000000000' }))).toMatch(/^part of the group backup from [^_]+$/);
+});
+
+it('shows days that are not loaded as unknown, never as none or failed', () => {
+  const all = [backup({}), backup({ cluster: 'cache', created_at: at(18) }), backup({ created_at: at(18), status: 'failed' })];
+  const [cache, shop] = lanes(['cache', 'shop'], all, now, 4, Date.parse(at(18)));
+  expect(cache?.cells.map((c) => c.state)).toEqual(['unknown', 'good', 'none', 'none']);
+  expect(shop?.cells.map((c) => c.state)).toEqual(['unknown', 'unknown', 'none', 'good']);
+  expect(shop?.cells.map(cellSentence)).toEqual(['not loaded', '1 failed, earlier backups not loaded', 'no backup', '1 good']);
+});
+
+it('does not call a backup the last good one from a part of the list', () => {
+  const b = backup({});
+  expect(whatIsLeft(b, [b], true)).toContain('may be the last');
+  expect(whatIsLeft(b, [b, backup({ id: 'other' })], true)).toBe('At least 1 other good backup of shop remains.');
+});
+
+it('knows when a filter or a restore needs older backups', () => {
+  const loaded = [backup({ created_at: at(18), status: 'failed' })];
+  expect(olderMayMatch(loaded, { q: 'x' })).toBe(true);
+  expect(olderMayMatch(loaded, { from: '2026-11-18' })).toBe(true);
+  expect(olderMayMatch(loaded, { from: '2026-11-19' })).toBe(false);
+  expect(['newest', 'older', 'bk'].map((id) => lacksBackup(loaded, id))).toEqual([true, true, false]);
+  expect(lacksBackup([backup({})])).toBe(false);
 });

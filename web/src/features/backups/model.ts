@@ -1,3 +1,4 @@
+import { loadedAfter } from '~/api/pages';
 import type { Backup, BackupCopy } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import { errorOf, statusOf } from '~/shared/lib/failure';
@@ -133,13 +134,21 @@ export function filteredBackups(all: readonly Backup[], s: BackupsSearch): Backu
 
 export const hasFilters = (s: BackupsSearch): boolean => Boolean(s.q || s.status || s.kind || s.storage || s.cluster || s.from || s.until);
 
-export type DayState = 'good' | 'partial' | 'failed' | 'running' | 'none';
+/** Whether backups older than the loaded ones could match the filters. */
+export const olderMayMatch = (loaded: readonly Backup[], s: BackupsSearch): boolean => !s.from || loadedAfter(loaded, true) >= new Date(`${s.from}T00:00:00`).getTime();
+
+/** Whether the backup to restore, an ID or `newest`, is not among the loaded ones. */
+export const lacksBackup = (loaded: readonly Backup[], wanted = 'newest'): boolean => !loaded.some((b) => (wanted === 'newest' ? sound(b) && restorable(b) : b.id === wanted));
+
+export type DayState = 'good' | 'partial' | 'failed' | 'running' | 'none' | 'unknown';
 
 export interface Cell {
   /** Midnight in the reader's zone. */
   day: number;
   state: DayState;
   backups: Backup[];
+  /** The day may have backups that are not loaded. */
+  hasMore?: boolean;
 }
 
 export interface Lane {
@@ -155,15 +164,16 @@ export function lastDays(now: number, days: number): number[] {
   return Array.from({ length: days }, (_, n) => new Date(today.getFullYear(), today.getMonth(), today.getDate() - (days - 1 - n)).getTime());
 }
 
-function stateOf(backups: readonly Backup[]): DayState {
+function stateOf(backups: readonly Backup[], hasMore: boolean): DayState {
   if (backups.some(sound)) return 'good';
+  if (hasMore) return 'unknown';
   if (backups.some((b) => b.status === 'partial' || b.proof === 'suspicious')) return 'partial';
   if (backups.some((b) => b.status === 'running')) return 'running';
   return backups.some((b) => statusOf(b) === 'failed') ? 'failed' : 'none';
 }
 
-/** A row a cluster, a cell a day; who has no good one comes first. */
-export function lanes(clusters: readonly string[], all: readonly Backup[], now: number, days = 14): Lane[] {
+/** A row a cluster, a cell a day; who has no good one comes first. `all` lacks nothing after the time `knownAfter`. */
+export function lanes(clusters: readonly string[], all: readonly Backup[], now: number, days = 14, knownAfter = -Infinity): Lane[] {
   const starts = lastDays(now, days);
   // One pass over all of them: there may be ten thousand, and hundreds of clusters.
   const byDay = new Map<string, Backup[][]>(clusters.map((cluster) => [cluster, starts.map(() => [])]));
@@ -175,7 +185,8 @@ export function lanes(clusters: readonly string[], all: readonly Backup[], now: 
   const made = clusters.map((cluster): Lane => {
     const cells = starts.map((day, n): Cell => {
       const backups = byDay.get(cluster)?.[n] ?? [];
-      return { day, state: stateOf(backups), backups };
+      const hasMore = day <= knownAfter;
+      return { day, state: stateOf(backups, hasMore), backups, hasMore };
     });
     return { cluster, cells, good: cells.some((c) => c.state === 'good') };
   });
@@ -184,21 +195,22 @@ export function lanes(clusters: readonly string[], all: readonly Backup[], now: 
 
 /** "2 good, 1 failed", for who does not see the cell. */
 export function cellSentence(cell: Cell): string {
-  if (cell.backups.length === 0) return 'no backup';
+  if (cell.backups.length === 0) return cell.hasMore ? 'not loaded' : 'no backup';
   const good = cell.backups.filter(sound).length;
   const rest = new Map<string, number>();
   for (const b of cell.backups.filter((x) => !sound(x))) {
     const word = b.status === 'completed' ? 'suspicious' : lookOf('backup', statusOf(b)).word.toLowerCase();
     rest.set(word, (rest.get(word) ?? 0) + 1);
   }
-  return [...(good > 0 ? [`${good} good`] : []), ...[...rest].map(([word, n]) => `${n} ${word}`)].join(', ');
+  return [...(good > 0 ? [`${good} good`] : []), ...[...rest].map(([word, n]) => `${n} ${word}`), ...(cell.hasMore ? ['earlier backups not loaded'] : [])].join(', ');
 }
 
 /** What a deletion leaves: "This is the last good backup." */
-export function whatIsLeft(b: Backup, all: readonly Backup[]): string {
+export function whatIsLeft(b: Backup, all: readonly Backup[], hasMore = false): string {
   const others = all.filter((x) => x.id !== b.id && x.cluster === b.cluster && sound(x)).length;
   if (!sound(b)) return 'This backup failed, is incomplete or is suspicious.';
-  return others === 0 ? `This is the last good backup of ${b.cluster}. If you delete it, the cluster cannot be restored.` : `${count(others, 'other good backup')} of ${b.cluster} ${others === 1 ? 'remains' : 'remain'}.`;
+  if (hasMore && others === 0) return `This may be the last good backup of ${b.cluster}: not all backups could be checked.`;
+  return others === 0 ? `This is the last good backup of ${b.cluster}. If you delete it, the cluster cannot be restored.` : `${hasMore ? 'At least ' : ''}${count(others, 'other good backup')} of ${b.cluster} ${others === 1 ? 'remains' : 'remain'}.`;
 }
 
 /** The answer to a query: rows are lines, and a tab separates columns. */

@@ -2,12 +2,14 @@ import { infiniteQueryOptions, queryOptions, useMutation, useQueryClient } from 
 import { api, ask, askTagged } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
+import { newestPages } from '~/api/pages';
 import type { Backup, ExtractRequest, Operation, Plan } from '~/api/schema';
 import { began } from '~/features/operations';
+import { serverNow } from '~/shared/lib/now';
 
 const NOUN = 'backups';
 
-/** All there are of a cluster, the newest first: up to 500 at once, older ones by page. */
+/** All there are of a cluster, the newest first: up to 200 at once, older ones by page. */
 export const backupsOfQuery = (project: string, cluster: string) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { cluster }),
@@ -16,7 +18,7 @@ export const backupsOfQuery = (project: string, cluster: string) =>
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
     refetchInterval: pace(),
-    meta: { belongs: (b: Backup) => b.cluster === cluster },
+    meta: { belongs: (b: Backup) => b.cluster === cluster || b.cluster_id === cluster },
   });
 
 interface Filters {
@@ -37,6 +39,17 @@ export const allBackupsQuery = (project: string, filters: Filters = {}) =>
     meta: {
       belongs: (b: Backup) => (!filters.status || b.status === filters.status) && (!filters.kind || b.kind === filters.kind) && (!filters.cluster || b.cluster === filters.cluster),
     },
+  });
+
+const MOST_RECENT = 2000;
+
+/** A project's backups of the last `days` days, or of all time, within a bound. Events are merged in without a request. */
+export const recentBackupsQuery = (project: string, days = Infinity) =>
+  queryOptions({
+    queryKey: keys.list(project, NOUN, { days: String(days) }),
+    queryFn: () => newestPages((paging) => ask(api.GET('/api/v1/backups', { params: { query: { project, ...paging } } })), serverNow() - days * 86_400_000, MOST_RECENT),
+    refetchInterval: pace(30_000),
+    meta: { belongs: () => true },
   });
 
 export const backupQuery = (project: string, id: string) =>

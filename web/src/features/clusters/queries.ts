@@ -2,9 +2,10 @@ import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query
 import { api, ask, askTagged, askWarned } from '~/api/client';
 import { connection } from '~/api/connection';
 import { keys } from '~/api/keys';
-import { wholeList } from '~/api/pages';
+import { newestPages, wholeList } from '~/api/pages';
 import type { AttachCluster, Backup, Cluster, CopyCluster, CreateBackup, CreateCluster, DeleteCluster, Operation, PatchCluster, Plan, Schedule, SetShards, UpgradeCluster } from '~/api/schema';
 import { began } from '~/features/operations';
+import { serverNow } from '~/shared/lib/now';
 
 const NOUN = 'clusters';
 const pace = () => (connection().link === 'live' ? (false as const) : 3000);
@@ -286,12 +287,13 @@ export const schedulesQuery = (project: string, cluster: string) =>
     meta: { belongs: (s: Schedule) => s.cluster === cluster },
   });
 
+/** The backups of the last week or more, up to 500. */
 export const clusterBackupsQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.list(project, 'backups', { cluster, newest: true }),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/backups', { params: { path: { id: cluster }, query: { project, limit: '100' } } })),
+    queryFn: () => newestPages((paging) => ask(api.GET('/api/v1/clusters/{id}/backups', { params: { path: { id: cluster }, query: { project, ...paging } } })), serverNow() - 7 * 86_400_000, 500),
     refetchInterval: () => (connection().link === 'live' ? false : 10_000),
-    meta: { belongs: (b: Backup) => b.cluster === cluster, most: 200 },
+    meta: { belongs: (b: Backup) => b.cluster === cluster || b.cluster_id === cluster },
   });
 
 /** No cluster has it: what is asked about a plan is never refused for its name, however late the question arrives. */

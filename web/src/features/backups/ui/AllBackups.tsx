@@ -11,11 +11,14 @@ import { LinkButton } from '~/shared/ui/LinkButton';
 import { Loaded } from '~/shared/ui/Loaded';
 import { PageHead } from '~/shared/ui/PageHead';
 import { clean } from '~/search';
-import { lanes } from '../model';
-import { allBackupsQuery } from '../queries';
+import { lanes, olderMayMatch } from '../model';
+import { allBackupsQuery, recentBackupsQuery } from '../queries';
 import type { BackupsSearch } from '../search';
 import { BackupTable } from './BackupTable';
 import { DayStrip } from './DayStrip';
+import { useOlderBackups } from './useOlderBackups';
+
+const DAYS = 14;
 
 /** Is anything missing? */
 export function AllBackups() {
@@ -30,12 +33,15 @@ export function AllBackups() {
   const status = search.status === 'cancelled' ? 'failed' : search.status;
   const query = useInfiniteQuery(allBackupsQuery(project, clean({ status, kind, cluster })));
   // The strip is of all of them, whatever the table shows.
-  const strip = useInfiniteQuery(allBackupsQuery(project));
+  const strip = useQuery(recentBackupsQuery(project, DAYS));
   const { data: clusters } = useQuery(clustersQuery(project));
   const names = useMemo(() => clusters?.items.map((c) => c.name).toSorted() ?? [], [clusters]);
   const change = (part: Partial<BackupsSearch>, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
-  const all = useMemo(() => query.data?.pages.flatMap((p) => p.items) ?? [], [query.data]);
-  const drawn = useMemo(() => (strip.data ? lanes(names, strip.data.pages.flatMap((p) => p.items), minute, small ? 7 : 14) : []), [names, strip.data, minute, small]);
+  const filtersHere = Boolean(search.q || search.storage || search.from || search.until || status === 'failed');
+  const all = useOlderBackups(query, (loaded) => filtersHere && olderMayMatch(loaded, search));
+  // A long list takes several requests. Meanwhile the strip holds its place with unknown days.
+  const hasStrip = names.length > 0 && (!strip.isPending || query.hasNextPage);
+  const drawn = useMemo(() => lanes(names, strip.data?.items ?? [], minute, small ? 7 : DAYS, strip.data?.loadedAfter ?? Infinity), [names, strip.data, minute, small]);
   const day = (name: string, at: number) => {
     const d = new Date(at);
     const text = `${d.getFullYear()}-${String(d.getMonth() + 1).padStart(2, '0')}-${String(d.getDate()).padStart(2, '0')}`;
@@ -47,7 +53,7 @@ export function AllBackups() {
       <Loaded query={query} things="the backups">
         {() => (
           <Stack gap="md">
-            {drawn.length > 0 ? <DayStrip project={project} lanes={drawn} onDay={day} /> : null}
+            {hasStrip ? <DayStrip project={project} lanes={drawn} onDay={day} /> : null}
             <BackupTable
               project={project}
               backups={all}

@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { Select } from '@mantine/core';
-import { useQuery } from '@tanstack/react-query';
+import { useInfiniteQuery, useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Backup } from '~/api/schema';
@@ -15,7 +15,7 @@ import { PlanText } from '~/shared/ui/PlanText';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { copiesGoing, placesOf, whatIsLeft } from '../model';
-import { backupPlanQuery, downloadAddress, useBackupAct, type BackupVerb } from '../queries';
+import { backupPlanQuery, backupsOfQuery, downloadAddress, useBackupAct, type BackupVerb } from '../queries';
 import { BrowseBackup } from './BrowseBackup';
 import { RestoreSteps, StepsDialog } from './StepsDialog';
 
@@ -27,7 +27,6 @@ export interface BackupAsk {
 interface Props {
   project: string;
   asked: BackupAsk;
-  all: readonly Backup[];
   onClose: () => void;
 }
 
@@ -54,11 +53,14 @@ const words: Record<BackupVerb, { title: string; action: string; says: (b: Backu
   delete: { title: 'Delete the backup of', action: 'Delete backup', says: (b) => `The backup will be deleted from ${placesOf(b).length === 1 ? 'its storage' : `all ${placesOf(b).length} storages`}.` },
 };
 
-function VerbDialog({ project, backup, verb, all, onClose }: Omit<Props, 'asked'> & { backup: Backup; verb: BackupVerb }) {
+function VerbDialog({ project, backup, verb, onClose }: Omit<Props, 'asked'> & { backup: Backup; verb: BackupVerb }) {
   const [storage, setStorage] = useState('');
   const act = { project, id: backup.id, verb, storage };
   const { data, error, isFetching, refetch } = useQuery(backupPlanQuery(act));
   const { data: storages } = useQuery(storageNamesQuery(project));
+  // The table behind the dialog may be filtered, or hold few backups of this cluster.
+  const others = useInfiniteQuery({ ...backupsOfQuery(project, backup.cluster_id ?? backup.cluster), enabled: verb === 'delete' });
+  const left = others.isPending ? '' : whatIsLeft(backup, others.data?.pages.flatMap((p) => p.items) ?? [], !others.data || others.hasNextPage);
   const run = useBackupAct(act);
   const [key] = useState(newKey);
   const clock = useClock();
@@ -67,7 +69,7 @@ function VerbDialog({ project, backup, verb, all, onClose }: Omit<Props, 'asked'
   const places = (storages ?? []).filter((s) => !backup.copies.some((c) => c.storage === s && (c.status === 'completed' || c.status === 'deleting')));
   const choose = verb === 'copy' && !storage;
   const nowhere = verb === 'copy' && storages && places.length === 0;
-  const blocked = nowhere ? 'Every storage already has a copy.' : choose ? 'Choose a storage.' : error ? error.message : data ? undefined : 'Checking what will change…';
+  const blocked = nowhere ? 'Every storage already has a copy.' : choose ? 'Choose a storage.' : error ? error.message : data && !others.isLoading ? undefined : 'Checking what will change…';
   return (
     <ConfirmDialog
       opened
@@ -83,7 +85,7 @@ function VerbDialog({ project, backup, verb, all, onClose }: Omit<Props, 'asked'
       onConfirm={() => run.mutate({ key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
     >
       <p style={{ margin: 0 }}>
-        {says(backup)} {verb === 'delete' ? whatIsLeft(backup, all) : ''}
+        {says(backup)} {verb === 'delete' ? left : ''}
       </p>
       {nowhere ? (
         <Sentence tone="idle">Every storage already has a copy of this backup. {copiesGoing(backup) ? 'To keep a copy that is being removed, choose “Keep copies” in the backup’s menu.' : 'To make another copy, add a storage.'}</Sentence>
@@ -96,7 +98,7 @@ function VerbDialog({ project, backup, verb, all, onClose }: Omit<Props, 'asked'
 }
 
 /** What leaves here is readable by whoever has it; said before, and in the audit log after. */
-function DownloadDialog({ project, backup: b, onClose }: Omit<Props, 'asked' | 'all'> & { backup: Backup }) {
+function DownloadDialog({ project, backup: b, onClose }: Omit<Props, 'asked'> & { backup: Backup }) {
   const what = useEngine(project, b)?.download ?? 'one file';
   const download = () => {
     location.assign(downloadAddress(project, b.id));

@@ -10,7 +10,7 @@ import { EmptyState } from '~/shared/ui/EmptyState';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Time } from '~/shared/ui/Time';
 import { sortOf, sortText } from '~/search';
-import { asOf, filteredBackups, hasFilters, trouble } from '../model';
+import { asOf, filteredBackups, hasFilters, olderMayMatch, trouble } from '../model';
 import type { BackupsSearch } from '../search';
 import { backupColumns, Kept } from './backupColumns';
 import { BackupDrawer } from './BackupDrawer';
@@ -38,10 +38,15 @@ const link = (b: Backup) => (
   </Anchor>
 );
 
+function noMatch(backups: readonly Backup[], search: BackupsSearch, more: Props['more']): string {
+  if (!more?.has || !olderMayMatch(backups, search)) return 'No backups match these filters.';
+  return more.busy ? 'Searching older backups…' : 'No match among the loaded backups. Load more to search older backups.';
+}
+
 export function BackupTable({ project, backups, search, change, onRestore, clusters, more, empty }: Props) {
   const rows = useMemo(() => filteredBackups(backups, search), [backups, search]);
   const show = (b: Backup) => change({ backup: b.id }, false);
-  const { menu, dialogs, ask } = useBackupMenu({ project, all: backups, show, restore: onRestore });
+  const { menu, dialogs, ask } = useBackupMenu({ project, show, restore: onRestore });
   const ofMany = clusters !== undefined;
   const columns = useMemo(() => {
     const cluster = (b: Backup) => <Anchor size="sm" renderRoot={(props) => <Link to="/p/$project/clusters/$cluster" params={{ project, cluster: b.cluster }} {...props} />}>{b.cluster}</Anchor>;
@@ -58,7 +63,7 @@ export function BackupTable({ project, backups, search, change, onRestore, clust
       ) : null}
       {rows.length === 0 ? (
         hasFilters(search) ? (
-          <EmptyState action={<Button variant="default" onClick={clear}>Clear filters</Button>}>No backups match these filters.</EmptyState>
+          <EmptyState action={<Button variant="default" onClick={clear}>Clear filters</Button>}>{noMatch(backups, search, more)}</EmptyState>
         ) : (
           empty
         )

@@ -1,4 +1,3 @@
-import { useMemo } from 'react';
 import { Card, Group, Stack } from '@mantine/core';
 import { useInfiniteQuery, useQuery } from '@tanstack/react-query';
 import { useNavigate, useParams, useSearch } from '@tanstack/react-router';
@@ -14,10 +13,11 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
 import { clean } from '~/search';
-import { isGoing, restorable } from '../model';
+import { hasFilters, isGoing, olderMayMatch, restorable } from '../model';
 import { backupsOfQuery } from '../queries';
 import type { BackupsSearch } from '../search';
 import { BackupTable } from './BackupTable';
+import { useOlderBackups } from './useOlderBackups';
 import classes from './Backups.module.css';
 
 /** What do I have, from when, and how do I know it is good? */
@@ -31,12 +31,12 @@ export function BackupsPage() {
   useTitle(cluster?.name ?? name, 'Backups');
   const query = useInfiniteQuery(backupsOfQuery(project, name));
   const open = useDialog();
-  const all = useMemo(() => query.data?.pages.flatMap((p) => p.items) ?? [], [query.data]);
+  const all = useOlderBackups(query, (loaded) => hasFilters(search) && olderMayMatch(loaded, search));
   if (!cluster) return null;
   const change = (part: Partial<BackupsSearch>, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
   const said = recoverabilityOf(cluster, serverNow(), clock);
   const deleted = cluster.status === 'deleted';
-  const able = all.some(restorable);
+  const able = query.hasNextPage || all.some(restorable);
   const backUp = () => open({ what: 'backup' });
   return (
     <Stack gap="md">

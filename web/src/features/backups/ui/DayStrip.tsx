@@ -1,12 +1,12 @@
 import { memo, useEffect, useRef, useState } from 'react';
 import { Anchor, Button, Tooltip, UnstyledButton } from '@mantine/core';
-import { IconCheck, IconCircleHalf2, IconLoader2, IconMinus, IconX, type TablerIcon } from '@tabler/icons-react';
+import { IconCheck, IconCircleHalf2, IconLoader2, IconMinus, IconQuestionMark, IconX, type TablerIcon } from '@tabler/icons-react';
 import { Link } from '@tanstack/react-router';
 import { cellSentence, type Cell, type DayState, type Lane } from '../model';
 import classes from './Backups.module.css';
 
-const icons: Record<DayState, TablerIcon> = { good: IconCheck, partial: IconCircleHalf2, failed: IconX, running: IconLoader2, none: IconMinus };
-const words: Record<DayState, string> = { good: 'good', partial: 'partial or suspicious', failed: 'failed', running: 'in progress', none: 'none' };
+const icons: Record<DayState, TablerIcon> = { good: IconCheck, partial: IconCircleHalf2, failed: IconX, running: IconLoader2, none: IconMinus, unknown: IconQuestionMark };
+const words: Record<DayState, string> = { good: 'good', partial: 'partial or suspicious', failed: 'failed', running: 'in progress', none: 'none', unknown: 'not loaded' };
 
 const dayText = (day: number) => new Intl.DateTimeFormat('en-GB', { weekday: 'short', day: 'numeric', month: 'short' }).format(day);
 const dayNumber = (day: number) => new Intl.DateTimeFormat('en-GB', { day: 'numeric' }).format(day);
@@ -30,6 +30,8 @@ export function DayStrip({ project, lanes, onDay }: Props) {
   }, []);
   const shown = whole ? lanes : lanes.slice(0, FIRST);
   const days = lanes[0]?.cells.map((c) => c.day) ?? [];
+  const hasUnknown = shown.some((lane) => lane.cells.some((c) => c.state === 'unknown'));
+  const legend = (Object.keys(icons) as DayState[]).filter((state) => state !== 'unknown' || hasUnknown);
   const label = `Backups of the last ${days.length} days`;
   return (
     <div className={classes.strip}>
@@ -60,7 +62,7 @@ export function DayStrip({ project, lanes, onDay }: Props) {
         </Button>
       ) : null}
       <p className={classes.legend} aria-hidden>
-        {(Object.keys(icons) as DayState[]).map((state) => {
+        {legend.map((state) => {
           const Icon = icons[state];
           return (
             <span key={state} className={classes.copy}>
@@ -103,7 +105,7 @@ const LaneRow = memo(
 function Day({ cell, onOpen }: { cell: Cell; onOpen: () => void }) {
   const Icon = icons[cell.state];
   const name = `${dayText(cell.day)}: ${cellSentence(cell)}`;
-  if (cell.backups.length === 0) {
+  if (cell.backups.length === 0 && !cell.hasMore) {
     return (
       <span className={classes.cell} data-state={cell.state} role="img" aria-label={name}>
         <Icon size={14} stroke={1.75} aria-hidden />

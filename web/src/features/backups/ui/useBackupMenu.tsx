@@ -12,13 +12,12 @@ import { useIsAttached } from './useIsAttached';
 
 interface Of {
   project: string;
-  all: readonly Backup[];
   show: (b: Backup) => void;
   restore: (b: Backup) => void;
 }
 
 /** What can be done with a backup, from a row and from its drawer. */
-export function useBackupMenu({ project, all, show, restore }: Of): { menu: (b: Backup) => MenuItem[]; dialogs: ReactNode; ask: (ask: BackupAsk) => void } {
+export function useBackupMenu({ project, show, restore }: Of): { menu: (b: Backup) => MenuItem[]; dialogs: ReactNode; ask: (ask: BackupAsk) => void } {
   const [asked, setAsked] = useState<BackupAsk>();
   const [operator, admin] = [useMay('operator'), useMay('admin')];
   const offline = useOffline();
@@ -51,6 +50,6 @@ export function useBackupMenu({ project, all, show, restore }: Of): { menu: (b: 
     ];
     return items.filter((i) => i !== false);
   };
-  const dialogs = asked ? <BackupDialog project={project} asked={asked} all={all} onClose={() => setAsked(undefined)} /> : null;
+  const dialogs = asked ? <BackupDialog project={project} asked={asked} onClose={() => setAsked(undefined)} /> : null;
   return { menu, dialogs, ask: setAsked };
 }

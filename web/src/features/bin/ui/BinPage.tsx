@@ -1,9 +1,9 @@
 import { useState } from 'react';
 import { Group, Stack, Text } from '@mantine/core';
-import { useInfiniteQuery, useQuery } from '@tanstack/react-query';
+import { useQuery } from '@tanstack/react-query';
 import { Link, useParams } from '@tanstack/react-router';
 import type { Backup, Cluster } from '~/api/schema';
-import { allBackupsQuery, kindOf } from '~/features/backups';
+import { kindOf, recentBackupsQuery } from '~/features/backups';
 import { useEngineTitle, type EngineTitle } from '~/features/clusters';
 import { localTimes } from '~/shared/lib/localTimes';
 import { serverNow, useNow } from '~/shared/lib/now';
@@ -34,8 +34,9 @@ export function BinPage() {
   useNow(60_000);
   const query = useQuery(deletedClustersQuery(project));
   const { data: going } = useQuery(goingBackupsQuery(project));
-  const { data: pages } = useInfiniteQuery(allBackupsQuery(project));
-  const known = pages?.pages.flatMap((p) => p.items) ?? [];
+  const { data: backups } = useQuery({ ...recentBackupsQuery(project), enabled: inBin(query.data?.items ?? []).length > 0 });
+  const known = backups?.items ?? [];
+  const isWhole = backups?.next === null;
   const [asked, setAsked] = useState<Asked>();
   const waiting = (going?.items ?? []).filter((b) => b.deleting_until);
   const acts = (c: Cluster) => (
@@ -69,7 +70,7 @@ export function BinPage() {
                   caption="Deleted clusters"
                   table="bin"
                   rows={deleted}
-                  columns={[...clusterColumns(known, engineTitle), { id: 'acts', head: 'Actions', cell: acts }]}
+                  columns={[...clusterColumns(known, isWhole, engineTitle), { id: 'acts', head: 'Actions', cell: acts }]}
                   id={(c) => c.id}
                   name={(c) => c.name}
                   card={(c) => (
@@ -89,7 +90,7 @@ export function BinPage() {
           );
         }}
       </Loaded>
-      {asked?.what === 'back' ? <UndeleteDialog project={project} cluster={asked.cluster} backups={backupsOf(asked.cluster, known)} onClose={() => setAsked(undefined)} /> : null}
+      {asked?.what === 'back' ? <UndeleteDialog project={project} cluster={asked.cluster} backups={isWhole ? backupsOf(asked.cluster, known) : []} onClose={() => setAsked(undefined)} /> : null}
       {asked?.what === 'purge' ? <PurgeDialog project={project} cluster={asked.cluster} onClose={() => setAsked(undefined)} /> : null}
     </>
   );
@@ -100,7 +101,12 @@ function Gone({ until }: { until: string | null | undefined }) {
   return tone === 'idle' ? <>{text}</> : <Sentence tone={tone}>{text}</Sentence>;
 }
 
-function clusterColumns(known: readonly Backup[], engineTitle: EngineTitle): Column<Cluster>[] {
+function clusterColumns(known: readonly Backup[], isWhole: boolean, engineTitle: EngineTitle): Column<Cluster>[] {
+  const kept = (c: Cluster) => {
+    const { length } = backupsOf(c, known);
+    if (length === 0) return <Unknown why={isWhole ? 'No backups found' : 'Not loaded. Open the cluster to see its backups.'} />;
+    return isWhole ? length : `${length}+`;
+  };
   return [
     {
       id: 'name',
@@ -117,7 +123,7 @@ function clusterColumns(known: readonly Backup[], engineTitle: EngineTitle): Col
     { id: 'deleted', head: 'Deleted', sort: (c) => parse(c.deleted_at), cell: (c) => <Time at={c.deleted_at} /> },
     { id: 'to', head: 'Newest backup', sort: (c) => parse(c.recoverability.to), cell: (c) => <Time at={c.recoverability.to} none="No good backup is left" /> },
     { id: 'data', head: 'Data', number: true, sort: (c) => backupsOf(c, known)[0]?.data_bytes, cell: (c) => <Bytes value={backupsOf(c, known)[0]?.data_bytes} /> },
-    { id: 'kept', head: 'Backups kept', number: true, sort: (c) => backupsOf(c, known).length, cell: (c) => backupsOf(c, known).length || <Unknown why="No backups found" /> },
+    { id: 'kept', head: 'Backups kept', number: true, sort: (c) => backupsOf(c, known).length, cell: kept },
     { id: 'gone', head: 'Deleted permanently', sort: (c) => parse(c.deleted_until), cell: (c) => <Gone until={c.deleted_until} /> },
   ];
 }

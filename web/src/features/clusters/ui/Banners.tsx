@@ -108,7 +108,7 @@ function Deleted({ project, cluster: c, more }: Props & { more: ReactNode }) {
           </>
         ) : null}
       </Sentence>
-      {asked ? <UndeleteDialog project={project} cluster={c} backups={(backups?.items ?? []).filter(isKept)} onClose={() => setAsked(false)} /> : null}
+      {asked ? <UndeleteDialog project={project} cluster={c} backups={backups?.next === null ? backups.items.filter(isKept) : []} onClose={() => setAsked(false)} /> : null}
     </>
   );
 }

@@ -55,7 +55,7 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
           ) : null}
         </Sentence>
         {starting ? <Sentence tone={starting.tone}>{starting.text}</Sentence> : null}
-        {backups && backups.items.length > 0 ? <Week backups={backups.items} /> : null}
+        {backups && backups.items.length > 0 ? <Week backups={backups.items} loadedAfter={backups.loadedAfter} /> : null}
         <Group gap="sm">
           <RoleGate needs="operator">
             {cluster.recoverability.to && !deleted ? (
@@ -96,7 +96,7 @@ function name(b: Backup, at: string): string {
 }
 
 /** The backups of the last seven days on a line; what they are is in their names. */
-function Week({ backups }: { backups: readonly Backup[] }) {
+function Week({ backups, loadedAfter }: { backups: readonly Backup[]; loadedAfter: number }) {
   const clock = useClock();
   const now = serverNow();
   const shown = backups.filter((b) => now - (parse(b.created_at) ?? 0) < WEEK);
@@ -118,6 +118,11 @@ function Week({ backups }: { backups: readonly Backup[] }) {
         <span>7 days ago</span>
         <span>now</span>
       </div>
+      {now - loadedAfter < WEEK ? (
+        <Text size="xs" c="dimmed">
+          Backups before {moment(Math.min(loadedAfter, now), now, clock)} are not loaded here.
+        </Text>
+      ) : null}
     </div>
   );
 }

@@ -76,7 +76,7 @@ export function OperationsPage() {
                   ) : null
                 }
               >
-                {search.kind || search.cluster || search.who ? 'No operations match these filters.' : nothing[show]}
+                {hasOlder ? 'No match among the loaded operations. Load more to search older operations.' : search.kind || search.cluster || search.who ? 'No operations match these filters.' : nothing[show]}
               </EmptyState>
             ) : (
               <DataTable

@@ -5,7 +5,7 @@ import { useInfiniteQuery, useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Backup, Cluster, PointInTime } from '~/api/schema';
-import { backupsOfQuery, restorable } from '~/features/backups';
+import { backupsOfQuery, lacksBackup, restorable, useOlderBackups } from '~/features/backups';
 import { canShard, clustersQuery, useEngine } from '~/features/clusters';
 import { serverNow } from '~/shared/lib/now';
 import { useMay } from '~/shared/lib/role';
@@ -40,14 +40,15 @@ interface Props {
 export function RestoreDialog({ project, cluster, ...rest }: Props) {
   const small = useMediaQuery('(max-width: 767px)') ?? false;
   const query = useInfiniteQuery(backupsOfQuery(project, cluster.name));
+  const backups = useOlderBackups(query, (loaded) => lacksBackup(loaded, rest.asked.restore));
   const clusters = useQuery(clustersQuery(project));
   const moments = useQuery(momentsQuery(project, cluster.name));
   return (
     <Modal opened onClose={rest.onClose} title={`Restore ${cluster.name}`} size={1240} centered={false} fullScreen={small} closeOnClickOutside={false} closeButtonProps={{ 'aria-label': 'Close' }} data-modal-content>
       <Loaded query={query} things="the backups">
-        {(data) => (
+        {() => (
           <Loaded query={clusters} things="the clusters">
-            {({ items }) => <Inside {...rest} project={project} cluster={cluster} backups={data.pages.flatMap((p) => p.items)} clusters={items} moments={moments.data ?? cluster.point_in_time ?? undefined} />}
+            {({ items }) => <Inside {...rest} project={project} cluster={cluster} backups={backups} hasMore={query.hasNextPage} clusters={items} moments={moments.data ?? cluster.point_in_time ?? undefined} />}
           </Loaded>
         )}
       </Loaded>
@@ -55,7 +56,7 @@ export function RestoreDialog({ project, cluster, ...rest }: Props) {
   );
 }
 
-function Inside({ project, cluster, asked, onChange, onClose, backups, clusters, moments }: Props & { backups: readonly Backup[]; clusters: readonly Cluster[]; moments?: PointInTime }) {
+function Inside({ project, cluster, asked, onChange, onClose, backups, hasMore, clusters, moments }: Props & { backups: readonly Backup[]; hasMore: boolean; clusters: readonly Cluster[]; moments?: PointInTime }) {
   const admin = useMay('admin');
   const where = (admin ? asked.to : undefined) ?? 'new';
   const taken = clusters.map((c) => c.name);
@@ -81,7 +82,7 @@ function Inside({ project, cluster, asked, onChange, onClose, backups, clusters,
   if (!able) {
     return (
       <EmptyState action={<Button variant="default" onClick={onClose}>View backups</Button>}>
-        Nothing to restore: no backup of {cluster.name} is complete.
+        {hasMore ? `None of the latest ${backups.length} backups of ${cluster.name} is complete. Older backups are not loaded yet.` : `Nothing to restore: no backup of ${cluster.name} is complete.`}
       </EmptyState>
     );
   }

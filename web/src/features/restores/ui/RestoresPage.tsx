@@ -112,7 +112,7 @@ function NoRestores({ project, testable, restore }: { project: string; testable?
   return (
     <>
       <EmptyState action={actions}>No restores yet.{testable ? ' A restore test checks the latest backup without changing the cluster. Its result is shown with that backup.' : ''}</EmptyState>
-      {testing ? <BackupDialog project={project} asked={{ verb: 'drill', backup: testing }} all={[]} onClose={() => setTesting(undefined)} /> : null}
+      {testing ? <BackupDialog project={project} asked={{ verb: 'drill', backup: testing }} onClose={() => setTesting(undefined)} /> : null}
     </>
   );
 }
