@@ -7,7 +7,6 @@ import { meQuery } from './features/auth';
 import { clusterQuery, clustersQuery } from './features/clusters';
 import { ClusterFrame } from './routes/ClusterFrame';
 import { Clusters } from './routes/Clusters';
-import { Overview } from './features/clusters/ui/Overview';
 import { Missing, PageError } from './routes/Missing';
 import { preference } from './shared/lib/preferences';
 import { Waiting } from './shared/ui/Skeletons';
@@ -105,7 +104,7 @@ export const clusterRoute = createRoute({
   component: ClusterFrame,
 });
 
-const overview = createRoute({ getParentRoute: () => clusterRoute, path: '/', component: Overview });
+const overview = createRoute({ getParentRoute: () => clusterRoute, path: '/', component: lazyRouteComponent(() => import('./features/clusters/ui/Overview'), 'Overview') });
 
 const nodes = createRoute({
   getParentRoute: () => clusterRoute,
