@@ -58,7 +58,7 @@ pub struct ClusterCopy {
 pub struct CopyLimits {
     /// Name or ID of the cluster that the token can copy.
     pub cluster: String,
-    /// SQL that masks each copy before clients can connect. The token can read whatever the script leaves in the cluster's own database.
+    /// SQL that masks each copy before clients can connect. The token can read whatever the script leaves in the databases where it runs.
     pub script: String,
     /// Text that the names of the copies must begin with. Default: the name of the cluster, followed by `-pr-`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

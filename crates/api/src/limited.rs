@@ -22,7 +22,7 @@ const OWN_CONFLICTS: [ErrorCode; 8] = [
 
 fn redact_error(error: &Error, details_in: &str) -> Error {
     let what = match &error.code {
-        ErrorCode::ScriptFailed => "the masking script failed, perhaps because the backup is older than a table that it needs",
+        ErrorCode::ScriptFailed => "the masking script failed",
         ErrorCode::OperationInProgress | ErrorCode::ClusterChanged => "another operation is running, so try again later",
         ErrorCode::DoesNotFit => "the plan is too small for this copy",
         _ => "the reason is hidden from a limited token",

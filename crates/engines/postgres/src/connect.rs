@@ -147,7 +147,11 @@ pub(super) async fn as_user_in(node: &Node, database: &str, within: Duration) ->
 
 /// The same, able to change what it owns. Statements from which policies would hide rows fail.
 pub async fn as_owner(node: &Node) -> Result<Session> {
-    log_in_as_user(node, own_database(node), "-c statement_timeout=0 -c client_min_messages=warning -c row_security=off").await
+    as_owner_in(node, own_database(node)).await
+}
+
+pub(super) async fn as_owner_in(node: &Node, database: &str) -> Result<Session> {
+    log_in_as_user(node, database, "-c statement_timeout=0 -c client_min_messages=warning -c row_security=off").await
 }
 
 async fn log_in_as_user(node: &Node, database: &str, options: &str) -> Result<Session> {

@@ -2,19 +2,27 @@
 
 use crate::{
     access::{ADMIN, REPLICATION},
+    accounts::create_database,
     cells::{Cells, first_column},
     collations::databases,
-    connect::{Session, admin, admin_in, admin_named, as_owner, literal, own_database, sql},
+    connect::{Session, admin, admin_in, admin_named, as_owner_in, literal, own_database, sql},
     names::Name,
     views,
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::error::shown;
+use mainstay_model::{Error, ErrorCode, error::shown};
 
-/// Before the script, which may then give a role a password of its own.
-pub(super) async fn before_script(node: &Node, keep: &[String]) -> Result<Vec<String>> {
+/// Before the script, which may then give a role a password of its own. `masked` are the databases in which it has statements.
+pub(super) async fn before_script(node: &Node, masked: &[String], keep: &[String]) -> Result<Vec<String>> {
     roll_back_prepared(node).await?;
-    let mut notes = drop_databases(node, keep).await?;
+    let mut notes = drop_databases(node, masked, keep).await?;
+    let own = own_database(node);
+    if !masked.iter().chain(keep).any(|name| name == own) {
+        // The credentials of the copy name this database, so it has to exist.
+        let create = create_database(own, &node.plan.accounts.user.user);
+        admin(node).await?.batch_execute(&create).await.map_err(sql("replacing the cluster's own database with an empty one"))?;
+        notes.push(format!("database {} is empty on the copy, as the script does not run there", shown(own)));
+    }
     notes.extend(disable_logins(node).await?);
     for database in databases(node).await? {
         let Some(session) = admin_in(node, &database).await? else { continue };
@@ -24,9 +32,9 @@ pub(super) async fn before_script(node: &Node, keep: &[String]) -> Result<Vec<St
 }
 
 /// Everything that was computed from the original rows is computed again.
-pub(super) async fn after_script(node: &Node) -> Result<Vec<String>> {
-    let session = admin_named(node, own_database(node)).await?;
-    let mut notes = refill_aggregates(node, &session).await?;
+pub(super) async fn after_script(node: &Node, database: &str) -> Result<Vec<String>> {
+    let session = admin_named(node, database).await?;
+    let mut notes = refill_aggregates(node, database, &session).await?;
     let emptied = views::refill(&session).await?;
     notes.extend(emptied.iter().map(|(view, why)| format!("the materialized view {view} is empty, as it could not be refreshed: {why}")));
     // ANALYZE alone keeps the statistics of a table that is empty now.
@@ -55,21 +63,25 @@ async fn roll_back_prepared(node: &Node) -> Result<()> {
     Ok(())
 }
 
-async fn drop_databases(node: &Node, keep: &[String]) -> Result<Vec<String>> {
+async fn drop_databases(node: &Node, masked: &[String], keep: &[String]) -> Result<Vec<String>> {
     const OTHERS: &str =
         "SELECT textsend(datname::text), oid FROM pg_database WHERE datname NOT IN ('postgres', 'template0', 'template1') ORDER BY 1";
     let (session, doing) = (admin(node).await?, "deleting the other databases");
     let all = session.query(OTHERS, &[]).await.map_err(sql(doing))?;
     let is = |row: &tokio_postgres::Row, name: &str| row.cell::<&[u8]>(0).is_ok_and(|found| found == name.as_bytes());
+    if let Some(name) = masked.iter().find(|name| *name != own_database(node) && !all.iter().any(|row| is(row, name))) {
+        let message = format!("the script selects database {}, but the databases that it can mask are: {}", shown(name), names(&all)?);
+        return Err(Error::failed(ErrorCode::ScriptFailed, message));
+    }
     let mut notes: Vec<String> = keep
         .iter()
-        .filter(|name| *name != own_database(node))
+        .filter(|name| !masked.contains(name))
         .map(|name| match all.iter().any(|row| is(row, name)) {
             true => format!("database {} is kept with its original data: the script does not run there", shown(name)),
             false => format!("the backup has no database {} to keep", shown(name)),
         })
         .collect();
-    let others: Vec<_> = all.into_iter().filter(|row| !is(row, own_database(node)) && !keep.iter().any(|name| is(row, name))).collect();
+    let others: Vec<_> = all.into_iter().filter(|row| !masked.iter().chain(keep).any(|name| is(row, name))).collect();
     for row in &others {
         // A name need not be valid text, and DROP DATABASE cannot run in a block.
         let (oid, stand_in) = (row.cell::<u32>(1)?, format!("mainstay_dropped_{}", row.cell::<u32>(1)?));
@@ -80,7 +92,8 @@ async fn drop_databases(node: &Node, keep: &[String]) -> Result<Vec<String>> {
     }
     if !others.is_empty() {
         notes.push(format!(
-            "the copy leaves out the databases in which the script does not run ({}); to copy one unmasked, use --keep-database",
+            "the copy leaves out the databases in which the script does not run ({}); to copy one unmasked, use --keep-database; \
+             to mask one, select it in the script with a line \\c NAME",
             names(&others)?
         ));
     }
@@ -116,7 +129,7 @@ async fn drop_user_mappings(session: &Session) -> Result<Option<String>> {
 }
 
 /// TimescaleDB's continuous aggregates. Their queries and triggers are the user's, so the user does this.
-async fn refill_aggregates(node: &Node, admin: &Session) -> Result<Vec<String>> {
+async fn refill_aggregates(node: &Node, database: &str, admin: &Session) -> Result<Vec<String>> {
     const HAS_THEM: &str = "SELECT EXISTS (SELECT FROM pg_extension WHERE extname = 'timescaledb')";
     const ALL: &str =
         "SELECT format('%I.%I', user_view_schema, user_view_name) FROM _timescaledb_catalog.continuous_agg ORDER BY mat_hypertable_id";
@@ -125,7 +138,7 @@ async fn refill_aggregates(node: &Node, admin: &Session) -> Result<Vec<String>> 
         return Ok(vec![]);
     }
     let views: Vec<String> = admin.query_scalar(ALL, &[]).await.map_err(sql(doing))?;
-    let (owner, mut notes) = (as_owner(node).await?, vec![]);
+    let (owner, mut notes) = (as_owner_in(node, database).await?, vec![]);
     for view in &views {
         owner.batch_execute(&format!("TRUNCATE {view}")).await.map_err(sql(doing))?;
         let refresh = format!("CALL refresh_continuous_aggregate({}, NULL, NULL)", literal(view));

@@ -101,3 +101,31 @@ async fn a_mask_leaves_no_original_value_and_no_original_login() {
         assert!(notes.contains(named), "{named}: {notes}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mask_keeps_only_the_databases_in_which_it_has_statements() {
+    let bed = Bed::new().await;
+    let node = bed.primary("masked").await;
+    let (scripts, user) = (bed.engine.abilities().scripts.unwrap(), client(&node).await);
+    for statement in ["CREATE TABLE secrets AS SELECT 1 AS n", "CREATE DATABASE orders", "CREATE DATABASE idle"] {
+        user.batch_execute(statement).await.unwrap();
+    }
+    let fill = "\\c orders\nCREATE TABLE people AS SELECT 'real'::text AS mail FROM generate_series(1, 9);
+                CREATE MATERIALIZED VIEW mails AS TABLE people; ANALYZE people";
+    scripts.run(&node, fill).await.unwrap();
+    let elsewhere = scripts.run(&node, "DELETE FROM people").await.unwrap_err().message;
+    assert!(elsewhere.contains("line 1 in database masked") && elsewhere.contains("\\c NAME"), "{elsewhere}");
+    let mistyped = scripts.mask(&node, "\\c ordres\nDELETE FROM people", &[]).await.unwrap_err().message;
+    assert!(mistyped.contains("database ordres"), "{mistyped}");
+
+    for _ in 0..2 {
+        let notes = scripts.mask(&node, "\\c idle\n\\c orders\nUPDATE people SET mail = 'hidden'", &[]).await.unwrap().join("\n");
+        assert!(notes.contains("database masked is empty"), "{notes}");
+    }
+    assert_eq!(count(&node, "pg_class WHERE relname = 'secrets'").await, 0);
+    assert_eq!(count(&node, "pg_database WHERE datname = 'idle'").await, 0);
+    let everything =
+        "SELECT concat((SELECT array_agg(s) FROM pg_stats s WHERE schemaname = 'public'), (SELECT array_agg(v) FROM public.mails v))";
+    let left: String = admin_in(&node, "orders").await.query_one(everything, &[]).await.unwrap().get(0);
+    assert!(left.contains("hidden") && !left.contains("real"), "{left}");
+}

@@ -13,7 +13,8 @@ data. The script runs as the cluster's user, in one transaction. If the script f
 the script fails during a refresh, the copy keeps its previous data.
 
 With --run, other databases are left out, other logins are disabled, and statistics and materialized views are
-computed anew, so that they do not show the original values.
+computed anew, so that they do not show the original values. To mask another database, select it in the script:
+with a line \\c NAME on PostgreSQL, or with USE on MariaDB and MySQL.
 
 With --expires, the command is safe to repeat: a copy that it has made before keeps its data, and its expiry is extended.
 
