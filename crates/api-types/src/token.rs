@@ -65,4 +65,8 @@ pub struct TokenCreated {
     pub id: String,
     /// Value of the token, to send as `Authorization: Bearer TOKEN`.
     pub token: String,
+    /// Names of the copies that an earlier token with this name made with another script. The new token cannot see or delete them.
+    /// Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copies_left_behind: Vec<String>,
 }

@@ -62,10 +62,15 @@ pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Bo
         }
         _ => return Err(Error::invalid("role", "a token needs either a role or a cluster to copy, but not both").into()),
     };
+    let copies_left_behind = match &scope {
+        Some(scope) => copy_tokens::copies_left_behind(&s.app, scope).await?,
+        None => vec![],
+    };
     let new = NewToken { name: b.name, role, project: Some(project.id), expires_days: b.expires, made_by };
     let (row, secret) = tokens::create_with_scope(&s.app, new, scope).await?;
     c.on("token", row.id.as_str(), &row.name);
-    Ok((StatusCode::CREATED, Json(dto::TokenCreated { id: row.id.to_string(), token: secret.reveal().into() })).into_response())
+    let created = dto::TokenCreated { id: row.id.to_string(), token: secret.reveal().into(), copies_left_behind };
+    Ok((StatusCode::CREATED, Json(created)).into_response())
 }
 
 pub async fn revoke(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {

@@ -188,3 +188,14 @@ async fn the_error_of_the_script_is_only_shown_to_others() {
         assert!(answer.contains("script_failed") && !answer.contains("what is that"), "{answer}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_token_names_the_copies_that_it_does_not_take_over() {
+    let s = serve_shop().await;
+    s.ends(Limited::new(&s, "ci", SCRIPT).await.copy(OWN).await).await;
+    for (name, script, left) in [("ci", SCRIPT, Value::Null), ("other", "stricter", Value::Null), ("ci", "stricter", json!([OWN]))] {
+        let (status, created) =
+            s.admin("POST", "/tokens", json!({ "name": name, "copies": { "cluster": "shop", "script": script } })).await;
+        assert_eq!((status, &created["copies_left_behind"]), (201, &left), "{name} {script}");
+    }
+}

@@ -2,7 +2,7 @@
 
 use crate::{
     args::{copy::TokenLimits, nouns::TokenVerb},
-    exit::{Exit, Outcome},
+    exit::{Exit, Failure, Outcome},
     input,
     output::{Row, Show, card, local, note, or_dash, yes_no},
     session::Session,
@@ -13,10 +13,10 @@ use mainstay_model::role::Role;
 pub async fn run(s: &Session, verb: TokenVerb) -> Outcome {
     match verb {
         TokenVerb::Create { name, role, expires, limits } => {
-            create(s, name, role.as_deref().and_then(Role::parse), expires, *limits).await?
+            create(s, name, role.as_deref().and_then(Role::parse), expires.flatten(), *limits).await?
         }
         TokenVerb::List => s.show(&s.list(routes::list_tokens()).await?)?,
-        TokenVerb::Revoke { id } => revoke(s, &id).await?,
+        TokenVerb::Revoke { id } => revoke(s, &find_id(s, id).await?).await?,
     }
     Ok(Exit::Done)
 }
@@ -33,8 +33,33 @@ async fn create(s: &Session, name: String, role: Option<Role>, expires: Option<i
     if let Some(created) = s.at_once(routes::create_token(&body), &would).await? {
         s.show(&created)?;
         note("the token is shown only once; use it with MAINSTAY_TOKEN or --token");
+        if !created.copies_left_behind.is_empty() {
+            note(format!(
+                "warning: the new token cannot see, replace or delete the copies that were masked with another script: {}; \
+                 delete each with `mainstay cluster delete NAME`, or let them expire",
+                created.copies_left_behind.join(", ")
+            ));
+        }
     }
     Ok(())
+}
+
+/// Revoked tokens do not count, nor do those outside `--project`. What is no token's name is left for the server to judge.
+async fn find_id(s: &Session, id_or_name: String) -> Outcome<String> {
+    // Only IDs have an underscore.
+    if id_or_name.contains('_') {
+        return Ok(id_or_name);
+    }
+    let mut tokens = s.list(routes::list_tokens()).await?;
+    tokens.retain(|token| token.name == id_or_name && token.revoked_at.is_none());
+    if s.common.project.is_some() {
+        tokens.retain(|token| token.project == s.common.project || token.project_name == s.common.project);
+    }
+    if tokens.len() > 1 {
+        let ids: Vec<&str> = tokens.iter().map(|token| token.id.as_str()).collect();
+        return Err(Failure::usage(format!("several tokens are named {id_or_name}; use one of their IDs: {}", ids.join(", "))));
+    }
+    Ok(tokens.pop().map_or(id_or_name, |token| token.id))
 }
 
 async fn revoke(s: &Session, id: &str) -> Outcome<()> {

@@ -30,7 +30,7 @@ pub async fn new_scope(app: &App, token: &str, source: &Cluster, new: NewScope) 
     alive(source)?;
     managed(source)?;
     test_copies::check_scripts(app, source).await?;
-    if new.script.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with("--") || line.starts_with('#')) {
+    if new.script.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with("--") || line.starts_with(['#', '\\'])) {
         return Err(Error::invalid("script", "the masking script has no statement, so the token could read all data"));
     }
     let prefix = new.prefix.unwrap_or_else(|| format!("{}-pr-", source.name));
@@ -91,6 +91,15 @@ pub async fn resolve_copy(app: &App, scope: &CopyScope, project: &ProjectId, id_
 pub async fn list_copies(app: &App, scope: &CopyScope) -> Result<Vec<Cluster>> {
     let all = store::clusters::all_alive(&mut *app.store.read().await?).await?;
     Ok(all.into_iter().filter(|cluster| scope.owns(cluster)).collect())
+}
+
+/// Returns the names of the copies that earlier tokens with this name and source have made with another script.
+pub async fn copies_left_behind(app: &App, scope: &CopyScope) -> Result<Vec<String>> {
+    let all = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    let is_of_namesake = |cluster: &Cluster| {
+        cluster.setup.copy.as_ref().is_some_and(|copy| copy.token.as_ref() == Some(&scope.token) && copy.source == scope.source)
+    };
+    Ok(all.into_iter().filter(|cluster| is_of_namesake(cluster) && !scope.owns(cluster)).map(|cluster| cluster.name.to_string()).collect())
 }
 
 /// Returns the copy that the token gets for this request. What goes beyond its limits is refused, and not changed silently.
