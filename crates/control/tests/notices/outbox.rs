@@ -2,7 +2,7 @@
 
 use super::*;
 use mainstay_control::{
-    requests::{self, monitoring::notifiers::Changes, nodes, restores},
+    requests::{self, clusters::test_copies, monitoring::notifiers::Changes, nodes, restores},
     state::{self, backups::new_backup},
     tasks::monitoring::deliver,
 };
@@ -88,6 +88,22 @@ async fn a_restore_is_told_once() {
     let begun = restores::run(&desk.app, &somebody(), &project, &wish, &planned.hash).await.unwrap();
     desk.done(&begun.1).await.unwrap();
     assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::RestoreDone]);
+    desk.close().await;
+}
+
+#[tokio::test]
+async fn a_failed_copy_is_not_called_a_restore() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    world.clients.stay_away(true);
+    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
+    desk.back_up(&shop).await.unwrap();
+    notifier(&desk.app, "ops", "ok", &["restore_done"]).await;
+    let new = test_copies::NewCopy { name: "staging".into(), script: Some("?".into()), ..Default::default() };
+    let (_, operation) = test_copies::create(&desk.app, &somebody(), &shop, &new).await.unwrap();
+    assert!(desk.done(&operation).await.is_err());
+    assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::RestoreDone]);
+    assert_eq!(world.notifiers.sent("ops")[0].title, "staging: creating the copy failed");
     desk.close().await;
 }
 

@@ -76,6 +76,9 @@ async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
         | latest::RefreshLatest::KIND
         | undo_restore::UndoRestore::KIND => {
             let restore = store::restores::get(tx, &id_in(ended.state, "restore", ended, RestoreId::parse)?).await?;
+            if kind == latest::CopyLatest::KIND || ended.state["is_copy"] == true {
+                return Ok(plan::monitoring::notices::cluster_copy(&restore, end));
+            }
             plan::monitoring::notices::restore(&restore, kind == undo_restore::UndoRestore::KIND, end)
         }
         // Other child operations send no notification of their own.

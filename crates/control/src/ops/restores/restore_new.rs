@@ -63,6 +63,9 @@ pub struct State {
     /// `None` unless a copy began with the files of its source.
     #[serde(default)]
     pub delta: Option<DeltaBytes>,
+    /// For the notification, which is written when the row of a failed copy is gone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_copy: bool,
 }
 
 const GOES: &str = "removed with the node";
@@ -103,7 +106,10 @@ impl Operation for RestoreNew {
 
     async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            Db::TakeAddresses => create_cluster::take(cx, tx, &mut s.create).await,
+            Db::TakeAddresses => {
+                s.is_copy = store::clusters::get(tx, &s.create.cluster).await?.setup.copy.is_some();
+                create_cluster::take(cx, tx, &mut s.create).await
+            }
             Db::RecordAddresses => {
                 inherit_users(&cx.world, tx, s).await?;
                 create_cluster::record(tx, &s.create).await
@@ -180,6 +186,7 @@ impl State {
             notes: vec![],
             shards: vec![],
             delta: None,
+            is_copy: false,
         }
     }
 
@@ -260,7 +267,8 @@ pub(crate) async fn run_script(cx: &Cx<App>, topology: &Topology, backup: &Backu
     let copy = topology.cluster.setup.copy.as_ref().filter(|copy| copy.source == backup.cluster);
     let Some((copy, script)) = copy.and_then(|copy| Some((copy, copy.script.clone()?))) else { return Ok(vec![]) };
     match act(cx, MaskBeside { plan, label, script, keep_databases: copy.keep_databases.clone() }).await {
-        Err(e) if e.code == ErrorCode::ScriptFailed && !copy.latest => {
+        // An error with a field is about the text of the script, so newer data would not help.
+        Err(e) if e.code == ErrorCode::ScriptFailed && e.field.is_none() && !copy.latest => {
             Err(e.with_hint(format!("{}, so make a new backup first if the script needs newer tables", data_age(backup))))
         }
         done => done,

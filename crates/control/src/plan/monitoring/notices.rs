@@ -141,7 +141,6 @@ pub fn drill(b: &Backup, end: End<'_>) -> Option<Draft> {
 }
 
 pub fn restore(r: &Restore, undo: bool, end: End<'_>) -> Option<Draft> {
-    let ended = reason(end)?;
     let name = &r.target_name;
     let what = match (undo, r.in_place) {
         (true, _) => format!("Undoing the restore of {name} that started at {}", r.started_at.in_utc()),
@@ -149,6 +148,15 @@ pub fn restore(r: &Restore, undo: bool, end: End<'_>) -> Option<Draft> {
         (false, false) => format!("The restore of backup {} as the new cluster {name}", r.backup),
     };
     let short = if undo { "undoing the restore" } else { "the restore" };
+    restore_draft(r, short, &what, end)
+}
+
+pub fn cluster_copy(r: &Restore, end: End<'_>) -> Option<Draft> {
+    restore_draft(r, "creating the copy", &format!("Creating the copy {} from backup {}", r.target_name, r.backup), end)
+}
+
+fn restore_draft(r: &Restore, short: &str, what: &str, end: End<'_>) -> Option<Draft> {
+    let (ended, name) = (reason(end)?, &r.target_name);
     let (title, text) = match &ended {
         Ok(()) => (format!("{name}: {short} succeeded"), format!("{what} succeeded; {name} accepts clients.")),
         Err((how, e)) => (format!("{name}: {short} {how}"), format!("{what} {how}: {}{}", e.message, stands(end))),
