@@ -104,6 +104,7 @@ pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&
     let data = restore_new::State {
         accepted: None,
         delta: None,
+        is_copy: false,
         notes: vec![],
         shards: vec![],
         until: None,
