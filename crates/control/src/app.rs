@@ -207,8 +207,8 @@ pub struct App {
     pub(crate) routes: Latest<Option<HostId>, Arc<Polled<RouteState>>>,
     /// What was wrong with the poolers of a cluster at the last check, if anything.
     pub(crate) pooler_problems: Latest<ClusterId, Option<String>>,
-    /// Why a node of a cluster is not held to its plan.
-    pub(crate) limit_problems: Latest<ClusterId, String>,
+    /// Why a node of a cluster is not held to its plan. A cluster has no entry while that is unknown.
+    pub(crate) limit_problems: Latest<ClusterId, Option<String>>,
     /// The certificate that each node has confirmed since Mainstay started, or why it did not take one.
     pub(crate) node_certificates: Latest<NodeId, Result<NodeCertificate, String>>,
     /// The replication slots of each cluster whose primary answered at the last check.

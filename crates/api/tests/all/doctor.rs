@@ -102,3 +102,19 @@ async fn only_a_kit_with_the_current_key_counts_as_saved() {
         assert_eq!(find(&now, "recovery_kit_not_saved", "open").is_some(), is_open, "{path}: {now}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_channel_that_gets_alerts_counts() {
+    let s = serve_world().await;
+    for (event, open) in [("heartbeat", 1), ("problems", 0)] {
+        let (status, answer) = s
+            .admin(
+                "POST",
+                "/notifiers",
+                json!({ "name": event, "kind": "webhook", "url": "ok", "secret": "0123456789abcdef", "events": [event] }),
+            )
+            .await;
+        assert_eq!(status, 201, "{answer}");
+        assert_eq!(names(&report(&s, &s.admin, "").await, "no_notification_channel", "open").len(), open, "{event}");
+    }
+}

@@ -249,7 +249,7 @@ fn notes(app: &App, cluster: &Cluster, nodes: &[NodeView], shared: &Shared, is_s
     notes.extend(version_notes::unscheduled(cluster).filter(|_| !is_scheduled));
     let closed = "on rented machines, the provider's firewall lets no client in until the cluster has an allow-list; see `cluster allow`";
     notes.extend((shared.has_machines && cluster.is_open_to_all()).then(|| closed.into()));
-    notes.extend(app.limit_problems.get(&cluster.id));
+    notes.extend(app.limit_problems.get(&cluster.id).flatten());
     notes.extend(clusters::certificates::problem(app, nodes.iter().map(|n| &n.node)));
     notes
 }

@@ -7,7 +7,7 @@ use mainstay_rpc::verbs::LimitNode;
 use std::collections::HashMap;
 
 pub async fn all(app: &App) -> Result<()> {
-    let mut unlimited = HashMap::new();
+    let mut problems = HashMap::new();
     for topology in census(app).await?.serving() {
         let cluster = &topology.cluster;
         let nodes = topology.nodes.iter().filter(|node| node.phase.is_none() && !app.agent.is_silent(node.host.as_ref()));
@@ -16,9 +16,12 @@ pub async fn all(app: &App) -> Result<()> {
         let verbs: Vec<_> = sized.iter().map(|(node, plan)| LimitNode { node: node.id.clone(), limits: limits(Some(plan)) }).collect();
         let answers = join_all(sized.iter().zip(&verbs).map(|((node, _), verb)| app.agent.on(node.host.as_ref()).look(verb))).await;
         let refused = sized.iter().zip(answers).find_map(|((node, plan), answer)| Some((&node.name, &plan.name, answer.err()?)));
-        unlimited
-            .extend(refused.map(|(node, plan, why)| (cluster.id.clone(), format!("node {node} is not limited to the plan {plan}: {why}"))));
+        let problem = refused.map(|(node, plan, why)| format!("node {node} is not limited to the plan {plan}: {why}"));
+        let with_plan = topology.nodes.iter().filter(|node| cluster.setup.size_of(&node.id).is_some()).count();
+        if problem.is_some() || (with_plan > 0 && sized.len() == with_plan) {
+            problems.insert(cluster.id.clone(), problem);
+        }
     }
-    app.limit_problems.replace_all(unlimited);
+    app.limit_problems.replace_all(problems);
     Ok(())
 }

@@ -13,6 +13,11 @@ fn needs_backups(f: &ClusterFacts) -> bool {
     f.cluster.setup.copy.is_none()
 }
 
+/// A copy that expires is not checked for availability. The checks of security apply to it, as it may hold real data.
+fn is_temporary(f: &ClusterFacts) -> bool {
+    f.cluster.expires_at().is_some()
+}
+
 /// Whether Mainstay runs its nodes and endpoints.
 fn is_managed(f: &ClusterFacts) -> bool {
     !f.cluster.setup.attached
@@ -83,7 +88,7 @@ pub fn no_allow_list(f: &ClusterFacts) -> Option<Gap> {
 }
 
 pub fn no_host_failover(f: &ClusterFacts) -> Option<Gap> {
-    if !is_running(f) {
+    if !is_running(f) || is_temporary(f) {
         return None;
     }
     let name = &f.cluster.name;
@@ -120,7 +125,7 @@ pub fn end_of_life(f: &ClusterFacts) -> Option<Gap> {
 
 pub fn no_maintenance_window(f: &ClusterFacts) -> Option<Gap> {
     let window = f.cluster.setup.maintenance_window.as_ref();
-    if window.is_some_and(|window| window.auto_upgrade) || !is_managed(f) {
+    if window.is_some_and(|window| window.auto_upgrade) || !is_managed(f) || is_temporary(f) {
         return None;
     }
     if window.is_some() {
@@ -132,6 +137,12 @@ pub fn no_maintenance_window(f: &ClusterFacts) -> Option<Gap> {
 }
 
 pub fn limits_not_enforced(f: &ClusterFacts) -> Option<Gap> {
+    if is_temporary(f) {
+        return None;
+    }
+    if f.has_unchecked_limits && is_running(f) {
+        return Some(Gap::unknown("not every node has confirmed its limits yet"));
+    }
     f.limit_problem.as_ref().map(Gap::new)
 }
 

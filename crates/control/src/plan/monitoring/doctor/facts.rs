@@ -25,6 +25,8 @@ pub struct ClusterFacts<'a> {
     pub last_backup: Option<String>,
     pub is_restore_tested: bool,
     pub host_loss: HostLoss,
+    /// Whether a node with a plan has not been asked about its limits.
+    pub has_unchecked_limits: bool,
     /// Why a node is not held to its plan.
     pub limit_problem: Option<String>,
     /// By the name of the node. Empty for engines whose nodes have no certificates.
@@ -70,6 +72,7 @@ pub struct ProjectFacts {
     pub id: String,
     pub name: String,
     pub has_off_site_storage: bool,
+    /// Whether an enabled channel gets alerts.
     pub has_notifier: bool,
     pub kit: KitFacts,
 }

@@ -33,7 +33,7 @@ pub fn recovery_kit_not_saved(f: &ProjectFacts) -> Option<Gap> {
 
 pub fn no_notification_channel(f: &ProjectFacts) -> Option<Gap> {
     let command = "notifier add ops --kind webhook --url URL";
-    (!f.has_notifier).then(|| Gap::new("the project has no enabled channel").run_in(&f.name, command))
+    (!f.has_notifier).then(|| Gap::new("the project has no enabled channel that gets alerts").run_in(&f.name, command))
 }
 
 /// `why` counts if the host has answered.

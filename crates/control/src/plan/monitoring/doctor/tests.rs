@@ -44,6 +44,7 @@ fn ready(cluster: &Cluster) -> ClusterFacts<'_> {
         last_backup: Some("bk_1".into()),
         is_restore_tested: true,
         host_loss: HostLoss::Survives,
+        has_unchecked_limits: false,
         limit_problem: None,
         certificates: vec![("shop-1", NodeCertificate::ValidUntil(NOW.plus_days(29)))],
         overlaps: vec![("billing", NOW.plus_seconds(-5))],
@@ -167,12 +168,29 @@ fn availability_and_updates() {
         (|c| c.auto_failover = false, |f| f.host_loss = HostLoss::NotReady("off".into()), "no_host_failover: cluster failover shop on"),
         (|c| c.wanted = Wanted::Stopped, |f| f.host_loss = HostLoss::OnlyHost, ""),
         (|_| {}, |f| f.limit_problem = Some("no cgroup v2".into()), "limits_not_enforced"),
+        (|_| {}, |f| f.has_unchecked_limits = true, "limits_not_enforced?"),
+        (|c| c.wanted = Wanted::Stopped, |f| f.has_unchecked_limits = true, ""),
         (|_| {}, |f| f.updates.new_build = Some("1.1".into()), "updates_pending: cluster upgrade shop --to 1.1"),
         (|_| {}, |f| f.updates.is_package_gone = true, "updates_pending: cluster upgrade shop"),
         (|_| {}, |f| f.updates.settings_wait = true, "updates_pending: cluster restart shop"),
         (|_| {}, |f| f.updates.end_of_life = Some(NOW), "end_of_life: cluster upgrade shop --to VERSION"),
         (|c| c.setup.maintenance_window = None, |_| {}, new_window),
         (|c| c.setup.maintenance_window.as_mut().unwrap().auto_upgrade = false, |_| {}, turn_on),
+    ]);
+}
+
+#[test]
+fn a_copy_that_expires_is_checked_only_for_security() {
+    fn expiring(cluster: &mut Cluster) {
+        make_copy(cluster);
+        cluster.setup.copy.as_mut().unwrap().expires_at = Some(NOW.plus_days(1));
+        cluster.setup.maintenance_window = None;
+    }
+    check_clusters(&[
+        (make_copy, |f| f.host_loss = HostLoss::NodesOnOneHost, "no_host_failover: node add shop"),
+        (expiring, |f| f.host_loss = HostLoss::NodesOnOneHost, ""),
+        (expiring, |f| f.has_unchecked_limits = true, ""),
+        (expiring, |f| f.updates.end_of_life = Some(NOW), "end_of_life: cluster upgrade shop --to VERSION"),
     ]);
 }
 

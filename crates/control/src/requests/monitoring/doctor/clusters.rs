@@ -47,6 +47,8 @@ pub(super) async fn gather<'a>(
         }
         let engine = description.facts.get(&cluster.engine);
         let host_loss = host_loss(app, &stored, topology, engine).await?;
+        let limits = app.limit_problems.get(&cluster.id);
+        let has_plan = topology.nodes.iter().any(|node| cluster.setup.size_of(&node.id).is_some());
         all.push(ClusterFacts {
             cluster,
             project: &project.facts.name,
@@ -56,7 +58,8 @@ pub(super) async fn gather<'a>(
             last_backup: backups.get(&cluster.id).map(ToString::to_string),
             is_restore_tested: tested.contains_key(&cluster.id),
             host_loss,
-            limit_problem: app.limit_problems.get(&cluster.id),
+            has_unchecked_limits: has_plan && limits.is_none(),
+            limit_problem: limits.flatten(),
             certificates: certificates(app, topology, engine),
             overlaps: overlaps(topology),
             public_url_setting: engine.and_then(|engine| engine.public_url_setting.as_deref()),

@@ -11,6 +11,7 @@ use crate::{
 };
 use mainstay_model::{
     ProjectId, Result, StorageId, Time,
+    notice::NoticeKind,
     project::{self, Project},
 };
 use mainstay_store::{self as store, storages::StorageRow};
@@ -40,7 +41,7 @@ pub(super) async fn gather(app: &App, census: &Census, projects: Vec<Project>) -
             id: project.id.to_string(),
             name: project.name.to_string(),
             has_off_site_storage: !off_site.is_empty(),
-            has_notifier: notifiers.iter().any(|notifier| notifier.enabled),
+            has_notifier: notifiers.iter().any(|notifier| notifier.enabled && notifier.events.wants(NoticeKind::AlertRaised)),
             kit: kit(saved_at, &storages),
         };
         let storage_names = storages.iter().map(|row| (row.id.clone(), row.name.to_string())).collect();
