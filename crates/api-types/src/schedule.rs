@@ -5,9 +5,10 @@ use mainstay_model::{
     backup::BackupStatus,
     retention::Retention,
     schedule::{Overlap, RunStatus, TimeOfDay, Weekday},
+    timing,
 };
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use serde::{Deserialize, Deserializer, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 
 /// A backup schedule of a cluster or a group.
@@ -84,8 +85,9 @@ pub struct SetSchedule {
     /// Name of the schedule. Default: `default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Days of the week on which backups run. Cannot be combined with `every_day`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Days of the week on which backups run. Cannot be combined with `every_day`. An item can also name several days, such as
+    /// `mon-fri` or `weekdays`.
+    #[serde(default, deserialize_with = "read_days", skip_serializing_if = "Option::is_none")]
     pub days: Option<Vec<Weekday>>,
     /// Run on all days of the week.
     #[serde(default)]
@@ -94,8 +96,9 @@ pub struct SetSchedule {
     /// same as in the existing schedule, the schedule's `times` do not change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hours: Option<Vec<u8>>,
-    /// Times of day at which backups run. Cannot be combined with `hours` or `every_hour`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Times of day at which backups run. Cannot be combined with `hours` or `every_hour`. An item can also name several times, such
+    /// as `9-17`.
+    #[serde(default, deserialize_with = "read_times", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<String>>, example = json!(["03:30", "15:00"]))]
     pub times: Option<Vec<TimeOfDay>>,
     /// Run every hour. Cannot be combined with `hours` or `times`.
@@ -128,6 +131,42 @@ pub struct SetSchedule {
     pub overlap: Option<Overlap>,
 }
 
+/// One item of `days`, in any format that the command line accepts.
+#[derive(Deserialize)]
+#[serde(try_from = "String")]
+struct Days(BTreeSet<Weekday>);
+
+impl TryFrom<String> for Days {
+    type Error = mainstay_model::Error;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        timing::days(&text).map(Days)
+    }
+}
+
+fn read_days<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Weekday>>, D::Error> {
+    let items = Option::<Vec<Days>>::deserialize(deserializer)?;
+    Ok(items.map(|items| items.into_iter().flat_map(|item| item.0).collect()))
+}
+
+/// One item of `times`, in any format that the command line accepts.
+#[derive(Deserialize)]
+#[serde(try_from = "String")]
+struct Times(BTreeSet<TimeOfDay>);
+
+impl TryFrom<String> for Times {
+    type Error = mainstay_model::Error;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        timing::times(&text).map(Times)
+    }
+}
+
+fn read_times<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<TimeOfDay>>, D::Error> {
+    let items = Option::<Vec<Times>>::deserialize(deserializer)?;
+    Ok(items.map(|items| items.into_iter().flat_map(|item| item.0).collect()))
+}
+
 /// When a schedule would run. Nothing is saved.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct SchedulePreview {
@@ -158,4 +197,17 @@ pub struct InAYear {
     pub backups: u64,
     /// Age of the oldest backup in days.
     pub oldest_days: i64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SetSchedule;
+    use serde_json::json;
+
+    #[test]
+    fn days_and_times_take_the_formats_of_the_command_line() {
+        let read: SetSchedule = serde_json::from_value(json!({ "days": ["weekdays", "Sunday"], "times": ["9-10", "3:30 PM"] })).unwrap();
+        assert_eq!(json!(read.days), json!(["mon", "tue", "wed", "thu", "fri", "sun"]));
+        assert_eq!(json!(read.times), json!(["09:00", "10:00", "15:30"]));
+    }
 }

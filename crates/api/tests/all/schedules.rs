@@ -103,7 +103,7 @@ async fn what_makes_no_sense_is_refused() {
     s.admin("POST", "/clusters", json!({ "name": "shop", "engine": "ledger" })).await;
     let before = s.get("/clusters/shop/schedules").await;
     let bad = [
-        (json!({ "days": ["monday"] }), "days[0]"),
+        (json!({ "days": ["mo"] }), "days[0]"),
         (json!({ "days": [] }), "days"),
         (json!({ "hours": [24] }), "hours"),
         (json!({ "hours": [-1] }), "hours[0]"),
