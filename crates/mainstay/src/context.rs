@@ -70,6 +70,8 @@ pub fn resolve(common: &Common, environment: &Environment) -> Result<Target> {
     let files: Vec<&Known> = here.iter().chain(&logins).chain(&saved).collect();
     let first = || here.as_ref().or(saved.as_ref()).or(logins.first()).map(|k| k.server.clone());
     let server = common.server.clone().or(named).or_else(|| environment.server.clone()).or_else(first).ok_or_else(unknown)?;
+    // The client adds the path of the API itself.
+    let server = plain(&server).strip_suffix(mainstay_client::BASE).unwrap_or(&server).to_string();
     let fits = |k: &&&Known| plain(&k.server) == plain(&server);
     let filed = || files.iter().filter(&fits).find_map(|k| k.token.clone());
     let token = common.token.clone().or_else(|| environment.token.clone()).or_else(filed);
@@ -198,6 +200,8 @@ mod tests {
         assert_eq!(w.resolved(), pair("http://elsewhere", None));
         w.common.server = Some("http://here/".into());
         assert_eq!(w.resolved(), pair("http://here/", Some("t-here")));
+        w.common.server = Some("http://here/api/v1/".into());
+        assert_eq!(w.resolved(), pair("http://here", Some("t-here")));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The binary: arguments, then configuration, then the run. The only crate that wires
 //! implementations, and the only one that reads arguments and environment.
 
+mod advice;
 mod args;
 mod cli;
 mod context;
@@ -13,6 +14,7 @@ mod logins;
 mod output;
 mod process;
 mod progress;
+mod searched;
 mod session;
 
 use args::engine::{Engine, EngineVerb, Install};
@@ -177,6 +179,9 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Con
 
 /// A verb that talks to a server: to its end, to the end of the caller's patience, or to a Ctrl-C.
 async fn ask(common: Common, verb: Command) -> Outcome {
+    if let Some(project) = &common.project {
+        advice::set_project(project);
+    }
     let begun = Begun::default();
     let patience = common.timeout;
     let session = Session::open(common, begun.clone())?;
@@ -188,7 +193,7 @@ async fn ask(common: Common, verb: Command) -> Outcome {
         format!("operation {id} continues; to follow it: mainstay operation watch {id}; to cancel it: mainstay operation cancel {id}")
     };
     tokio::select! {
-        outcome = cli::run(&session, verb) => outcome,
+        outcome = run_verb(&session, verb) => outcome,
         () = interrupted(), if follows => Ok(Exit::Done),
         () = interrupted(), if !takes_interrupts && !follows => Err(Failure::new(Exit::Interrupted, match operation() {
             Some(id) => format!("interrupted; {}", goes_on(&id)),
@@ -199,6 +204,20 @@ async fn ask(common: Common, verb: Command) -> Outcome {
             None => "timed out before the server answered".into(),
         })),
     }
+}
+
+/// If something is not found, the error names the project that was searched.
+async fn run_verb(session: &Session, verb: Command) -> Outcome {
+    let searches_project = searched::searches_project(&verb);
+    let mut outcome = Box::pin(cli::run(session, verb)).await;
+    if let Err(failure) = &mut outcome
+        && failure.exit == Exit::NotFound
+        && searches_project
+        && let Some(used) = searched::used_project(session).await
+    {
+        failure.message.push_str(&used.hint);
+    }
+    outcome
 }
 
 async fn elapsed(patience: Option<Duration>) {

@@ -78,7 +78,8 @@ pub fn write_raw(bytes: impl AsRef<[u8]>) -> Outcome<()> {
 
 /// A message for people, on standard error.
 pub fn note(text: impl AsRef<str>) {
-    let _ = writeln!(std::io::stderr().lock(), "{}", clean(&in_local_time(text.as_ref())));
+    let text = crate::advice::with_project(text.as_ref());
+    let _ = writeln!(std::io::stderr().lock(), "{}", clean(&in_local_time(&text)));
 }
 
 /// Text without what steers a terminal; lines stay.

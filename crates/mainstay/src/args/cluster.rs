@@ -228,7 +228,7 @@ fn modes() -> PossibleValuesParser {
 }
 
 fn read_from() -> impl TypedValueParser<Value = ReadFrom> {
-    let named = |name: String| if name == ReadFrom::Primary.as_str() { ReadFrom::Primary } else { ReadFrom::Replica };
+    let named = |name: String| if name.eq_ignore_ascii_case(ReadFrom::Primary.as_str()) { ReadFrom::Primary } else { ReadFrom::Replica };
     PossibleValuesParser::new([ReadFrom::Replica, ReadFrom::Primary].map(ReadFrom::as_str)).map(named)
 }
 

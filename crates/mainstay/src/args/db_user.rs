@@ -209,7 +209,7 @@ fn overlap_seconds(text: &str) -> Result<u32, String> {
 }
 
 fn access(name: String) -> Result<DbAccess, serde_json::Error> {
-    serde_json::from_value(name.into())
+    serde_json::from_value(name.to_ascii_lowercase().into())
 }
 
 /// List or delete the replication slots of change data capture

@@ -4,6 +4,7 @@
 pub mod assertions;
 pub mod attach;
 pub mod backup;
+mod case;
 pub mod cluster;
 pub mod connections;
 pub mod copy;
@@ -304,7 +305,7 @@ impl Args {
             true => Common::augment_args(noun).mut_args(|a| a.global(true)),
             false => Common::augment_args(noun),
         };
-        NOUNS.into_iter().fold(Args::command(), |command, noun| command.mut_subcommand(noun, common))
+        case::ignore_case(NOUNS.into_iter().fold(Args::command(), |command, noun| command.mut_subcommand(noun, common)))
     }
 
     pub fn read(line: impl IntoIterator<Item = OsString>) -> Result<Args, clap::Error> {

@@ -357,11 +357,17 @@ pub struct Token {
     pub verb: TokenVerb,
 }
 
-fn whole_days(text: &str) -> std::result::Result<i64, &'static str> {
+fn whole_days(text: &str) -> std::result::Result<Lifetime, &'static str> {
     const DAY_MS: u64 = 86_400_000;
+    if text.trim().eq_ignore_ascii_case("never") {
+        return Ok(None);
+    }
     let with_unit = mainstay_model::amount::duration(text).filter(|ms| ms.is_multiple_of(DAY_MS)).map(|ms| (ms / DAY_MS) as i64);
-    text.trim().parse().ok().or(with_unit).ok_or("give a whole number of days, such as 90, 90d or 12w")
+    text.trim().parse().ok().or(with_unit).map(Some).ok_or("give a whole number of days, such as 90, 90d or 12w")
 }
+
+/// In days; `None` never ends. Without the alias, clap would make the value of the option optional.
+pub type Lifetime = Option<i64>;
 
 pub(super) fn roles() -> PossibleValuesParser {
     PossibleValuesParser::new(Role::ALL.map(Role::as_str))
@@ -382,17 +388,17 @@ Examples:
         role: Option<String>,
         /// Days until the token expires, such as 90, 90d or 12w [default: never]
         #[arg(long, value_name = "DAYS", allow_negative_numbers = true, value_parser = whole_days)]
-        expires: Option<i64>,
+        expires: Option<Lifetime>,
         #[command(flatten)]
         limits: Box<super::copy::TokenLimits>,
     },
-    /// List API tokens, without their secrets
+    /// List API tokens, without their secrets; administrators see those of all projects, also with --project
     #[command(after_help = "Example:\n  mainstay token list")]
     List,
     /// Revoke an API token immediately
     #[command(after_help = "Example:\n  mainstay token revoke tk_…")]
     Revoke {
-        /// Token ID
+        /// Token ID, or a name that only one token has
         id: String,
     },
 }

@@ -5,7 +5,7 @@ use crate::{
     args::cluster::{Create, Delete, FirstSchedule, Switch, Switched, Verb},
     exit::{Exit, Outcome},
     input,
-    output::{Row, Show, card, cell, in_local_time, local, note, or_dash, seconds, word, yes_no},
+    output::{Format, Row, Show, card, cell, in_local_time, local, note, or_dash, seconds, word, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
@@ -14,7 +14,7 @@ use mainstay_api_types::{
     request::Request,
     routes,
 };
-use mainstay_model::{Kind, alert::AlertKind, cluster::Mode};
+use mainstay_model::{Kind, alert::AlertKind, cluster::Mode, role::Role};
 use serde::Serialize;
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
@@ -112,6 +112,13 @@ async fn list(s: &Session, deleted: bool) -> Outcome {
     found.retain(|c| if deleted { c.in_recycle_bin || c.deleted_until.is_some() } else { c.deleted_at.is_none() });
     if deleted {
         s.show(&found.into_iter().map(bin::Deleted).collect::<Vec<_>>())?;
+    } else if found.is_empty()
+        && s.format() == Format::Table
+        && let Some(used) = crate::searched::used_project(s).await
+    {
+        // A token that is limited to copies counts as a viewer.
+        let create = if used.role == Role::Viewer { "" } else { "; create one with `mainstay cluster create NAME --engine ENGINE`" };
+        note(format!("no clusters{}{create}", used.hint));
     } else {
         s.show(&found)?;
     }
@@ -260,7 +267,7 @@ async fn switch(s: &Session, a: Switched, body: PatchCluster, what: &str) -> Out
 
 impl Row for Cluster {
     const NONE: &'static str = "no clusters; create one with `mainstay cluster create NAME --engine ENGINE`";
-    const HEADER: &'static [&'static str] = &["name", "engine", "version", "mode", "status", "nodes", "endpoint", "restorable to"];
+    const HEADER: &'static [&'static str] = &["name", "engine", "version", "mode", "status", "nodes", "endpoint", "restorable to", "copy"];
     fn cells(&self) -> Vec<String> {
         let endpoint = &self.endpoints.read_write;
         vec![
@@ -272,6 +279,7 @@ impl Row for Cluster {
             self.nodes.len().to_string(),
             format!("{}:{}", endpoint.host, endpoint.port),
             or_dash(self.recoverability.to, local),
+            or_dash(self.copy.as_ref(), |copy| copy.expires_at.map_or_else(|| "yes".to_string(), |at| format!("expires {}", local(at)))),
         ]
     }
 }

@@ -133,3 +133,27 @@ fn a_dry_run_does_nothing() {
     assert!(!up.ask(&["storage", "list", "--output", "json"]).out.contains("second"));
     assert!(!up.ask(&["token", "list", "--output", "json"]).out.contains("abc"));
 }
+
+#[test]
+fn a_token_is_revoked_by_its_name() {
+    let up = Up::start();
+    let s = up.ask(&["token", "create", "ci", "--role", "Owner", "--expires", "never", "--output", "JSON"]);
+    assert_eq!(s.code, 0, "{}", s.err);
+    let s = up.ask(&["token", "revoke", "ci", "--output", "json"]);
+    let token: serde_json::Value = serde_json::from_str(&s.out).unwrap();
+    assert!(token["role"] == "owner" && token["expires_at"].is_null() && token["revoked_at"].is_string(), "{token}");
+}
+
+#[test]
+fn messages_name_the_project() {
+    let up = Up::start();
+    assert_eq!(up.ask(&["project", "create", "store"]).code, 0);
+    let s = up.ask(&["cluster", "show", "shop"]);
+    assert!(s.code == 3 && s.err.contains("in project default; choose another with --project"), "{}", s.err);
+    let s = up.ask(&["cluster", "list", "--project", "store"]);
+    assert!(s.err.contains("in project store") && s.err.contains("mainstay --project store cluster create"), "{}", s.err);
+
+    let s = up.ask(&["token", "create", "reader", "--role", "viewer", "--output", "json"]);
+    let created: serde_json::Value = serde_json::from_str(&s.out).unwrap();
+    assert_eq!(up.ask(&["cluster", "list", "--token", created["token"].as_str().unwrap()]).err.trim(), "no clusters");
+}
