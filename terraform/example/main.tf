@@ -43,13 +43,11 @@ resource "mainstay_cluster" "shop" {
 }
 
 resource "mainstay_database" "orders" {
-  project    = mainstay_project.store.name
   cluster_id = mainstay_cluster.shop.id
   name       = "orders"
 }
 
 resource "mainstay_database_user" "web" {
-  project    = mainstay_project.store.name
   cluster_id = mainstay_cluster.shop.id
   name       = "web"
   access     = "owner"
@@ -57,7 +55,6 @@ resource "mainstay_database_user" "web" {
 }
 
 resource "mainstay_schedule" "nightly" {
-  project        = mainstay_project.store.name
   cluster_id     = mainstay_cluster.shop.id
   name           = "default"
   times          = ["02:30"]

@@ -75,12 +75,16 @@ class Example(World):
             ('"postgres"', '"valkey"', "Cannot change engine"),
             ('"postgres"', '"postgres"\nversion = "99"', "mainstay cluster upgrade shop"),
             ("var.backup_directory", '"${var.backup_directory}2"', "Cannot change path"),
+            ("work_mem", "workmem", "did you mean work_mem"),
+            ('"slack"', '"email"', "Cannot create notifier team"),
         ]:
             self.edit(old, new)
             self.assert_refused(reason, "plan")
             self.edit(new, old)
         self.assert_refused("never replaced", "plan", "-replace=mainstay_database.orders")
         self.assert_refused("termination protection", *DESTROY)
+        self.edit('"postgres"', '"PostgreSQL"')
+        self.edit('"medium"', '"Medium"')
         self.assert_empty_plan()
 
     def import_all(self) -> None:

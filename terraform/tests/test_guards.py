@@ -6,7 +6,7 @@ from world import APPLY, DESTROY, World, resource
 class Guards(World):
     def test_a_cluster_is_neither_replaced_nor_forgotten(self) -> None:
         self.configure(resource("cluster", "cache", engine="valkey", plan="unknown"))
-        self.assert_refused("Could not create cluster cache", *APPLY)
+        self.assert_refused('plan "unknown" not found', "plan")
         self.edit("unknown", "small")
         self.apply()
         cluster = self.state("cache")["id"]

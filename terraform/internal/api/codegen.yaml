@@ -13,6 +13,7 @@ output-options:
     - createProject
     - showOperation
     - listOperations
+    - showEngine
     - createCluster
     - showCluster
     - patchCluster
@@ -37,6 +38,7 @@ output-options:
     - showDbUserCredentials
     - listClusterSchedules
     - setSchedule
+    - previewSchedule
     - removeSchedule
     - pauseSchedule
     - resumeSchedule

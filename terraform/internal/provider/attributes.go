@@ -23,6 +23,10 @@ const (
 	removalReplaces
 	// The server may spell the value of a normalized attribute in its own way.
 	normalized
+	// A value that differs only in case is no change.
+	ignoresCase
+	// Another name of the same engine is no change.
+	namesEngine
 )
 
 type attribute struct {
@@ -40,7 +44,7 @@ var (
 
 func inProject(own attributes) attributes {
 	own["id"] = attribute{types.StringType, output, "ID of the object."}
-	own["project"] = attribute{types.StringType, defaulted | immutable, "Name of the project. Default: that of the provider."}
+	own["project"] = attribute{types.StringType, defaulted | immutable, "Name of the project. Default: that of cluster_id, or else of the provider."}
 	own["project_id"] = attribute{types.StringType, output, "ID of the project."}
 	return own
 }

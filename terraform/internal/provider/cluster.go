@@ -16,13 +16,13 @@ import (
 
 var clusterAttributes = inProject(attributes{
 	"name":               {types.StringType, required | immutable, "Name of the cluster."},
-	"engine":             {types.StringType, required | immutable | normalized, "Database engine, such as postgres."},
+	"engine":             {types.StringType, required | immutable | normalized | namesEngine, "Database engine, such as postgres."},
 	"version":            {types.StringType, defaulted, "Version to start with, such as 18. Upgrades do not change it."},
 	"install":            {types.BoolType, 0, "Whether to download the engine if no installed version matches."},
 	"locale":             {types.StringType, immutable, "Sort order of text, such as en-US."},
 	"multi_primary":      {types.BoolType, defaulted | immutable, "Whether all nodes accept writes."},
 	"shards":             {types.Int32Type, defaulted | immutable, "Number of shards."},
-	"plan":               {types.StringType, defaulted | normalized, "Plan that sets the size of each node."},
+	"plan":               {types.StringType, defaulted | normalized | ignoresCase, "Plan that sets the size of each node."},
 	"replicas":           {types.Int32Type, defaulted, "Number of nodes besides the first, in each shard."},
 	"settings":           {stringMap, normalized, "Engine parameters. Those that are not named are left alone."},
 	"allow_list":         {stringSet, defaulted | normalized, "Addresses and networks that can connect. If empty, all can."},
@@ -31,8 +31,8 @@ var clusterAttributes = inProject(attributes{
 	"protected":          {types.BoolType, defaulted, "Whether termination protection is on."},
 	"pitr_days":          {types.Int64Type, defaulted, "Days of point-in-time recovery. 0 turns it off."},
 	"pitr_storages":      {stringSet, defaulted, "Names of the storages for the WAL archive."},
-	"maintenance_window": {types.StringType, defaulted | normalized, "Weekly window, such as sun 03:00-05:00, or off."},
-	"time_zone":          {types.StringType, defaulted | normalized, "Time zone of the maintenance window."},
+	"maintenance_window": {types.StringType, defaulted | normalized | ignoresCase, "Weekly window, such as sun 03:00-05:00, or off."},
+	"time_zone":          {types.StringType, defaulted | normalized | ignoresCase, "Time zone of the maintenance window."},
 	"auto_upgrade":       {types.BoolType, defaulted, "Whether patch releases are applied in the window."},
 	"weekly_restart":     {types.BoolType, defaulted, "Whether the nodes restart in the window every week."},
 	"running_version":    {types.StringType, output, "Version that runs now."},
@@ -72,7 +72,7 @@ func (c *cluster) validate() error {
 	return nil
 }
 
-func (c *cluster) create(ctx context.Context, s session, key *string) error {
+func (c *cluster) creation() api.CreateCluster {
 	body := api.CreateCluster{
 		Name:              c.name(),
 		Engine:            c.Engine.ValueString(),
@@ -92,9 +92,13 @@ func (c *cluster) create(ctx context.Context, s session, key *string) error {
 	if c.MultiPrimary.ValueBool() {
 		body.Mode = new(api.ModeMultiPrimary)
 	}
+	return body
+}
+
+func (c *cluster) create(ctx context.Context, s session, key *string) error {
 	// Ctrl-C does not cancel this request, because the state needs the ID in its answer.
 	uninterrupted := context.WithoutCancel(ctx)
-	operation, err := api.Decode[api.Operation](s.CreateCluster(uninterrupted, &api.CreateClusterParams{IdempotencyKey: key}, body))
+	operation, err := api.Decode[api.Operation](s.CreateCluster(uninterrupted, &api.CreateClusterParams{IdempotencyKey: key}, c.creation()))
 	if err != nil {
 		return err
 	}

@@ -110,10 +110,7 @@ func (c *cluster) settings() map[string]string {
 	return values
 }
 
-func (c *cluster) updateSettings(ctx context.Context, s session, prior *cluster) error {
-	if maps.Equal(c.settings(), prior.settings()) {
-		return nil
-	}
+func (c *cluster) settingsChange(prior *cluster) api.PatchSettings {
 	changes := map[string]*string{}
 	for name := range prior.settings() {
 		changes[name] = nil
@@ -121,8 +118,15 @@ func (c *cluster) updateSettings(ctx context.Context, s session, prior *cluster)
 	for name, value := range c.settings() {
 		changes[name] = &value
 	}
+	return api.PatchSettings{Settings: &changes}
+}
+
+func (c *cluster) updateSettings(ctx context.Context, s session, prior *cluster) error {
+	if maps.Equal(c.settings(), prior.settings()) {
+		return nil
+	}
 	return s.Run(ctx, func() (*http.Response, error) {
-		return s.PatchSettings(ctx, c.id(), nil, api.PatchSettings{Settings: &changes})
+		return s.PatchSettings(ctx, c.id(), nil, c.settingsChange(prior))
 	})
 }
 

@@ -29,9 +29,9 @@ type databaseUser struct {
 	StatementTimeout types.Int32  `tfsdk:"statement_timeout_ms"`
 }
 
-func (u *databaseUser) create(ctx context.Context, s session, key *string) error {
+func (u *databaseUser) creation() api.CreateDbUser {
 	noLimit := types.Int32Value(0)
-	body := api.CreateDbUser{
+	return api.CreateDbUser{
 		Name:               u.name(),
 		Access:             api.DbAccess(u.Access.ValueString()),
 		Databases:          toStrings[string](u.Databases),
@@ -39,8 +39,11 @@ func (u *databaseUser) create(ctx context.Context, s session, key *string) error
 		ConnectionLimit:    toInt32(changed(u.ConnectionLimit, noLimit)),
 		StatementTimeoutMs: toInt32(changed(u.StatementTimeout, noLimit)),
 	}
+}
+
+func (u *databaseUser) create(ctx context.Context, s session, key *string) error {
 	return s.Run(ctx, func() (*http.Response, error) {
-		return s.CreateDbUser(ctx, u.clusterID(), &api.CreateDbUserParams{IdempotencyKey: key}, body)
+		return s.CreateDbUser(ctx, u.clusterID(), &api.CreateDbUserParams{IdempotencyKey: key}, u.creation())
 	})
 }
 
@@ -77,15 +80,18 @@ func (u *databaseUser) planChange(prior *databaseUser) error {
 	return nil
 }
 
-func (u *databaseUser) update(ctx context.Context, s session, prior *databaseUser) error {
-	body := api.PatchDbUser{
+func (u *databaseUser) change(prior *databaseUser) api.PatchDbUser {
+	return api.PatchDbUser{
 		Access:             new(api.DbAccess(u.Access.ValueString())),
 		Databases:          toStrings[string](changed(u.Databases, prior.Databases)),
 		Keys:               toStrings[string](changed(u.Keys, prior.Keys)),
 		ConnectionLimit:    toInt32(changed(u.ConnectionLimit, prior.ConnectionLimit)),
 		StatementTimeoutMs: toInt32(changed(u.StatementTimeout, prior.StatementTimeout)),
 	}
-	return s.Run(ctx, func() (*http.Response, error) { return s.SetDbUser(ctx, u.clusterID(), u.name(), nil, body) })
+}
+
+func (u *databaseUser) update(ctx context.Context, s session, prior *databaseUser) error {
+	return s.Run(ctx, func() (*http.Response, error) { return s.SetDbUser(ctx, u.clusterID(), u.name(), nil, u.change(prior)) })
 }
 
 func (u *databaseUser) destroy(ctx context.Context, s session) error {

@@ -41,8 +41,8 @@ type notifier struct {
 	Target   types.String `tfsdk:"target"`
 }
 
-func (n *notifier) create(ctx context.Context, s session, key *string) error {
-	_, err := s.AddNotifier(ctx, &api.AddNotifierParams{IdempotencyKey: key}, api.AddNotifier{
+func (n *notifier) creation() api.AddNotifier {
+	return api.AddNotifier{
 		Name:     n.name(),
 		Kind:     api.AddNotifierKind(n.Kind.ValueString()),
 		Events:   toStrings[api.AddNotifierEvents](n.Events),
@@ -54,7 +54,11 @@ func (n *notifier) create(ctx context.Context, s session, key *string) error {
 		To:       toStrings[string](n.To),
 		Username: toString(n.Username),
 		Password: toString(n.Password),
-	})
+	}
+}
+
+func (n *notifier) create(ctx context.Context, s session, key *string) error {
+	_, err := s.AddNotifier(ctx, &api.AddNotifierParams{IdempotencyKey: key}, n.creation())
 	if err == nil && isSet(n.Enabled) {
 		_, err = s.SetNotifier(ctx, n.name(), nil, api.PatchNotifier{Enabled: toBool(n.Enabled)})
 	}
@@ -85,7 +89,7 @@ func (n *notifier) planChange(prior *notifier) error {
 	return nil
 }
 
-func (n *notifier) update(ctx context.Context, s session, prior *notifier) error {
+func (n *notifier) change(prior *notifier) api.PatchNotifier {
 	body := api.PatchNotifier{
 		Enabled:  toBool(changed(n.Enabled, prior.Enabled)),
 		Events:   toStrings[api.PatchNotifierEvents](changed(n.Events, prior.Events)),
@@ -96,7 +100,11 @@ func (n *notifier) update(ctx context.Context, s session, prior *notifier) error
 		body.Url = toString(n.URL)
 		body.Secret = toString(n.Secret)
 	}
-	_, err := s.SetNotifier(ctx, n.id(), nil, body)
+	return body
+}
+
+func (n *notifier) update(ctx context.Context, s session, prior *notifier) error {
+	_, err := s.SetNotifier(ctx, n.id(), nil, n.change(prior))
 	return err
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/hashicorp/terraform-plugin-framework/path"
 	"github.com/hashicorp/terraform-plugin-framework/resource"
@@ -31,13 +32,14 @@ func (l *lifecycle[M, P]) ModifyPlan(ctx context.Context, req resource.ModifyPla
 	_, holdsData := any(new(M)).(dataHolder)
 	switch {
 	case !req.State.Raw.IsNull() && !req.Plan.Raw.IsNull():
-		l.planAttributes(req, resp, holdsData)
+		l.planAttributes(ctx, req, resp, holdsData)
 		l.planChange(ctx, req, resp)
 	case holdsData && req.Plan.Raw.IsNull():
 		l.checkDestroy(ctx, req, resp)
 	case holdsData:
 		l.checkCreate(ctx, req, resp)
 	}
+	l.checkValues(ctx, req, resp)
 }
 
 func (l *lifecycle[M, P]) ValidateConfig(ctx context.Context, req resource.ValidateConfigRequest, resp *resource.ValidateConfigResponse) {
@@ -49,7 +51,7 @@ func (l *lifecycle[M, P]) ValidateConfig(ctx context.Context, req resource.Valid
 	}
 }
 
-func (l *lifecycle[M, P]) planAttributes(req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse, holdsData bool) {
+func (l *lifecycle[M, P]) planAttributes(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse, holdsData bool) {
 	prior := fields(req.State.Raw)
 	planned := fields(req.Config.Raw)
 	for name, each := range l.attributes {
@@ -57,6 +59,8 @@ func (l *lifecycle[M, P]) planAttributes(req resource.ModifyPlanRequest, resp *r
 		case each.is(defaulted|output) && planned[name].IsNull():
 			planned[name] = prior[name]
 		case planned[name].Equal(prior[name]):
+		case l.isRespelled(ctx, req, each, planned[name], prior[name]):
+			planned[name] = prior[name]
 		case holdsData && slices.Contains(addressAttributes, name) && !planned[name].IsKnown():
 			detail := "Its value is not known in the plan, which could hide a replacement. Use a value that is known before the apply."
 			resp.Diagnostics.AddAttributeError(path.Root(name), "Cannot change "+name, detail)
@@ -69,6 +73,28 @@ func (l *lifecycle[M, P]) planAttributes(req resource.ModifyPlanRequest, resp *r
 		}
 	}
 	resp.Plan.Raw = tftypes.NewValue(req.Plan.Raw.Type(), planned)
+}
+
+// isRespelled reports whether two names mean the same. Terraform then allows the plan to keep the prior one.
+func (l *lifecycle[M, P]) isRespelled(ctx context.Context, req resource.ModifyPlanRequest, each attribute, planned, prior tftypes.Value) bool {
+	var now, before, project string
+	if !each.is(ignoresCase|namesEngine) || prior.IsNull() || planned.As(&now) != nil || prior.As(&before) != nil {
+		return false
+	}
+	if each.is(namesEngine) && fields(req.State.Raw)["project_id"].As(&project) == nil {
+		client := l.connection.client.InProject(project)
+		now, before = engineName(ctx, client, now), engineName(ctx, client, before)
+	}
+	return strings.EqualFold(strings.TrimSpace(now), strings.TrimSpace(before))
+}
+
+// engineName turns a title such as PostgreSQL into the engine's name. What the server does not know stays as it is.
+func engineName(ctx context.Context, client *api.Client, spelling string) string {
+	found, err := api.Decode[struct{ Name string }](client.ShowEngine(ctx, spelling, nil))
+	if err != nil {
+		return spelling
+	}
+	return found.Name
 }
 
 func (l *lifecycle[M, P]) planChange(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {

@@ -16,9 +16,9 @@ const defaultSchedule = "default"
 var scheduleAttributes = inProject(attributes{
 	"cluster_id":     {types.StringType, required | replaces, "ID of the cluster."},
 	"name":           {types.StringType, required | replaces, "Name of the schedule. Each cluster starts with the one named default."},
-	"days":           {stringSet, defaulted | normalized, "Days of the week, mon to sun."},
+	"days":           {stringSet, defaulted | normalized, "Days of the week, mon to sun, or weekdays."},
 	"times":          {stringSet, defaulted | normalized, "Times of day, such as 02:30."},
-	"time_zone":      {types.StringType, defaulted | normalized, "Time zone, such as Europe/Berlin."},
+	"time_zone":      {types.StringType, defaulted | normalized | ignoresCase, "Time zone, such as Europe/Berlin."},
 	"storages":       {stringSet, defaulted | normalized, "Names of the storages that get a copy."},
 	"retention_days": {types.Int64Type, defaulted, "Days to keep backups."},
 	"keep_last":      {types.Int32Type, defaulted, "Number of recent backups to keep, regardless of age."},
@@ -73,8 +73,8 @@ func (c *schedule) read(ctx context.Context, s session) error {
 	return nil
 }
 
-func (c *schedule) update(ctx context.Context, s session, prior *schedule) error {
-	saved, err := api.Decode[api.Schedule](s.SetSchedule(ctx, c.clusterID(), nil, api.SetSchedule{
+func (c *schedule) change(prior *schedule) api.SetSchedule {
+	return api.SetSchedule{
 		Name:          toString(c.Name),
 		Days:          toStrings[api.Weekday](changed(c.Days, prior.Days)),
 		Times:         toStrings[string](changed(c.Times, prior.Times)),
@@ -82,7 +82,11 @@ func (c *schedule) update(ctx context.Context, s session, prior *schedule) error
 		Storages:      toStrings[string](changed(c.Storages, prior.Storages)),
 		RetentionDays: toInt64(changed(c.RetentionDays, prior.RetentionDays)),
 		KeepLast:      toInt32(changed(c.KeepLast, prior.KeepLast)),
-	}))
+	}
+}
+
+func (c *schedule) update(ctx context.Context, s session, prior *schedule) error {
+	saved, err := api.Decode[api.Schedule](s.SetSchedule(ctx, c.clusterID(), nil, c.change(prior)))
 	if err != nil || !isSet(changed(c.Enabled, prior.Enabled)) || c.Enabled.ValueBool() == saved.Enabled {
 		return err
 	}

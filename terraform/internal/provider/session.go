@@ -13,7 +13,10 @@ import (
 	"mainstay/terraform/internal/api"
 )
 
-var errNoProject = errors.New("the project is not visible")
+var (
+	errNoProject    = errors.New("the project is not visible")
+	errOtherProject = errors.New("the cluster is in another project")
+)
 
 // connection is what all resources of one provider block share.
 type connection struct {
@@ -87,6 +90,37 @@ type InCluster struct {
 func (c *InCluster) clusterID() string { return c.ClusterID.ValueString() }
 func (c *InCluster) address() string {
 	return c.Project.ValueString() + "/" + c.clusterID() + "/" + c.name()
+}
+
+// open gives a new resource the project of its cluster.
+func (c *InCluster) open(ctx context.Context, to *connection, diagnostics *diag.Diagnostics) (session, error) {
+	if !isSet(c.ProjectID) && strings.HasPrefix(c.clusterID(), "cl_") {
+		if err := c.findProject(ctx, to.client); err != nil {
+			return session{}, err
+		}
+	}
+	return c.InProject.open(ctx, to, diagnostics)
+}
+
+// findProject asks each project of the token, because the API finds a cluster only in its own project.
+func (c *InCluster) findProject(ctx context.Context, client *api.Client) error {
+	me, err := api.Decode[api.Me](client.ShowMe(ctx, nil))
+	if err != nil {
+		return err
+	}
+	for _, role := range me.Roles {
+		if _, err := client.InProject(role.ProjectId).ShowCluster(ctx, c.clusterID(), nil); api.IsNotFound(err) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		if named := c.Project.ValueString(); named != "" && named != role.Project && named != role.ProjectId {
+			return fmt.Errorf("%w; set project = %q, or leave project out", errOtherProject, role.Project)
+		}
+		c.ProjectID = types.StringValue(role.ProjectId)
+		break
+	}
+	return nil
 }
 
 // validate refuses a cluster's name in place of its ID, because the name may later be that of another cluster.

@@ -38,19 +38,42 @@ func (s spellings) learn(all attributes, prior, plan, observed tftypes.Value) {
 	after := fields(observed)
 	for name, planned := range fields(plan) {
 		if all[name].is(normalized) && planned.IsKnown() && (prior.IsNull() || !planned.Equal(before[name])) {
-			s[name] = after[name].String()
+			s.remember(name, after[name])
 		}
 	}
 }
 
+// remember also records each key of a map, so that the drift of one setting leaves the spellings of the others.
+func (s spellings) remember(name string, observed tftypes.Value) {
+	s[name] = observed.String()
+	if hasKeys(observed) {
+		for key, value := range fields(observed) {
+			s[name+"."+key] = value.String()
+		}
+	}
+}
+
+func hasKeys(value tftypes.Value) bool {
+	return value.IsKnown() && !value.IsNull() && value.Type().Is(tftypes.Map{})
+}
+
 // restore returns the observed state in the user's spelling, and forgets the attributes that have drifted.
 func (s spellings) restore(prior, observed tftypes.Value) tftypes.Value {
+	return s.restoreBelow("", prior, observed)
+}
+
+func (s spellings) restoreBelow(prefix string, prior, observed tftypes.Value) tftypes.Value {
 	values := fields(observed)
-	for name, before := range fields(prior) {
-		if s[name] == values[name].String() {
-			values[name] = before
-		} else {
-			delete(s, name)
+	for key, before := range fields(prior) {
+		name := prefix + key
+		value, exists := values[key]
+		if exists && s[name] == value.String() {
+			values[key] = before
+			continue
+		}
+		delete(s, name)
+		if exists && hasKeys(value) {
+			values[key] = s.restoreBelow(name+".", before, value)
 		}
 	}
 	return tftypes.NewValue(observed.Type(), values)
