@@ -116,7 +116,7 @@ impl<W: Send + Sync + 'static> Run<W> {
             Err(Dropped::Lost) => return Err(Stop::Lost),
             Err(Dropped::Stalled) => self.stalled(&step),
             Err(Dropped::Cancelled) => {
-                Error::conflict(ErrorCode::Cancelled, format!("{} was interrupted because the operation was cancelled", step.name))
+                Error::conflict(ErrorCode::Cancelled, "the step was interrupted because the operation was cancelled")
             }
         };
         self.write_surely(spot, Work::Renew, |_| {}).await?;
