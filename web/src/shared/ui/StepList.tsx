@@ -30,7 +30,7 @@ export function StepList({ steps }: { steps: readonly Step[] }) {
               {step.title || step.name}
               {step.error ? <span className={classes.error}>{asSentence(step.error)}</span> : null}
             </span>
-            {step.started_at ? (
+            {step.started_at && (step.finished_at || look.tone === 'busy') ? (
               <span className={classes.took}>
                 <Elapsed from={step.started_at} to={step.finished_at} />
               </span>
