@@ -59,7 +59,10 @@ function Inside({ project, entry: e }: { project: string; entry: AuditEntry }) {
           )}
         </section>
       ))}
-      <CopyField value={e.id} what="the entry ID" />
+      <div>
+        <h3 className={classes.head}>Entry ID</h3>
+        <CopyField value={e.id} what="the entry ID" />
+      </div>
     </Stack>
   );
 }

@@ -59,7 +59,7 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
       {to === undefined ? null : <Select label="New version" data={choices} value={to} onChange={setChosen} allowDeselect={false} />}
       {cluster.build && engine?.builds?.length ? <UpdateEngines engine={cluster.engine} /> : null}
       {minor ? null : (
-        <Radio.Group label="When" value={when} onChange={(next) => setWhen(next as When)}>
+        <Radio.Group label="When" description="A rehearsal first tries the upgrade with the newest backup." value={when} onChange={(next) => setWhen(next as When)}>
           <Stack gap="xs" mt={4}>
             <Radio value="now" label="Right after the rehearsal" />
             <Radio value="window" label="In a maintenance window" />

@@ -24,7 +24,7 @@ export function BackUpGroupDialog({ project, group, onClose }: Props) {
   const body = { ...(description.trim() ? { description: description.trim() } : {}), ...(keep ? { keep: true } : { retention_days: Number(days) }) } as CreateBackup;
   return (
     <ConfirmDialog opened onClose={onClose} title={`Back up ${group.name}`} action="Back up group now" busy={act.isPending} error={act.error} blocked={wrong ? 'Enter the number of days to keep the backup.' : undefined} focus="action" onConfirm={() => act.mutate({ key, body }, { onSuccess: onClose })}>
-      <p style={{ margin: 0 }}>{group.members.join(', ')} are backed up at the same point in time. Writes are paused briefly. The group backup is complete only if the backups of all members succeed.</p>
+      <p style={{ margin: 0 }}>All members ({group.members.join(', ')}) are backed up at the same point in time. Writes are paused briefly. The group backup is complete only if the backups of all members succeed.</p>
       <Stack gap="md">
         <TextInput label="Description" value={description} onChange={(e) => setDescription(e.currentTarget.value)} maxLength={200} />
         <DaysInput label="Keep for" value={days} onChange={setDays} disabled={keep} error={wrong ? 'Enter at least 1 day.' : undefined} />

@@ -1,5 +1,6 @@
 import { useEffect, useRef, useState } from 'react';
 import { Group, Stack, Switch, TextInput } from '@mantine/core';
+import { useMediaQuery } from '@mantine/hooks';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Node } from '~/api/schema';
 import { placeText, useHosts } from '~/features/hosts';
@@ -73,7 +74,8 @@ function Inside({ project, cluster, node: n }: { project: string; cluster: Clust
 
 function Logs({ project, cluster, node }: { project: string; cluster: string; node: string }) {
   const [follow, setFollow] = useState(true);
-  const [wrap, setWrap] = useState(false);
+  const small = useMediaQuery('(max-width: 767px)', false, { getInitialValueInEffect: false });
+  const [wrap, setWrap] = useState(small);
   const [text, setText] = useState('');
   const query = useQuery(logQuery({ project, cluster, node }, {}, 300, follow));
   const place = useRef<HTMLPreElement>(null);

@@ -20,7 +20,7 @@ export function KeyShown({ project, name, value }: { project: string; name: stri
       <Sentence tone="warn" banner>
         Anyone with this file and access to a storage can read every backup of the project {project}. Keep it on another machine. Viewing it is logged.
       </Sentence>
-      <CopyField value={value} what="the recovery key" />
+      <CopyField value={value} what="the recovery key" multiline wraps />
       <Group>
         <Button variant="default" leftSection={<IconDownload size={16} stroke={1.75} />} onClick={() => save(value, keyFile(project, name))}>
           Download recovery key

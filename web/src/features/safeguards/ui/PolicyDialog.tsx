@@ -58,7 +58,7 @@ export function PolicyDialog({ project, cluster, fixedSource, policy, tag, onSta
             </Stack>
           </Radio.Group>
         )}
-        <NumberInput label="Good backups to always keep" min={1} max={1000} allowDecimal={false} value={draft.minKeep} onChange={(minKeep) => change({ minKeep })} error={wrong.minKeep} maw={260} />
+        <NumberInput label="Good backups to always keep" min={1} max={1000} allowDecimal={false} value={draft.minKeep} onChange={(minKeep) => change({ minKeep })} error={wrong.minKeep} maw={360} />
         <NumberInput
           label="Manual backups to keep"
           description="Leave empty to keep them 7 days. Backups with their own retention are not affected."

@@ -1,5 +1,6 @@
 import { Modal, Stack, Textarea } from '@mantine/core';
 import type { CopyLimits } from '~/api/schema';
+import { count } from '~/shared/lib/bytes';
 import { Facts } from '~/shared/ui/Facts';
 
 export function LimitsDialog({ name, limits, onClose }: { name: string; limits: CopyLimits; onClose: () => void }) {
@@ -12,7 +13,7 @@ export function LimitsDialog({ name, limits, onClose }: { name: string; limits: 
             ['Data to copy', limits.latest ? 'The present data' : 'The newest backup'],
             ['Names begin with', limits.prefix],
             ['Plan', limits.plan ?? 'Any plan'],
-            ['Copies expire within', limits.max_expires],
+            ['Copies expire within', limits.max_expires?.replace(/^(\d+)d$/, (_, days: string) => count(Number(days), 'day'))],
             ['Copies at a time', limits.max_copies],
           ]}
         />
