@@ -37,7 +37,7 @@ export function heardAt(c: Cluster): number | undefined {
 }
 
 export function recoverabilityOf(c: Cluster, now: number, clock: Clock = {}): Said {
-  const context = { alerts: c.alerts ?? [], heardAt: heardAt(c), unreachable: c.status === 'unreachable', attached: c.attached, deleted: c.status === 'deleted' };
+  const context = { alerts: c.alerts ?? [], heardAt: heardAt(c), unreachable: c.status === 'unreachable', attached: c.attached, deleted: c.status === 'deleted', isStagingCopy: Boolean(c.copy_of) };
   return recoverability(c.recoverability, now, context, clock);
 }
 

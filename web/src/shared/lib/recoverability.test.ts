@@ -23,6 +23,11 @@ it('warns of a copy that is missing, a restore test that never was or was long a
   expect(said({ last_drill_at: '2026-11-01T09:00:00Z' })).toMatchObject({ tone: 'warn', way: 'drill' });
 });
 
+it('asks for a backup of a staging copy only if one has failed', () => {
+  expect(said({ to: null }, { isStagingCopy: true })).toEqual({ tone: 'idle', text: expect.stringContaining('staging copy has no backup') });
+  expect(said({ to: null }, { isStagingCopy: true, alerts: [{ kind: 'backup_failed', sentence: '' }] })).toMatchObject({ tone: 'bad', way: 'back_up' });
+});
+
 it('offers a new cluster its first backup, and is bad when one is late or has failed', () => {
   expect(said({ to: null })).toEqual({ tone: 'idle', text: 'No backup yet.', way: 'back_up' });
   expect(said({ to: null }, { alerts: [{ kind: 'backup_failed', sentence: '' }] })).toMatchObject({ tone: 'bad', way: 'back_up' });

@@ -22,6 +22,7 @@ export interface Context {
   /** Mainstay does not run the cluster, so it cannot test a restore. */
   attached?: boolean;
   deleted?: boolean;
+  isStagingCopy?: boolean;
 }
 
 export type Way = 'back_up' | 'drill' | 'look' | 'check_storage';
@@ -42,8 +43,10 @@ export function recoverability(facts: Facts, now: number, context: Context = {},
   const late = alert('backup_overdue') ?? alert('backup_failed');
   if (to === undefined) {
     if (context.deleted) return { tone: 'bad', text: 'No good backup is left.' };
+    if (late || alert('copy_unreadable')) return { tone: 'bad', text: 'No good backup, so the cluster cannot be restored.', way: 'back_up' };
+    if (context.isStagingCopy) return { tone: 'idle', text: 'This staging copy has no backup. It needs one only if you want to keep changes made in it.' };
     // A new cluster has done nothing wrong.
-    return late || alert('copy_unreadable') ? { tone: 'bad', text: 'No good backup, so the cluster cannot be restored.', way: 'back_up' } : { tone: 'idle', text: 'No backup yet.', way: 'back_up' };
+    return { tone: 'idle', text: 'No backup yet.', way: 'back_up' };
   }
   const point = moment(to, now, clock) + (facts.contents ? ` (${facts.contents})` : '');
   if (context.unreachable && context.heardAt !== undefined) {

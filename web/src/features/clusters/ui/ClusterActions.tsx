@@ -35,7 +35,7 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
         </ActButton>
       ) : null}
       {isFolded ? null : (
-        <ActButton needs="operator" blocked={noBackup} onClick={() => open({ what: 'backup' })}>
+        <ActButton needs="operator" variant={c.copy_of ? 'default' : undefined} blocked={noBackup} onClick={() => open({ what: 'backup' })}>
           Back up now
         </ActButton>
       )}

@@ -21,7 +21,7 @@ import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { clean, sortOf, sortText, type ClustersSearch } from '~/search';
 import { byTrouble, filtered, needsAttention } from '../model';
 import { clustersQuery } from '../queries';
-import { clusterColumns, RecoverableTo } from './clusterColumns';
+import { clusterColumns, CopyNote, RecoverableTo } from './clusterColumns';
 import { useClusterMenu } from './useClusterMenu';
 import classes from './ClusterList.module.css';
 import { useEngineTitle } from './useEngine';
@@ -152,6 +152,7 @@ function List({ project, clusters }: { project: string; clusters: readonly Clust
                 {link(c)}
                 <StatusBadge noun="cluster" status={c.status} />
               </Group>
+              <CopyNote cluster={c} />
               <span>
                 {c.recoverability.to ? 'Latest restore point: ' : ''}
                 <RecoverableTo cluster={c} />

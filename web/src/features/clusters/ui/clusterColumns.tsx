@@ -25,14 +25,17 @@ export function clusterColumns(link: (c: Cluster) => ReactNode, engineTitle: Eng
       width: 160,
       sort: (c) => c.name,
       cell: (c) => (
-        <span className={classes.name}>
-          {link(c)}
-          {c.protected ? (
-            <Tooltip label="Protected: it cannot be stopped or deleted">
-              <IconLock size={14} stroke={1.75} role="img" aria-label="Protected" />
-            </Tooltip>
-          ) : null}
-        </span>
+        <>
+          <span className={classes.name}>
+            {link(c)}
+            {c.protected ? (
+              <Tooltip label="Protected: it cannot be stopped or deleted">
+                <IconLock size={14} stroke={1.75} role="img" aria-label="Protected" />
+              </Tooltip>
+            ) : null}
+          </span>
+          <CopyNote cluster={c} />
+        </>
       ),
     },
     { id: 'status', head: 'Status', width: 160, sort: (c) => trouble(toneOf(c)), cell: (c) => <Status cluster={c} /> },
@@ -60,6 +63,21 @@ export function clusterColumns(link: (c: Cluster) => ReactNode, engineTitle: Eng
 
 const open = (c: Cluster) => (c.alerts ?? []).filter((a) => a.state !== 'cleared').length;
 
+/** Marks a staging copy. A protected copy is not deleted, so its expiry is left out. */
+export function CopyNote({ cluster: c }: { cluster: Cluster }) {
+  if (!c.copy_of) return null;
+  return (
+    <span className={classes.reason}>
+      Staging copy
+      {c.copy?.expires_at && !c.protected ? (
+        <>
+          , expires <Time at={c.copy.expires_at} />
+        </>
+      ) : null}
+    </span>
+  );
+}
+
 function Status({ cluster: c }: { cluster: Cluster }) {
   useNow(5000);
   const { link } = useConnection();
@@ -83,6 +101,7 @@ export function RecoverableTo({ cluster: c, copies }: { cluster: Cluster; copies
   useNow(60_000);
   const { tone, text } = recoverabilityOf(c, serverNow());
   const r = c.recoverability;
+  if (!r.to && c.copy_of && tone !== 'bad') return <span>Not backed up</span>;
   if (!r.to) return <span>{tone === 'bad' ? 'No good backup' : 'No backup yet'} {tone === 'bad' ? <Mark tone="failed" text={text} /> : null}</span>;
   return (
     <span className={classes.name}>
