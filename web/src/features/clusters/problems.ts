@@ -16,7 +16,7 @@ export interface Problem {
 const act = (label: string, dialog: Dialog, needs: Role = 'admin'): Remedy => ({ label, dialog, needs });
 
 const BACK_UP = act('Back up now', { what: 'backup' }, 'operator');
-const START = act('Start cluster…', { what: 'start' });
+const START = act('Start cluster…', { what: 'start' }, 'operator');
 const RESYNC = act('Resync…', { what: 'resync' });
 const RELEASE = act('Release reserve…', { what: 'release' }, 'operator');
 const BACKUPS = { label: 'View backups', page: 'backups' };

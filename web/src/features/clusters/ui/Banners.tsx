@@ -40,7 +40,7 @@ export function Banners({ project, cluster: c }: Props) {
   if (id) others.unshift({ key: 'deleted', urgent: true, render: (more) => <Deleted project={project} cluster={c} more={more} /> });
   const action = (o: Operation) => {
     if (o.kind === 'migrate' && o.status === 'running') return button({ label: 'Show migration', dialog: { what: 'migrate' }, needs: 'owner' });
-    return awaitsRestart(o) ? button({ label: 'Restart…', dialog: { what: 'restart' }, needs: 'admin' }) : null;
+    return awaitsRestart(o) ? button({ label: 'Restart…', dialog: { what: 'restart' }, needs: 'operator' }) : null;
   };
   return <ObjectBar project={project} cluster={c.name} id={id} result={(o) => resultOf(project, c.name, o)} action={action} others={others} />;
 }

@@ -18,7 +18,7 @@ export function CareCard({ cluster: c }: { project: string; cluster: Cluster }) 
           </ActButton>
         )}
         {c.attached ? null : c.status === 'stopped' ? (
-          <ActButton needs="admin" variant="default" onClick={() => open({ what: 'start' })}>
+          <ActButton needs="operator" variant="default" onClick={() => open({ what: 'start' })}>
             Start
           </ActButton>
         ) : (

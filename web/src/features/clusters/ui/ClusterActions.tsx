@@ -15,6 +15,7 @@ const icon = { size: 16, stroke: 1.75, 'aria-hidden': true };
 
 export function ClusterActions({ project, cluster: c, open }: { project: string; cluster: Cluster; open: (dialog: Dialog) => void }) {
   const admin = useMay('admin');
+  const operator = useMay('operator');
   const owner = useMay('owner');
   const engine = useEngine(project, c);
   const capabilities = engine?.capabilities;
@@ -30,7 +31,7 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
   return (
     <>
       {c.status === 'stopped' && !c.attached && !isFolded ? (
-        <ActButton needs="admin" onClick={() => open({ what: 'start' })}>
+        <ActButton needs="operator" onClick={() => open({ what: 'start' })}>
           Start
         </ActButton>
       ) : null}
@@ -42,6 +43,11 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
       {canAdd && !isFolded ? (
         <ActButton needs="admin" variant="default" blocked={notRunning} onClick={() => open({ what: 'add' })}>
           Add node
+        </ActButton>
+      ) : null}
+      {operator && !admin && !c.attached && c.status !== 'stopped' ? (
+        <ActButton needs="operator" variant="default" onClick={() => open({ what: 'restart' })}>
+          Restart…
         </ActButton>
       ) : null}
       {admin ? (

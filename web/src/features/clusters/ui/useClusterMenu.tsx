@@ -56,7 +56,7 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
         onClick: () => (hasNote(c) ? setOpen({ what: 'backup', cluster: c }) : void backUp(c)),
       },
       !c.attached && { label: 'Copy read-write URL', icon: <IconCopy {...icon} />, onClick: () => void copy(c.endpoints.read_write.url) },
-      admin && !c.attached && c.status === 'stopped' && { label: 'Start', icon: <IconPlayerPlay {...icon} />, divided: true, onClick: () => setOpen({ what: 'start', cluster: c }) },
+      operator && !c.attached && c.status === 'stopped' && { label: 'Start', icon: <IconPlayerPlay {...icon} />, divided: true, onClick: () => setOpen({ what: 'start', cluster: c }) },
       admin &&
         !c.attached &&
         c.status !== 'stopped' && { label: 'Stop…', icon: <IconPlayerStop {...icon} />, divided: true, blocked: protection(c), onClick: () => setOpen({ what: 'stop', cluster: c }) },
