@@ -35,7 +35,7 @@ it('invites by a link that works once, and shows the guest what the role allows'
   const link = await linkIn(page);
   const guest = await world.newPage({ fresh: true });
   await guest.goto(link);
-  await guest.getByText('You are invited to default as operator.').waitFor();
+  await guest.getByText('You are invited to the project default as operator.').waitFor();
   expect(guest.url()).not.toContain('token');
   await guest.getByRole('textbox', { name: 'Name', exact: true }).fill(GUEST.name);
   await guest.getByLabel('Password', { exact: true }).fill(GUEST.password);

@@ -46,7 +46,7 @@ function Spent() {
     <Door title="This link does not work">
       <Stack gap="md">
         <Sentence tone="warn">
-          This link was already used or has expired. Run <code>mainstay up</code> on the server to get a new link.
+          This link was already used or has expired. Ask the person who sent it for a new link. If you are setting up Mainstay, run <code>mainstay up</code> on the server.
         </Sentence>
         <Anchor renderRoot={(props) => <Link to="/sign-in" {...props} />}>Sign in</Anchor>
       </Stack>
@@ -55,7 +55,7 @@ function Spent() {
 }
 
 function introduction(link: LinkShown): string {
-  if (link.kind === 'invitation') return `You are invited to ${link.project} as ${link.role ?? 'viewer'}.`;
+  if (link.kind === 'invitation') return `You are invited to the project ${link.project} as ${link.role ?? 'viewer'}.`;
   if (link.kind === 'password') return `Choose a new password for ${link.email}.`;
   return `You are setting up the administrator of ${link.host}. This link works once.`;
 }

@@ -16,6 +16,7 @@ const pointed: Record<string, string> = {
   '--mantine-color-accent-filled': 'var(--ms-fill)',
   '--mantine-color-accent-filled-hover': 'var(--ms-fill-hover)',
   '--mantine-color-accent-text': 'var(--ms-accent)',
+  '--mantine-color-accent-light-hover': 'var(--ms-selected)',
   '--mantine-color-accent-light-color': 'var(--ms-accent)',
   '--mantine-color-danger-filled': 'var(--ms-danger-fill)',
   '--mantine-color-danger-filled-hover': 'var(--ms-danger-fill-hover)',

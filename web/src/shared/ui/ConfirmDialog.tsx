@@ -14,6 +14,8 @@ interface Props {
   children: ReactNode;
   /** The verb again, with what it is done to. */
   action: string;
+  /** Replaces Cancel where the action itself cancels something. */
+  dismiss?: string;
   /** The name to type, where something is lost. */
   typed?: string;
   danger?: boolean;
@@ -55,7 +57,7 @@ export function ConfirmDialog(props: Props) {
   );
 }
 
-function Inside({ onClose, children, action, typed, danger, busy, error, blocked, onConfirm, result, focus = result ? 'action' : 'cancel' }: Props) {
+function Inside({ onClose, children, action, dismiss = 'Cancel', typed, danger, busy, error, blocked, onConfirm, result, focus = result ? 'action' : 'cancel' }: Props) {
   const [text, setText] = useState('');
   const { link } = useConnection();
   const offline = link === 'offline' && !result;
@@ -72,7 +74,7 @@ function Inside({ onClose, children, action, typed, danger, busy, error, blocked
         <DialogFooter confirmation={typed === undefined || blocked ? undefined : { name: typed, text, onChange: setText }} error={error}>
           {result ? null : (
             <Button variant="default" onClick={onClose} disabled={busy} data-autofocus={focus === 'cancel' || undefined}>
-              Cancel
+              {dismiss}
             </Button>
           )}
           <Button type="submit" color={danger ? 'danger' : undefined} disabled={!ready} loading={busy} data-autofocus={focus === 'action' || undefined}>

@@ -180,7 +180,7 @@ function AddEntry({ list, add }: { list: readonly AllowEntry[]; add: (entries: A
   return (
     <form onSubmit={submit} noValidate>
       <Group gap="sm" align="flex-start">
-        <TextInput label="Address or range" placeholder="203.0.113.0/24, 198.51.100.7" value={cidr} onChange={(e) => setCidr(e.currentTarget.value)} onBlur={() => setChecked(cidr !== '')} error={fault} w={260} autoComplete="off" spellCheck={false} />
+        <TextInput label="Address or range" placeholder="203.0.113.0/24, 198.51.100.7" value={cidr} onChange={(e) => setCidr(e.currentTarget.value)} onBlur={() => setChecked(cidr !== '')} error={fault} w={290} autoComplete="off" spellCheck={false} />
         <TextInput label="Note" placeholder="office" value={note} onChange={(e) => setNote(e.currentTarget.value)} maxLength={100} w={200} />
         <Button type="submit" variant="default" mt={20}>
           Add

@@ -29,7 +29,7 @@ export function HostKey({ hostKey, onChange }: Props) {
           <code style={{ overflowWrap: 'anywhere' }}>{fingerprint}</code>. Compare it with the output of this command on the machine’s own console.
         </Sentence>
       </div>
-      <CopyField value="ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub" what="the command" command />
+      <CopyField value="ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub" what="the command" command multiline wraps />
       {changed ? (
         <TextInput label="Fingerprint that the command prints" placeholder="SHA256:…" value={text} onChange={(e) => enter(e.currentTarget.value)} error={text && !confirmed ? 'The fingerprints are not the same.' : undefined} autoComplete="off" spellCheck={false} />
       ) : (

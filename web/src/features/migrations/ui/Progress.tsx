@@ -33,7 +33,7 @@ export function Progress({ project, cluster, id, onClose }: { project: string; c
                   </Button>
                 }
               >
-                <Message text={operation.sentence} /> The source becomes read-only and stays read-only, and {cluster} accepts connections about a second later.
+                <Message text={operation.sentence} /> When you cut over, the source becomes read-only and stays read-only, and {cluster} accepts connections about a second later.
               </Sentence>
             ) : null}
             <ActError error={cutOver.error} />
@@ -48,7 +48,7 @@ export function Progress({ project, cluster, id, onClose }: { project: string; c
                 <Sentence tone="good">
                   Done. {paused === undefined ? '' : `Writes were paused for ${duration(paused)}. `}Point your applications to the address under Connect in the overview. The old database is read-only. To allow writes there again, run:
                 </Sentence>
-                <CopyField value={allow} what="the statement" />
+                <CopyField value={allow} what="the statement" multiline wraps />
               </>
             ) : null}
             <DialogFooter>

@@ -11,10 +11,11 @@ import { useChoose, type Choice } from '../queries';
 const words: Record<Choice, string> = { cancel: 'Cancel and undo', retry: 'Retry step', skip: 'Skip step…', abandon: 'Abandon…' };
 
 function says(choice: 'skip' | 'abandon', o: Operation): string {
-  const step = currentStep(o) || 'the step';
+  const name = currentStep(o);
+  const step = name ? `step “${name}”` : 'current step';
   return choice === 'skip'
-    ? `“${step}” is not run, and the operation continues with the next step. Check first that the work of this step is already done or is not needed.`
-    : `Stops the operation immediately. Completed steps are not undone, “${step}” is left unfinished, and later steps are not run. You may have to clean up manually.`;
+    ? `The ${step} is not run, and the operation continues with the next step. Check first that the work of this step is already done or is not needed.`
+    : `Stops the operation immediately. Completed steps are not undone, the ${step} is left unfinished, and later steps are not run. You may have to clean up manually.`;
 }
 
 /** What can be decided about an operation; what leaves something behind says so first. */

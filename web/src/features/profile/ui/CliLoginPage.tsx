@@ -31,7 +31,7 @@ export function CliLoginPage() {
             }}
           >
             <Stack gap="md">
-              <TextInput label="Code" description="The code that mainstay login shows in your terminal" value={code} onChange={(e) => setCode(e.currentTarget.value)} autoComplete="off" autoCapitalize="characters" spellCheck={false} required withAsterisk={false} />
+              <TextInput label="Code" description={<>The code that <code>mainstay login</code> shows in your terminal</>} value={code} onChange={(e) => setCode(e.currentTarget.value)} autoComplete="off" autoCapitalize="characters" spellCheck={false} required withAsterisk={false} />
               <ActError error={find.error} />
               <ActButton type="submit" loading={find.isPending} style={{ alignSelf: 'flex-start' }}>
                 Continue

@@ -26,7 +26,7 @@ export function StoragesCard({ storages }: { storages: readonly Storage[] }) {
                 <span className={classes.detail}>{s.location}</span>
               </span>
               <span style={{ flexBasis: '100%' }}>
-                <CopyField value={recoverCommand(s)} what={`the command for ${s.name}`} command />
+                <CopyField value={recoverCommand(s)} what={`the command for ${s.name}`} command multiline wraps />
               </span>
             </li>
           );

@@ -61,7 +61,7 @@ export function TokensPage() {
                     <Badge look={tokenLook(t, serverNow())} />
                   </Group>
                   <Text size="sm" c="dimmed">
-                    {accessText(t)} · last used <Time at={t.last_used_at} as="age" none="Never used" />
+                    {accessText(t)} · {t.last_used_at ? <>last used <Time at={t.last_used_at} as="age" /></> : 'never used'}
                   </Text>
                 </>
               )}

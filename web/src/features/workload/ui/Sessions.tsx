@@ -200,7 +200,7 @@ function EndDialog({ project, cluster, session, verb, onClose }: { project: stri
     onClose();
   };
   return (
-    <ConfirmDialog {...frame} action={action} danger={verb === 'terminate'} busy={end.isPending} error={end.error} onConfirm={() => end.mutate(undefined, { onSuccess: ended })}>
+    <ConfirmDialog {...frame} action={action} dismiss={verb === 'cancel' ? 'Keep running' : undefined} danger={verb === 'terminate'} busy={end.isPending} error={end.error} onConfirm={() => end.mutate(undefined, { onSuccess: ended })}>
       <Summary session={session} />
       <Text>{says}</Text>
     </ConfirmDialog>
