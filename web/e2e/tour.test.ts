@@ -5,6 +5,7 @@ import type { BrowserContext, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { Asking } from './pages/clusters';
 import { fill, inspect, leave, menu, see, visit, type Stop } from './tour/guide';
+import { brokenTokens, CRASH, endingSession, OFFLINE, SESSION_END, withoutEvents } from './tour/interruptions';
 import { OTHER_DIALOGS, OTHER_PAGES, otherStates } from './tour/other-states';
 import { SIGN_IN_PAGES } from './tour/sign-in';
 import { staged, STAGED_DIALOGS } from './tour/staged';
@@ -31,7 +32,7 @@ beforeAll(async () => {
     'db-user disable kept intern',
     'token create nightly --role operator',
     `notifier add ops --kind slack --url ${hook}`,
-    'cluster copy sessions --new staging',
+    'cluster copy sessions --new staging --expires 7d',
     `restore run ${backup?.id} --to sessions --yes`,
     'cluster create old --engine valkey --mode single',
     'cluster delete old --yes',
@@ -81,6 +82,16 @@ tour('dialog', [...CLUSTER_DIALOGS, channelSecret, ...PROJECT_DIALOGS]);
 tour('staged', STAGED_DIALOGS, staged);
 tour('staged', OTHER_DIALOGS, otherStates);
 tour('page', [...SIGN_IN_PAGES, ...OTHER_PAGES], otherStates);
+tour('page', [OFFLINE], withoutEvents);
+tour('page', [SESSION_END], endingSession);
+
+// At every other stop, this heading is a fault.
+it('page crash', async ({ onTestFinished }) => {
+  const page = await newTab(brokenTokens);
+  onTestFinished(() => page.close());
+  await visit(page, CRASH);
+  expect(await inspect(page, 'page-crash', false)).toEqual([1440, 390].map((width) => `${width} px: it shows "Something went wrong on this page"`));
+});
 
 it('points to the warnings that the footer covers', async () => {
   const page = await world.newPage({ width: 390 });

@@ -34,7 +34,7 @@ const REPLACED: Record<string, object> = {
   'clusters/kept/slots': { items: [{ name: 'feed', database: 'kept', active: false, failover: true, lost: false }] },
 };
 
-const bob = { id: 'bob', user: 'bob', name: 'Bob', email: 'bob@example.org', role: 'viewer', administrator: false, second_factor: true };
+const bob = { id: 'bob', user: 'bob', name: 'Bob', email: 'bob@example.org', role: 'viewer', direct_role: 'viewer', administrator: false, second_factor: true };
 
 const CHANGED: Changes = {
   hosts: withItem({ id: 'second', name: 'second', first: false, nodes: [], node_count: 0, gateway: { outdated: 'it runs an older version', draining: [] } }),
