@@ -135,9 +135,23 @@ fn converse(socket: &Path, at: Option<SocketAddr>, commands: &[u8], within: Dura
     exchange(link, commands)
 }
 
+/// A signal interrupts a read that has a timeout, and the library's parser would give up.
+struct Uninterrupted<R>(R);
+
+impl<R: Read> Read for Uninterrupted<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        loop {
+            match self.0.read(buffer) {
+                Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
+                result => return result,
+            }
+        }
+    }
+}
+
 fn exchange(mut link: impl Read + Write, commands: &[u8]) -> std::io::Result<Result<Value>> {
     link.write_all(commands)?;
-    let (mut bounded, mut parser) = (link.take(MOST_READ), redis::Parser::new());
+    let (mut bounded, mut parser) = (Uninterrupted(link).take(MOST_READ), redis::Parser::new());
     let mut value = Value::Nil;
     for _ in 0..2 {
         value = match parser.parse_value(&mut bounded) {

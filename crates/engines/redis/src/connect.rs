@@ -58,11 +58,11 @@ impl Access {
             link.set_read_timeout(Some(ANSWER))?;
             redis::cmd("INFO").query::<String>(&mut link)
         };
-        // It fails once if this process is suspended meanwhile.
-        look()
-            .or_else(|e| if e.is_timeout() { Err(e) } else { look() })
-            .map(|text| Info::parse(&text))
-            .map_err(|e| reading(&self.name, "reading its state", &e))
+        // Each signal to this process can interrupt a read that has a timeout, and the library hides the kind of an I/O error.
+        const RETRIES: usize = 20;
+        let is_final = |reply: &RedisResult<String>| !reply.as_ref().is_err_and(|e| e.is_io_error() && !e.is_timeout());
+        let reply = std::iter::repeat_with(look).take(RETRIES).find(is_final).unwrap_or_else(look);
+        reply.map(|text| Info::parse(&text)).map_err(|e| reading(&self.name, "reading its state", &e))
     }
 }
 
