@@ -55,7 +55,7 @@ pub async fn show(app: &App) -> Result<View> {
             "etcd is being rebuilt, which needs all hosts to answer; until then there is no failover between hosts".into()
         }
         ([], _) if app.options.external_etcd.is_some() => "the external etcd is used as soon as there are two hosts and all answer".into(),
-        ([], _) if lacking.is_empty() => format!("failover between hosts needs three hosts; there are {}", all.len()),
+        ([], _) if lacking.is_empty() => format!("failover between hosts needs three hosts, and this installation has {}", all.len()),
         ([], _) => format!("failover between hosts needs etcd on three hosts; {}", how_to_install(&lacking)),
         (_, []) if is_available => {
             doubt.clone().unwrap_or(if external.is_empty() { "etcd runs on three hosts" } else { "the external etcd answers" }.into())

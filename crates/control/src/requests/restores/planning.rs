@@ -234,7 +234,7 @@ async fn add_kept_data(app: &App, target: &Cluster, plan: &mut RestorePlan) -> R
         plan.warnings.push(format!("{} is stopped, so no safety backup can be made; the cluster runs after the restore", target.name));
         return Ok(());
     }
-    plan.notes.push("a safety backup will be made first if the database can be read; only the kept data has later writes".into());
+    plan.notes.push("a safety backup will be made first if the database can be read; to get back later writes, undo the restore".into());
     let note = engines::backup_note(app, &target.engine).await?;
     plan.warnings.extend(note.map(|note| format!("the safety backup is made of the running cluster. {note}")));
     Ok(())
