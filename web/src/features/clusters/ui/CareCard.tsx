@@ -26,7 +26,7 @@ export function CareCard({ cluster: c }: { project: string; cluster: Cluster }) 
             Stop…
           </ActButton>
         )}
-        <ActButton needs="admin" variant="default" c={c.protected ? undefined : 'var(--ms-bad-text-ink)'} blocked={protection(c)} onClick={() => open({ what: 'delete' })}>
+        <ActButton needs="owner" variant="default" c={c.protected ? undefined : 'var(--ms-bad-text-ink)'} blocked={protection(c)} onClick={() => open({ what: 'delete' })}>
           Delete cluster…
         </ActButton>
       </Group>

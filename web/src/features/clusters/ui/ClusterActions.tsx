@@ -26,8 +26,10 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
   const serving = c.status === 'running' || c.status === 'degraded';
   const notRunning = serving ? undefined : `${c.name} is not running.`;
   const noBackup = readsStopped || c.attached ? undefined : notRunning;
-  // A phone has no room for buttons beside the name, so they move into the menu, which only admins have.
-  const isFolded = useMediaQuery('(max-width: 767px)', false, { getInitialValueInEffect: false }) && admin;
+  // The only item for an attached cluster deletes it.
+  const hasMenu = c.attached ? owner : admin;
+  // A phone has no room for buttons beside the name, so they move into the menu, if there is one.
+  const isFolded = useMediaQuery('(max-width: 767px)', false, { getInitialValueInEffect: false }) && hasMenu;
   return (
     <>
       {c.status === 'stopped' && !c.attached && !isFolded ? (
@@ -50,7 +52,7 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
           Restart…
         </ActButton>
       ) : null}
-      {admin ? (
+      {hasMenu ? (
         <Menu>
           <Menu.Target>
             <ActionIcon variant="default" size={36} aria-label={`More actions for ${c.name}`}>
@@ -97,7 +99,7 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
                 )}
               </>
             )}
-            <Item item={{ label: 'Delete cluster…', icon: <IconTrash {...icon} />, danger: true, blocked: protection(c), onClick: () => open({ what: 'delete' }) }} />
+            {owner ? <Item item={{ label: 'Delete cluster…', icon: <IconTrash {...icon} />, danger: true, blocked: protection(c), onClick: () => open({ what: 'delete' }) }} /> : null}
           </Menu.Dropdown>
         </Menu>
       ) : null}

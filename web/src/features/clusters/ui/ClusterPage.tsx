@@ -178,7 +178,7 @@ function Head({ project, cluster: c, open }: { project: string; cluster: Cluster
 function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => void) {
   const tabs = useTabs(project, c);
   const navigate = useNavigate();
-  const [operator, admin] = [useMay('operator'), useMay('admin')];
+  const [operator, admin, owner] = [useMay('operator'), useMay('admin'), useMay('owner')];
   const go = (page?: TabPage) => void navigate({ to: pageAddress(project, c, page) });
   const live = c.status !== 'deleted';
   const manages = admin && !c.attached;
@@ -206,7 +206,7 @@ function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => voi
     command('resize', `Resize ${c.name}…`, { what: 'resize' }),
     command('upgrade', `Upgrade ${c.name}…`, { what: 'upgrade' }),
     canShard(engine) && command('shards', isSharded(c) ? `Change shards of ${c.name}…` : `Convert ${c.name} to shards…`, { what: 'shards' }),
-    command('delete', `Delete ${c.name}…`, { what: 'delete' }, admin),
+    command('delete', `Delete ${c.name}…`, { what: 'delete' }, owner),
     ...tabs.flatMap((tab) => tab.pages.map((page): Command => ({ id: `page-${page.path}`, label: `${c.name}: ${page.label}`, keywords: `${tab.label} ${page.keywords ?? ''}`, run: () => go(page) }))),
   ];
   useCommands(offered.filter((o) => o !== false));

@@ -24,6 +24,7 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
   const [open, setOpen] = useState<Open>();
   const navigate = useNavigate();
   const client = useQueryClient();
+  const owner = useMay('owner');
   const admin = useMay('admin');
   const operator = useMay('operator');
   const offline = useOffline();
@@ -60,7 +61,7 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
       admin &&
         !c.attached &&
         c.status !== 'stopped' && { label: 'Stop…', icon: <IconPlayerStop {...icon} />, divided: true, blocked: protection(c), onClick: () => setOpen({ what: 'stop', cluster: c }) },
-      admin && { label: 'Delete…', icon: <IconTrash {...icon} />, danger: true, blocked: protection(c), onClick: () => setOpen({ what: 'delete', cluster: c }) },
+      owner && { label: 'Delete…', icon: <IconTrash {...icon} />, danger: true, blocked: protection(c), onClick: () => setOpen({ what: 'delete', cluster: c }) },
     ];
     return items.filter((i) => i !== false);
   };

@@ -30,7 +30,7 @@ export function Choices({ project, operation: o }: { project: string; operation:
         {choices(o).map((choice) => (
           <ActButton
             key={choice}
-            needs="operator"
+            needs={choice === 'skip' || choice === 'abandon' ? 'admin' : 'operator'}
             variant="default"
             loading={choose.isPending && choose.variables.choice === choice}
             onClick={() => (choice === 'skip' || choice === 'abandon' ? setAsked(choice) : run(choice))}
