@@ -30,10 +30,16 @@ export function CreateTokenDialog({ project, onClose }: { project: string; onClo
     act.mutate({ key, body: { name: name.trim(), ...access, project, ...(typeof days === 'number' && days > 0 ? { expires: days } : {}) } });
   };
   if (act.data) {
+    const leftBehind = act.data.copies_left_behind ?? [];
     return (
       <ConfirmDialog opened onClose={onClose} title={`Token ${name}`} action="I have copied it" onConfirm={onClose} result>
         <Sentence tone="warn">Copy the token now; it is not shown again.</Sentence>
         <CopyField value={act.data.token} what="the token" />
+        {leftBehind.length > 0 ? (
+          <Sentence tone="warn" banner>
+            The new token cannot see, replace or delete the copies that were masked with another script: {leftBehind.join(', ')}. Delete each on the Clusters page, or let them expire.
+          </Sentence>
+        ) : null}
       </ConfirmDialog>
     );
   }
