@@ -27,6 +27,8 @@ export function actionTitle(action: string): string {
   return words.charAt(0).toUpperCase() + words.slice(1);
 }
 
+export const objectKindTitle = (kind: string): string => (kind === 'notifier' ? 'notification channel' : kind.replaceAll('_', ' '));
+
 /** Days of the reader as the moments that the server wants. */
 export function span(s: Pick<AuditSearch, 'from' | 'until'>): { since?: string; until?: string } {
   const start = (day: string) => new Date(`${day}T00:00:00`);

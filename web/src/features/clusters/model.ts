@@ -13,7 +13,12 @@ export const hasPostgresVersion = (engine: string): boolean => engine === 'times
 
 /** An engine that the catalogue does not have, or not yet, is shown by its name. */
 export function titlesOf(engines: readonly Pick<EngineEntry, 'name' | 'title'>[]): EngineTitle {
-  return (name, version) => [engines.find((e) => e.name === name)?.title ?? name, version && hasPostgresVersion(name) && 'on PostgreSQL', version].filter(Boolean).join(' ');
+  return (name, version) => {
+    const title = engines.find((e) => e.name === name)?.title ?? name;
+    if (!version) return title;
+    // A title may end with the major version, as "Camunda 8" does.
+    return hasPostgresVersion(name) ? `${title} on PostgreSQL ${version}` : `${title.replace(/ \d+$/, '')} ${version}`;
+  };
 }
 
 const modes: Record<string, string> = {

@@ -2,6 +2,7 @@ import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
 import type { Threshold } from '~/api/schema';
 import { bytesOf, minutesOf, percentOf, secondsOf } from '~/shared/lib/amounts';
+import { engineBytes } from '~/shared/lib/bytes';
 import { daysOf } from '~/shared/lib/days';
 import { AmountInput } from '~/shared/ui/AmountInput';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -11,6 +12,9 @@ import { thresholdsQuery, usePatchThresholds } from '../queries';
 const readers: Record<string, (text: string) => number | string> = { bytes: bytesOf, seconds: secondsOf, minutes: minutesOf, days: daysOf };
 
 const readerOf = (t: Threshold) => readers[t.name.split('_').at(-1) ?? ''] ?? percentOf;
+
+/** With a unit, unless that would round the number. */
+const sizeText = (size: number) => (bytesOf(engineBytes(size)) === size ? engineBytes(size) : String(size));
 
 /** From where on alerts are raised in the project. An empty field goes back to the default. */
 export function ThresholdsDialog({ project, onClose }: { project: string; onClose: () => void }) {
@@ -28,7 +32,7 @@ export function ThresholdsDialog({ project, onClose }: { project: string; onClos
   return (
     <ConfirmDialog opened onClose={onClose} title="Alert thresholds" action="Apply" busy={patch.isPending} error={patch.error} blocked={blocked} focus="action" onConfirm={() => patch.mutate(body, { onSuccess: onClose })}>
       {data?.thresholds.map((t) => (
-        <AmountInput key={t.name} label={t.meaning} description={t.from === 'default' ? 'Default' : undefined} read={readerOf(t)} value={shown(t)} error={faultOf(t)} onChange={(value) => setChanges((before) => ({ ...before, [t.name]: value }))} />
+        <AmountInput key={t.name} label={t.meaning} description={t.from === 'default' ? 'Default' : undefined} read={readerOf(t)} format={t.name.endsWith('_bytes') ? sizeText : undefined} value={shown(t)} error={faultOf(t)} onChange={(value) => setChanges((before) => ({ ...before, [t.name]: value }))} />
       ))}
     </ConfirmDialog>
   );

@@ -13,7 +13,7 @@ import { Loaded } from '~/shared/ui/Loaded';
 import { Badge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
 import { clean } from '~/search';
-import { actionTitle, pieces, resultLook, span } from '../model';
+import { actionTitle, objectKindTitle, pieces, resultLook, span } from '../model';
 import { auditQuery } from '../queries';
 import type { AuditSearch } from '../search';
 import { EntryDrawer } from './EntryDrawer';
@@ -60,7 +60,7 @@ export function AuditList({ project, search, change, object }: Props) {
                     <Badge look={resultLook(e.result)} />
                   </Group>
                   <Text size="sm" c="dimmed">
-                    {e.object_name ? localTimes(e.object_name) : e.object_kind} · {actorName(e.actor)} · <Time at={e.at} />
+                    {e.object_name ? localTimes(e.object_name) : objectKindTitle(e.object_kind)} · {actorName(e.actor)} · <Time at={e.at} />
                   </Text>
                 </>
               )}
@@ -92,7 +92,7 @@ const columns: Column<AuditEntry>[] = [
   },
   { id: 'who', head: 'User', width: 180, cell: (e) => actorName(e.actor) },
   { id: 'action', head: 'Action', width: 150, cell: (e) => actionTitle(e.action) },
-  { id: 'object', head: 'Object', cell: (e) => (e.object_name ? localTimes(e.object_name) : e.object_kind) },
+  { id: 'object', head: 'Object', cell: (e) => (e.object_name ? localTimes(e.object_name) : objectKindTitle(e.object_kind)) },
   { id: 'from', head: 'Source', cell: (e) => e.from ?? <Unknown why="Not recorded" /> },
   {
     id: 'result',

@@ -9,7 +9,7 @@ import { Facts } from '~/shared/ui/Facts';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Badge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
-import { actionTitle, pieces, resultLook } from '../model';
+import { actionTitle, objectKindTitle, pieces, resultLook } from '../model';
 import classes from './Audit.module.css';
 
 const names: Record<string, string> = { asked: 'Request', made: 'Created', before: 'Before', after: 'After', operation: 'Operation' };
@@ -33,8 +33,8 @@ function Inside({ project, entry: e }: { project: string; entry: AuditEntry }) {
           ['Result', <Badge key="r" look={look} />],
           ['User', actorName(e.actor)],
           ['Source', e.from ?? <Unknown key="f" why="Not recorded" />],
-          ['Object', e.object_name ? `${localTimes(e.object_name)} (${e.object_kind})` : e.object_kind],
-          ['Action', <code key="a">{e.action}</code>],
+          ['Object', e.object_name ? `${localTimes(e.object_name)} (${objectKindTitle(e.object_kind)})` : objectKindTitle(e.object_kind)],
+          ['Action', <span key="a" title={e.action}>{actionTitle(e.action)}</span>],
         ]}
       />
       {pieces(e.detail).map((piece, n) => (

@@ -3,6 +3,7 @@ import { IconCircleCheck, IconCircleX, IconAlertTriangle } from '@tabler/icons-r
 import { useQuery } from '@tanstack/react-query';
 import type { Backup, BackupCopy, Check } from '~/api/schema';
 import { useEngineTitle } from '~/features/clusters';
+import { withByteUnits } from '~/shared/lib/bytes';
 import { errorOf, statusOf } from '~/shared/lib/failure';
 import { asSentence, plainText } from '~/shared/lib/localTimes';
 import { duration } from '~/shared/lib/time';
@@ -181,12 +182,14 @@ function CopiesPart({ backup: b, onAct }: { backup: Backup; onAct: (ask: BackupA
 function CheckRow({ check }: { check: Check }) {
   const Icon = check.ok ? IconCircleCheck : check.optional ? IconAlertTriangle : IconCircleX;
   const ink = check.ok ? 'good' : check.optional ? 'warn' : 'bad-text';
+  // A failed check may compare sizes that differ by a few bytes.
+  const detail = check.ok ? withByteUnits(check.detail) : check.detail;
   return (
     <li className={classes.item}>
       <Icon size={16} stroke={1.75} role="img" aria-label={check.ok ? 'Passed' : 'Failed'} color={`var(--ms-${ink}-ink)`} style={{ flex: 'none', marginTop: 2 }} />
       <div className={classes.grow}>
         {checkTitle(check.name)}
-        <span className={classes.detail}>{plainText(check.detail)}</span>
+        <span className={classes.detail}>{plainText(detail)}</span>
       </div>
     </li>
   );

@@ -2,13 +2,16 @@ import { useState } from 'react';
 import { Checkbox, Select, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
+import { isProblem } from '~/api/problem';
 import type { BackupItem, ExtractRequest, Operation } from '~/api/schema';
 import { clustersQuery } from '~/features/clusters';
 import { isSharded } from '~/shared/lib/nodes';
 import { duration } from '~/shared/lib/time';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { Message } from '~/shared/ui/Message';
 import { PlanText } from '~/shared/ui/PlanText';
+import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { extractPlanQuery, useExtract, type Browsed } from '../queries';
 
@@ -54,7 +57,19 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
       <Checkbox label="Replace an existing table; its data is lost" checked={replace} onChange={(event) => setReplace(event.currentTarget.checked)} />
       {plan?.numbers?.rows ? <p style={{ margin: 0 }}>The table has about {plan.numbers.rows.toLocaleString('en')} rows in this backup.</p> : null}
       {plan?.numbers?.seconds ? <p style={{ margin: 0 }}>The last restore test took {duration(plan.numbers.seconds)}.</p> : null}
-      {plan ? <PlanText plan={plan} /> : error ? <ActError error={error} /> : to ? <Waiting /> : null}
+      {plan ? <PlanText plan={plan} /> : error ? <PlanError error={error} /> : to ? <Waiting /> : null}
     </ConfirmDialog>
+  );
+}
+
+/** That the table exists is usual, and calls for a choice. */
+function PlanError({ error }: { error: unknown }) {
+  if (!isProblem(error) || error.code !== 'table_exists') return <ActError error={error} />;
+  return (
+    <div role="status">
+      <Sentence tone="idle">
+        <Message text={error.message} />
+      </Sentence>
+    </div>
   );
 }

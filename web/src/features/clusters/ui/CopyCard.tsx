@@ -34,12 +34,12 @@ export function CopyCard({ project, cluster, copy }: { project: string; cluster:
           </ActButton>
         </div>
       </Stack>
-      {changing ? <ChangeDialog project={project} name={cluster.name} onClose={() => setChanging(false)} /> : null}
+      {changing ? <ChangeDialog project={project} name={cluster.name} copy={copy} onClose={() => setChanging(false)} /> : null}
     </Section>
   );
 }
 
-function ChangeDialog({ project, name, onClose }: { project: string; name: string; onClose: () => void }) {
+function ChangeDialog({ project, name, copy, onClose }: { project: string; name: string; copy: ClusterCopy; onClose: () => void }) {
   const [expires, setExpires] = useState('');
   const [refresh, setRefresh] = useState('');
   const [times, setTimes] = useState('mon-fri 06:00');
@@ -48,6 +48,9 @@ function ChangeDialog({ project, name, onClose }: { project: string; name: strin
   const save = () => patch.mutate({ expires: expires || undefined, refresh: isCustom ? times : refresh || undefined }, { onSuccess: onClose });
   return (
     <ConfirmDialog opened onClose={onClose} title={`Expiry and refresh of ${name}`} action="Save" busy={patch.isPending} error={patch.error} onConfirm={save}>
+      <Sentence tone="idle">
+        Currently, the copy {copy.expires_at ? <>expires at <Time at={copy.expires_at} /></> : 'never expires'}. The refresh runs {copy.refresh ?? 'only on request'}.
+      </Sentence>
       <NativeSelect label="Expires" description={EXPIRY_NOTE} data={[UNCHANGED, ...EXPIRY]} value={expires} onChange={(e) => setExpires(e.currentTarget.value)} />
       <NativeSelect label="Refresh" description={REFRESH_NOTE} data={[UNCHANGED, ...REFRESH, CUSTOM]} value={refresh} onChange={(e) => setRefresh(e.currentTarget.value)} />
       {isCustom ? <TextInput label="Days and times" value={times} onChange={(e) => setTimes(e.currentTarget.value)} autoComplete="off" /> : null}

@@ -1,6 +1,7 @@
 import { Checkbox, NumberInput, Radio, Stack, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { DbAccess } from '~/api/schema';
+import { clusterQuery } from '~/features/clusters';
 import { secondsOf } from '~/shared/lib/amounts';
 import { AmountInput } from '~/shared/ui/AmountInput';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -18,6 +19,7 @@ interface Props extends Place {
 /** The rights and limits of a user. */
 export function UserFields({ project, cluster, hasKeys, form, onChange }: Props) {
   const { data: known = [] } = useQuery({ ...databasesQuery(project, cluster), enabled: !hasKeys });
+  const engine = useQuery(clusterQuery(project, cluster)).data?.engine;
   // A user can be limited to a database that was deleted since.
   const databases = [...new Set([...known.map((database) => database.name), ...form.databases])];
   const set = (changed: Partial<UserForm>) => onChange({ ...form, ...changed });
@@ -46,7 +48,7 @@ export function UserFields({ project, cluster, hasKeys, form, onChange }: Props)
       {hasKeys ? null : (
         <>
           <NumberInput label="Connection limit" description="For each node. Leave empty for no limit." min={1} allowDecimal={false} allowNegative={false} hideControls value={form.connections} onChange={(connections) => set({ connections })} />
-          <AmountInput label="Statement timeout in seconds" description="Leave empty for no timeout. MySQL cannot set a timeout for one user." read={secondsOf} value={form.timeoutSeconds} onChange={(timeoutSeconds) => set({ timeoutSeconds })} />
+          <AmountInput label="Statement timeout in seconds" description={engine === 'mysql' ? 'Leave empty. MySQL cannot set a timeout for one user.' : 'Leave empty for no timeout.'} read={secondsOf} value={form.timeoutSeconds} onChange={(timeoutSeconds) => set({ timeoutSeconds })} />
         </>
       )}
     </>
