@@ -196,6 +196,6 @@ async fn a_new_token_names_the_copies_that_it_does_not_take_over() {
     for (name, script, left) in [("ci", SCRIPT, Value::Null), ("other", "stricter", Value::Null), ("ci", "stricter", json!([OWN]))] {
         let (status, created) =
             s.admin("POST", "/tokens", json!({ "name": name, "copies": { "cluster": "shop", "script": script } })).await;
-        assert_eq!((status, &created["copies_left_behind"]), (201, &left), "{name} {script}");
+        assert_eq!((status.as_u16(), &created["copies_left_behind"]), (201, &left), "{name} {script}");
     }
 }
