@@ -196,7 +196,7 @@ async fn a_groups_schedule_and_its_members() {
     assert_eq!(s.problem("DELETE", &format!("/backups/{part}?dry_run=true"), json!({})).await.1, "backup_pinned");
     s.admin("POST", &format!("/group-backups/{made}/unpin"), Value::Null).await;
     let (_, plan) = s.admin("DELETE", &format!("/backups/{part}?dry_run=true"), json!({})).await;
-    assert!(plan["warnings"].to_string().contains(&made), "{plan}");
+    assert!(plan["warnings"].to_string().contains("part of the backup of group both from"), "{plan}");
     assert_eq!(s.send("DELETE", "/groups/both", Some(&s.admin), None, &[]).await.status(), 204);
     assert_eq!(s.problem("GET", &path, Value::Null).await.0, 404, "its schedules go with it");
 }
