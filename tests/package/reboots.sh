@@ -99,17 +99,17 @@ reboot_under_writers() {
 
 test_reboots() {
   local n join name engine cluster
-  "${MAINSTAY_BINARY:-target/release/mainstay}" engine bundle postgres@18 valkey@9 --file "$work/engines.tar" >/dev/null 2>&1
+  "${MAINSTAY_BINARY:-target/release/mainstay}" engine bundle postgres@18 valkey@9 --file "$work/both-engines.tar" >/dev/null 2>&1
   for n in 1 2 3; do
     begin_host $n
     says "the package is installed" "Mainstay runs" in_ apt-get install -y --no-install-recommends /srv/mainstay_1.deb etcd-server
     in_ systemctl disable -q --now etcd
     cp tests/package/timed-write.sh "$root/srv/"
   done
-  cp "$work/engines.tar" "$work/db1/root/srv/"
+  cp "$work/both-engines.tar" "$work/db1/root/srv/"
   on db1 sh -c 'echo "MAINSTAY_OPTIONS=\"--host-address 10.77.0.1\"" >/etc/default/mainstay; systemctl restart mainstay'
   for _ in $(seq 60); do on db1 mainstay status >/dev/null 2>&1 && break; sleep 1; done
-  on db1 mainstay engine install --from /srv/engines.tar >/dev/null 2>&1 || fail_with_journals "the bundle is not installed"
+  on db1 mainstay engine install --from /srv/both-engines.tar >/dev/null 2>&1 || fail_with_journals "the bundle is not installed"
   for n in 2 3; do
     join=$(on db1 mainstay host token 2>/dev/null | grep -o 'mainstay agent join.*')
     # shellcheck disable=SC2086
