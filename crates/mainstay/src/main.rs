@@ -53,7 +53,12 @@ fn start(args: Args) -> Exit {
         Ok(runtime) => runtime,
         Err(e) => return told(Err(Error::from(e).context("the runtime cannot start").into())),
     };
-    told(runtime.block_on(run(args)))
+    let exit = told(runtime.block_on(run(args)));
+    // A storage's thread may still wait for a timer of the runtime, and Tokio ends that wait with a panic. Storages survive an
+    // interruption at any point, so the log should not report a crash. The runtime must be dropped, as that kills child processes.
+    std::panic::set_hook(Box::new(|panic| tracing::debug!("a thread was interrupted at exit: {panic}")));
+    drop(runtime);
+    exit
 }
 
 fn told(outcome: Outcome) -> Exit {
