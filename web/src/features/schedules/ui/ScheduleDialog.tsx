@@ -78,7 +78,7 @@ function Inside({ project, of, all, schedule, onClose, storages }: Props & { sto
         </Group>
         <CopyDays places={draft.storages} days={draft.copyDays} onChange={(copyDays) => change({ copyDays })} faults={copies} refused={refused} />
         <Radio.Group label="If the previous backup is still running" value={draft.overlap} onChange={(overlap) => change({ overlap: overlap as Overlap })}>
-          <Stack gap="xs" mt={4}>
+          <Stack gap="sm" mt={4}>
             <Radio value="skip" label="Skip this run" />
             <Radio value="queue" label="Queue this run" description="The backup starts when the previous one is done. If several wait, only the newest one runs." />
           </Stack>
