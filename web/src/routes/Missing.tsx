@@ -1,4 +1,4 @@
-import { Button, Stack, Text } from '@mantine/core';
+import { Button, Stack, Text, Title } from '@mantine/core';
 import { Link, useRouter } from '@tanstack/react-router';
 import { isProblem, Unreachable } from '~/api/problem';
 import { useTitle } from '~/shared/lib/title';
@@ -9,7 +9,7 @@ export function Missing() {
   useTitle('Not found');
   return (
     <Stack p="lg" align="flex-start" component="main">
-      <h1>Page not found</h1>
+      <Title>Page not found</Title>
       <Text>The link may be outdated or incomplete.</Text>
       <Button variant="default" renderRoot={(props) => <Link to="/" {...props} />}>
         All clusters
@@ -25,7 +25,7 @@ export function PageError({ error }: { error: unknown }) {
   const problem = isProblem(error) ? error : undefined;
   return (
     <Stack p="lg" align="flex-start" component="main">
-      <h1>Something went wrong on this page</h1>
+      <Title>Something went wrong on this page</Title>
       <Sentence tone={error instanceof Unreachable ? 'unknown' : 'bad'}>
         {error instanceof Error ? error.message : 'An error occurred on this page.'} {problem?.requestId ? `Request ${problem.requestId}` : ''}
       </Sentence>
