@@ -76,3 +76,26 @@ fn a_limited_token_gets_a_masked_copy_that_expires() {
     assert_eq!(std::fs::read_dir(m.data().join("nodes")).unwrap().count(), 1);
     assert_eq!(m.psql("shop", EMAILS), "ada@example.com");
 }
+
+#[test]
+fn a_script_masks_the_database_that_it_selects() {
+    let m = Mainstay::start();
+    let in_orders = |cluster: &str, sql: &str| {
+        let answer = Credentials { database: "orders".into(), ..m.credentials(cluster) }.psql(sql);
+        assert_eq!(answer.code, 0, "{answer:?}");
+        answer.out.trim().to_string()
+    };
+    let fill = "create table people as select 'ada@example.com' email";
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--version", "15"]);
+    m.cli(&["database", "create", "shop", "orders"]);
+    m.psql("shop", fill);
+    in_orders("shop", fill);
+    m.cli(&["backup", "create", "shop"]);
+
+    let ci = create_token(&m, "ci", "\\c orders\nupdate people set email = 'masked'");
+    run(&m, &ci, COPY, 0);
+    assert_eq!(in_orders("shop-pr-1", EMAILS), "masked");
+    assert_eq!(m.psql("shop-pr-1", "select to_regclass('people') is null"), "t", "the script did not run in the default database");
+    assert_eq!(in_orders("shop", EMAILS), "ada@example.com");
+    assert_eq!(m.psql("shop", EMAILS), "ada@example.com");
+}
