@@ -125,6 +125,8 @@ test_reboots() {
     on "$name" sh -c 'cd /var/lib/mainstay/engines && ln -s "$PWD"/postgres-*/usr/bin/psql "$PWD"/valkey-*/usr/bin/valkey-cli /usr/local/bin/'
   done
   on db1 psql -q "${urls[postgres]}" -c 'CREATE TABLE written (value text)'
+  # The containers share one disk, so what their installation left unwritten could delay a hand-over.
+  sync
   wait_for_replicas
 
   # The primaries begin on db2 and return there from db3, so the first host gets them by hand.
