@@ -109,6 +109,9 @@ pub struct Found {
     pub engine_version: Option<String>,
     /// Whether the recovery key opens the repository.
     pub opens: bool,
+    /// Whether opening failed for another reason than the key, which `error` gives. `opens` is then `false`, but the key may be right.
+    #[serde(default)]
+    pub unchecked: bool,
     /// Why the repository cannot be read. `null` if the repository is readable.
     pub error: Option<String>,
     /// Backups in the repository, newest first.

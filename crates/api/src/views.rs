@@ -332,6 +332,7 @@ pub fn found(r: FoundRepository) -> dto::Found {
         engine: newest.map(|b| b.facts.engine.clone()),
         engine_version: newest.map(|b| b.facts.engine_version.clone()),
         opens: r.opens,
+        unchecked: r.unchecked,
         error: r.error,
         backups: r.backups.into_iter().rev().map(|b| found_backup(b, &mut doubts)).collect(),
         storage: None,

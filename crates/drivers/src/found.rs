@@ -1,7 +1,7 @@
 //! What a storage tells of its backups and WAL archives to somebody who has lost the records of them.
 
 use crate::edition::first;
-use mainstay_model::{BackupId, ClusterId, ProjectId, Time, backup::Facts};
+use mainstay_model::{BackupId, ClusterId, Error, ErrorCode, ProjectId, Result, Time, backup::Facts};
 use serde::{Deserialize, Serialize};
 
 /// What is known of one backup beyond what it says of itself.
@@ -41,6 +41,9 @@ pub struct FoundRepository {
     pub edition: u32,
     /// Whether the key opens it.
     pub opens: bool,
+    /// Whether opening failed for another reason than the key, which may therefore be the right one.
+    #[serde(default)]
+    pub unchecked: bool,
     /// Whether further keys could be let in: not where nothing can be written.
     #[serde(default = "yes")]
     pub takes_keys: bool,
@@ -54,6 +57,24 @@ pub struct FoundRepository {
     pub log: Vec<FoundLog>,
     /// Why there is no more to say of it.
     pub error: Option<String>,
+}
+
+/// Explains which repositories were not opened, as clauses that continue a sentence. It is empty if all were opened.
+pub fn not_opened(found: &[FoundRepository]) -> String {
+    let locked = found.iter().filter(|r| !r.opens && !r.unchecked).count();
+    let errors: Vec<&str> = found.iter().filter(|r| r.unchecked).filter_map(|r| r.error.as_deref()).collect();
+    let locked = (locked > 0).then(|| format!("; {locked} of its repositories cannot be opened with this key"));
+    let unchecked = errors.first().map(|why| format!("; {} of its repositories could not be checked: {why}", errors.len()));
+    locked.into_iter().chain(unchecked).collect()
+}
+
+/// An error if a later repository of the same cluster could not be read, as the newest backup may be in that one.
+pub fn refuse_unread_successor(found: &[FoundRepository], chosen: &FoundRepository) -> Result<()> {
+    let later = found.iter().filter(|r| r.cluster == chosen.cluster && r.edition > chosen.edition);
+    let unread = later.filter(|r| r.unchecked || r.opens && r.backups.is_empty()).find_map(|r| r.error.as_deref());
+    let Some(why) = unread else { return Ok(()) };
+    let message = format!("a repository that may have newer backups of {} could not be read: {why}", chosen.name);
+    Err(Error::conflict(ErrorCode::NoBackup, message).with_hint("try again, or choose an older backup by its ID"))
 }
 
 fn yes() -> bool {

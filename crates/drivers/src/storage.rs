@@ -13,7 +13,7 @@ use crate::{
 };
 pub use crate::{
     edition::{Spot, directory_name, first, parse_directory},
-    found::{FoundBackup, FoundRepository, Holds},
+    found::{FoundBackup, FoundRepository, Holds, not_opened, refuse_unread_successor},
     place::{BorgPlace, PathStyle, Place, S3Place, SNAPSHOT, SftpPlace},
     scrub::{Depth, Listing, Scrubbed},
     source::{Entry, EntryKind, Keep, Keeper, Opener, Source},

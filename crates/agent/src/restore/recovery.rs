@@ -55,6 +55,7 @@ async fn list_repository(storages: &dyn Storages, repository: &RepositoryRef, is
         cluster: repository.cluster.clone(),
         edition: repository.storage.edition,
         opens: false,
+        unchecked: false,
         takes_keys: true,
         holds: if control_plane_key::is_repository(&repository.cluster) { Holds::ControlPlane } else { Holds::Nothing },
         name: String::new(),
@@ -70,7 +71,10 @@ async fn list_repository(storages: &dyn Storages, repository: &RepositoryRef, is
             }
         }
         Err(e) if e.code == ErrorCode::WrongKey => found.error = Some("this key does not open the repository".into()),
-        Err(e) => found.error = Some(clean(&e.message)),
+        Err(e) => {
+            found.unchecked = true;
+            found.error = Some(clean(&e.message));
+        }
     }
     found
 }

@@ -179,3 +179,21 @@ async fn who_has_lost_all_else_finds_both() {
     assert_eq!(chosen(Some(s.old.id.as_str())).unwrap(), (1, s.old.id.clone()));
     assert_eq!(chosen(Some("bk_none")).unwrap_err().kind, Kind::NotFound);
 }
+
+#[tokio::test]
+async fn a_repository_that_cannot_be_read_is_neither_locked_nor_passed_over() {
+    let (s, _) = Stand::rekeyed().await;
+    let project = project(s.app()).await.unwrap();
+    let key = projects::recovery_key(s.app(), &project.id).await.unwrap();
+    let from = From::Storage(Box::new(named(s.app(), "local").await.unwrap()));
+    let mut found = recovery::list(s.app(), &from, &key).await.unwrap();
+    s.world.outside.faults.switch("storage.gone.local", true);
+    let unread = recovery::list(s.app(), &from, &key).await.unwrap();
+    let refusal = recovery::choose(&unread, "shop", None).unwrap_err().message;
+    assert!(refusal.contains("could not be checked: storage local does not answer") && !refusal.contains("this key"), "{refusal}");
+
+    found.retain(|r| r.edition == 1);
+    found.extend(unread.into_iter().filter(|r| r.edition == 2));
+    assert_eq!(recovery::choose(&found, "shop", None).unwrap_err().code, "no_backup");
+    assert_eq!(recovery::choose(&found, "shop", Some(s.old.id.as_str())).unwrap().1.backup, s.old.id);
+}

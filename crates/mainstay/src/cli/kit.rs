@@ -73,6 +73,9 @@ pub fn newest(looked: &[(usize, Vec<Found>)], wanted: &Wanted<'_>, backup: Optio
     // Of equal ones the first, as the kit lists them.
     let mut chosen = None;
     for (at, found) in looked {
+        if let Some(why) = found.iter().filter(|f| f.unchecked).find_map(|f| f.error.as_deref()) {
+            note(format!("warning: a repository could not be checked, and may have a newer backup: {}", crate::output::clean(why)));
+        }
         let Some(made) = best(found) else { continue };
         if chosen.is_none_or(|(_, newest)| made > newest) {
             chosen = Some((*at, made));
@@ -118,6 +121,7 @@ mod tests {
             engine: None,
             engine_version: None,
             opens: true,
+            unchecked: false,
             error: None,
             backups: made.iter().map(backup).collect(),
             storage: None,

@@ -421,11 +421,15 @@ impl Show for Back {
 
 fn listed(found: &[Found], key: &Secret, format: output::Format) -> Outcome {
     output::show(&found.to_vec(), format)?;
-    let closed = found.iter().filter(|f| !f.opens).count();
+    let closed = found.iter().filter(|f| !f.opens && !f.unchecked).count();
     if closed > 0 {
         note(format!("this key does not open {closed} of {} repositories", found.len()));
     }
-    let own = |opens: bool| found.iter().any(|f| f.holds == "control_plane" && f.opens == opens);
+    let unchecked = found.iter().filter(|f| f.unchecked).count();
+    if unchecked > 0 {
+        note(format!("warning: {unchecked} of {} repositories could not be checked, so their backups are not listed", found.len()));
+    }
+    let own = |opens: bool| found.iter().any(|f| f.holds == "control_plane" && f.opens == opens && !f.unchecked);
     if control_plane_key::is_key(key) && own(true) {
         note(recover_advice::FOR_CLUSTERS);
     } else if own(false) {
@@ -436,6 +440,14 @@ fn listed(found: &[Found], key: &Secret, format: output::Format) -> Outcome {
         note(format!("next: repeat this command with --cluster {name}{or_all}"));
     }
     Ok(Exit::Done)
+}
+
+fn key_fits(found: &Found) -> String {
+    match found.error.as_deref() {
+        Some(why) if found.unchecked => format!("unknown: {}", clean(why)),
+        Some(why) if found.opens => clean(why),
+        _ => yes_no(found.opens),
+    }
 }
 
 impl Row for Found {
@@ -455,7 +467,7 @@ impl Row for Found {
             count,
             or_dash(good.first().map(|b| b.created_at), local),
             or_dash(good.first().map(|b| b.data_bytes), bytes),
-            self.error.as_deref().filter(|_| self.opens).map_or_else(|| yes_no(self.opens), clean),
+            key_fits(self),
             self.cluster_id.clone(),
             clean(self.storage.as_deref().unwrap_or("-")),
         ]

@@ -15,7 +15,10 @@ use mainstay_control::{
 use mainstay_drivers::{
     install::Distribution,
     progress::Progress,
-    storage::{FileSink, FoundBackup, FoundRepository, Holds, Place, Sink, SnapshotEntry, StorageSpec, Storages, Versions},
+    storage::{
+        FileSink, FoundBackup, FoundRepository, Holds, Place, Sink, SnapshotEntry, StorageSpec, Storages, Versions, not_opened,
+        refuse_unread_successor,
+    },
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret, StorageId, error::shown};
 use mainstay_storages::{Borg, OpenStorages};
@@ -116,10 +119,9 @@ fn choose<'a>(found: &'a [FoundRepository], key: &Secret, backup: Option<&str>) 
         newest.push(one);
     }
     match newest.as_slice() {
-        [one] => Ok(*one),
+        [one] => refuse_unread_successor(found, one.0).map(|()| *one),
         [] => {
-            let locked = found.iter().filter(|r| !r.opens).count();
-            let also = if locked > 0 { format!("; this key does not open {locked} of its repositories") } else { String::new() };
+            let also = not_opened(found);
             let mut e = Error::not_found("control plane", "any");
             e.message = format!("the storage has no backup of Mainstay itself that this key opens{also}");
             Err(e.with_hint(recover_advice::for_control_plane(key)))

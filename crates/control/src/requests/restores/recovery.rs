@@ -22,7 +22,7 @@ use crate::{
         restores::recovery_keys::{self, KEY},
     },
 };
-use mainstay_drivers::storage::{FoundRepository, Holds, Place, StorageSpec};
+use mainstay_drivers::storage::{FoundRepository, Holds, Place, StorageSpec, not_opened, refuse_unread_successor};
 use mainstay_model::{
     BackupId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result, Secret, StorageId, Time,
     cluster::{Cluster, Mode},
@@ -220,7 +220,10 @@ pub fn choose<'a>(
         }
     };
     let chosen = match backup {
-        None => suspicious::chosen(&repository.backups, &repository.name)?,
+        None => {
+            refuse_unread_successor(found, repository)?;
+            suspicious::chosen(&repository.backups, &repository.name)?
+        }
         Some(id) => repository.backups.iter().rev().filter(|b| b.error.is_none()).find(|b| b.backup.as_str() == id),
     };
     let missing = || Error::not_found("backup", backup.unwrap_or("any"));
@@ -228,8 +231,7 @@ pub fn choose<'a>(
 }
 
 fn nothing_of(found: &[FoundRepository], cluster: &str) -> Error {
-    let locked = found.iter().filter(|r| !r.opens).count();
-    let also = if locked > 0 { format!("; {locked} of its repositories cannot be opened with this key") } else { String::new() };
+    let also = not_opened(found);
     let mut e = Error::not_found("cluster", cluster);
     e.message = format!("the storage has no readable backup of a cluster {}{also}", shown(cluster));
     e
