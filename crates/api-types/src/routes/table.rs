@@ -292,6 +292,8 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         list_backups() -> list<Backup>: Get "/backups", "List backups", VIEWER query(BACKUP_FILTERS) query(BACKUPS_OF_CLUSTER) => list;
         list_cluster_backups(id) -> list<Backup>: Get "/clusters/{id}/backups",
             "List backups of a cluster", VIEWER query(BACKUP_FILTERS) => of_cluster;
+        show_latest_backup(id) -> reply<Backup>: Get "/clusters/{id}/backups/latest",
+            "Show the newest good backup of a cluster", VIEWER => latest;
         create_backup(id) with CreateBackup -> operation(OfBackup): Post "/clusters/{id}/backups",
             "Create a backup", OPERATOR dry => create;
         show_backup(id) -> reply<Backup>: Get "/backups/{id}", "Show a backup", VIEWER => show;

@@ -138,6 +138,11 @@ pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path
     shown(&s, backup).await
 }
 
+pub async fn latest(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+    let cluster = find(&s, &c, &id).await?;
+    shown(&s, backups::latest(&s.app, &cluster.id, None).await?).await
+}
+
 pub async fn delete(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,

@@ -124,6 +124,7 @@ async fn backups(s: &Served) -> Value {
     for object in [id, "shop"] {
         assert_eq!(s.audit(&format!("object={object}&action=downloadBackup")).await.len(), 1, "a cluster's audit tells of its backups");
     }
+    assert_eq!(s.get("/clusters/shop/backups/latest").await["id"], id);
     assert!(!s.get(&format!("{path}/commands")).await["commands"].as_array().unwrap().is_empty());
     backup
 }

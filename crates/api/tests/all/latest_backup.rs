@@ -1,9 +1,9 @@
-//! Which backup `latest` means in a restore.
+//! Which backup `latest` means.
 
 use crate::support::{Served, serve_world};
 use mainstay_model::{
     BackupId,
-    backup::{Backup, BackupKind, Proof},
+    backup::{Backup, BackupKind, BackupStatus, Proof},
 };
 use mainstay_store as store;
 use serde_json::{Value, json};
@@ -24,14 +24,18 @@ async fn it_skips_a_safety_backup_and_refuses_a_suspicious_one() {
     s.does("POST", "/clusters", json!({ "name": "shop", "engine": "memo" })).await;
     let request = json!({ "backup": "latest", "to": "shop" });
     assert_eq!(s.problem("POST", "/restores/plan", request.clone()).await.1, "no_backup");
+    assert_eq!(s.problem("GET", "/clusters/shop/backups/latest", Value::Null).await.1, "no_backup");
 
     back_up(&s, |_| {}).await;
     let newest = back_up(&s, |_| {}).await;
     back_up(&s, |backup| backup.kind = BackupKind::PreRestore).await;
+    back_up(&s, |backup| backup.status = BackupStatus::Failed).await;
     assert_eq!(s.admin("POST", "/restores/plan", request.clone()).await.1["backup"], newest);
+    assert_eq!(s.get("/clusters/shop/backups/latest").await["id"], newest);
 
     let suspicious = back_up(&s, |backup| backup.proof = Proof::Suspicious).await;
     let (status, _, problem) = s.problem("POST", "/restores/plan", request).await;
     assert_eq!(status, 409);
     assert!(problem["detail"].as_str().unwrap().contains(suspicious.as_str().unwrap()), "{problem}");
+    assert_eq!(s.problem("GET", "/clusters/shop/backups/latest", Value::Null).await.2["detail"], problem["detail"]);
 }

@@ -25,7 +25,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, Error, ErrorCode, NodeId, OperationId, OptionalExtension, ProjectId, Result, StorageId, Time,
+    BackupId, ClusterId, Error, ErrorCode, NodeId, OperationId, OptionalExtension, ProjectId, Result, StorageId, Time,
     backup::{Backup, BackupKind, BackupStatus, Copy, RestoreStep},
     cluster::Cluster,
     schedule::Schedule,
@@ -99,6 +99,20 @@ pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Backup>
     let missing = || Error::no_such_id("backup", id, "backup list");
     let backup = backups::get(app, &BackupId::parse(id).ok_or_else(missing)?).await?;
     if &backup.project == project { Ok(backup) } else { Err(missing()) }
+}
+
+/// The backup that `latest` means: the newest one that can be restored, from `storage` if one is given.
+/// A safety backup does not count, as it has data that somebody chose to replace.
+pub async fn latest(app: &App, cluster: &ClusterId, storage: Option<&StorageId>) -> Result<Backup> {
+    let is_there = |b: &Backup| storage.is_none_or(|id| b.copies.iter().any(|copy| copy.is_good() && copy.storage == *id));
+    let all = store::backups::of_cluster(&mut *app.store.read().await?, cluster).await?;
+    let why = match all.into_iter().find(|b| b.kind != BackupKind::PreRestore && b.is_restorable() && is_there(b)) {
+        Some(backup) if backup.is_good() => return Ok(backup),
+        Some(backup) => format!("the newest backup, {}, is suspicious or not verified; choose it or an older one by its ID", backup.id),
+        None if storage.is_some() => "the cluster has no good backup in this storage; choose another storage".into(),
+        None => "the cluster has no good backup; a safety backup must be chosen by its ID".into(),
+    };
+    Err(Error::conflict(ErrorCode::NoBackup, why))
 }
 
 pub async fn list(app: &App, filter: &BackupFilter, paging: &Paging) -> Result<Page<Backup>> {

@@ -46,23 +46,10 @@ pub(super) async fn resolve(s: &Session, selector: Selector) -> Outcome<String> 
     }
 }
 
-/// Follows the server's rule for `latest` in a restore, so that a test of `latest` tests what would be restored.
 async fn find_latest(s: &Session, cluster: &str) -> Outcome<String> {
-    let newest_first = s.list(routes::list_cluster_backups(cluster)).await?;
-    let Some(backup) = newest_first.into_iter().find(|b| b.kind != BackupKind::PreRestore && is_restorable(b)) else {
-        return Err(Failure::new(Exit::Conflict, "the cluster has no good backup; a safety backup must be chosen by its ID"));
-    };
-    if !matches!(backup.proof, Proof::Verified | Proof::Drilled) {
-        let why = format!("the newest backup, {}, is suspicious or not verified; choose it or an older one by its ID", backup.id);
-        return Err(Failure::new(Exit::Conflict, why));
-    }
+    let backup = s.get(routes::show_latest_backup(cluster)).await?;
     note(format!("latest: using backup {} from {}", backup.id, local(backup.data_as_of.unwrap_or(backup.created_at))));
     Ok(backup.id)
-}
-
-fn is_restorable(backup: &Backup) -> bool {
-    matches!(backup.status, BackupStatus::Completed | BackupStatus::Partial)
-        && backup.copies.iter().any(|c| c.status == BackupStatus::Completed && c.snapshot.is_some() && c.verified_at.is_some())
 }
 
 async fn get(s: &Session, id: &str) -> Outcome<Backup> {

@@ -9,7 +9,7 @@ use crate::{
 use mainstay_drivers::storage::SNAPSHOT;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, RestoreId, Result, StorageId, Time,
-    backup::{Backup, BackupKind, Copy},
+    backup::{Backup, Copy},
     log::Keeping,
     moment,
     restore::is_latest,
@@ -112,19 +112,10 @@ pub async fn time_warning(app: &App, engine: &str, request: &RestoreRequest) -> 
     whole_second(until.into()).filter(|_| facts.logs_whole_seconds)
 }
 
-/// The newest backup that can be restored. A safety backup does not count, as it has data that somebody chose to replace.
 async fn latest_backup(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Backup> {
     let (cluster, _) = from_cluster(app, project, request, None).await?;
     let storage = storage_id(app, project, request.storage.as_deref()).await?;
-    let is_there = |b: &Backup| storage.as_ref().is_none_or(|id| b.copies.iter().any(|copy| copy.is_good() && copy.storage == *id));
-    let all = store::backups::of_cluster(&mut *app.store.read().await?, &cluster).await?;
-    let why = match all.into_iter().find(|b| b.kind != BackupKind::PreRestore && b.is_restorable() && is_there(b)) {
-        Some(backup) if backup.is_good() => return Ok(backup),
-        Some(backup) => format!("the newest backup, {}, is suspicious or not verified; choose it or an older one by its ID", backup.id),
-        None if storage.is_some() => "the source cluster has no good backup in this storage; choose another storage".into(),
-        None => "the source cluster has no good backup; a safety backup must be chosen by its ID".into(),
-    };
-    Err(Error::conflict(ErrorCode::NoBackup, why))
+    requests::backups::latest(app, &cluster, storage.as_ref()).await
 }
 
 async fn storage_id(app: &App, project: &ProjectId, name: Option<&str>) -> Result<Option<StorageId>> {
