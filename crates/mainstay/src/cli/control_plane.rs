@@ -1,6 +1,6 @@
 //! `mainstay backup control-plane`
 
-use super::recovery_key::{refuse_existing, write_key};
+use super::recovery_key::{refuse_existing, warn_if_in_data_dir, write_key};
 use crate::{
     exit::{Exit, Failure, Outcome},
     follow,
@@ -67,6 +67,7 @@ pub async fn save_kit(s: &Session, file: PathBuf, rotates_key: bool) -> Outcome 
             note("warning: the key was replaced, but is not saved; repeat this command with another file and without --rotate-key");
         }
     })?;
+    warn_if_in_data_dir(s, &file);
     s.send(&routes::confirm_control_plane_kit(&ConfirmControlPlaneKit { key: kit.key })).await?;
     if let Some(operation) = rotation {
         wait_for_rotation(s, kit.project, operation).await?;

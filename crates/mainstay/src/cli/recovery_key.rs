@@ -4,6 +4,7 @@ use crate::{
     args::nouns::RecoveryKey as Wanted,
     exit::{Exit, Failure, Outcome},
     output::{Show, card, clean, grid, local, note, or_dash, yes_no},
+    process::{data_dir, data_disk},
     session::Session,
 };
 use mainstay_api_types::{AddRecoveryKey, RecoveryKeyMade, RecoveryKeys, request::Request, routes};
@@ -98,10 +99,20 @@ async fn make(s: &Session, ask: Request<RecoveryKeyMade>, would: &str, file: Pat
 
 fn written(s: &Session, key: KeyWritten) -> Outcome {
     s.show(&key)?;
+    warn_if_in_data_dir(s, &key.file);
     note(
         "keep the file on another machine: it opens every backup of the project. If this machine is lost, no backup can be opened without it",
     );
     Ok(Exit::Done)
+}
+
+pub(super) fn warn_if_in_data_dir(s: &Session, file: &Path) {
+    let dir = s.common.data_dir.clone().or_else(data_disk::of_service).unwrap_or_else(data_dir::default_path);
+    if let (Ok(file), Ok(dir)) = (file.canonicalize(), dir.canonicalize())
+        && file.starts_with(&dir)
+    {
+        note(format!("warning: the file is inside the data directory {}, and would be lost with it", dir.display()));
+    }
 }
 
 /// Mode 0600, whole or not at all, and never over another file.

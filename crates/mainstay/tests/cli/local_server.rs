@@ -99,6 +99,18 @@ fn a_token_is_shown_once_and_a_key_written_once() {
 }
 
 #[test]
+fn a_key_inside_the_data_directory_gets_a_warning() {
+    let up = Up::start();
+    for (name, command) in [("key", "project recovery-key default --file"), ("kit", "backup control-plane --save-kit")] {
+        for (dir, warns) in [(up.data.as_path(), true), (up.home.path(), false)] {
+            let file = dir.join(format!("saved.{name}"));
+            let s = up.ask(&command.split(' ').chain(file.to_str()).collect::<Vec<_>>());
+            assert_eq!((s.code, s.err.contains("inside the data directory")), (0, warns), "{command}: {}", s.err);
+        }
+    }
+}
+
+#[test]
 fn a_waiting_verb_outlives_its_server() {
     let mut up = Up::start();
     let engine = mainstay_engines::all()[0].info().name;
