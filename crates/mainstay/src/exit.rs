@@ -79,6 +79,7 @@ impl Failure {
         let why = o.error.as_ref().map_or(&o.sentence, |e| &e.message);
         // An older server does not send the whole sentence.
         let failure = o.failure.clone().unwrap_or_else(|| format!("{what} did not succeed: {why}"));
+        let options = o.error.as_ref().map_or("", |e| helpful_options(&e.code));
         let id = &o.id;
         let exit = match &o.error {
             Some(e) if e.kind == Kind::Integrity => Exit::Integrity,
@@ -87,9 +88,18 @@ impl Failure {
         let message = match o.status {
             OperationStatus::Cancelled => format!("{what} was cancelled (operation {id})"),
             OperationStatus::Stuck => format!("{failure}; use `mainstay operation retry {id}`, `skip {id}` or `abandon {id}`"),
-            _ => format!("{failure} (operation {id})"),
+            _ => format!("{failure}{options} (operation {id})"),
         };
         Failure::new(exit, message)
+    }
+}
+
+/// The options that avoid an error which a request can meet both in its plan and during its operation.
+fn helpful_options(code: &str) -> &'static str {
+    match ErrorCode::from(code) {
+        ErrorCode::TableExists => " (--as NAME or --replace)",
+        ErrorCode::KeyExists => " (--replace or --keys PATTERN)",
+        _ => "",
     }
 }
 
@@ -100,12 +110,10 @@ impl From<Error> for Failure {
             message = format!("{message}; to follow the running operation: mainstay operation watch {}", shown(operation));
         }
         message += match e.code {
-            ErrorCode::TableExists => " (--as NAME or --replace)",
-            ErrorCode::KeyExists => " (--replace or --keys PATTERN)",
             ErrorCode::DatabaseExists if e.field.as_deref() == Some("rename") => " (--as NAME)",
             ErrorCode::NameTaken if e.field.as_deref() == Some("as") => " (--as NAME)",
             ErrorCode::BackupDamaged if e.field.as_deref() == Some("storage") => " (--storage STORAGE)",
-            _ => "",
+            _ => helpful_options(e.code.as_str()),
         };
         if e.code == ErrorCode::SessionEnded {
             message = format!("{message} with `mainstay login`");

@@ -133,8 +133,8 @@ async fn would_extract(s: &Shared, source: &RestoreRequest, planned: Extraction)
     let Extraction { target, state, recovery_point, rows, seconds } = planned;
     let what = state.part.name.as_deref().or(state.part.database.as_deref()).unwrap_or("the database");
     let name = state.part.rename.as_deref().unwrap_or(what);
-    let summary = format!("{what} of backup {}, as of {recovery_point}, will be copied to {}", state.backup, target.name);
-    let loses = state.part.replace.then(|| format!("{name} in {} will be replaced if it exists; its data will be lost", target.name));
+    let summary = format!("cluster {} will get a copy of {what} from backup {}, as of {recovery_point}", target.name, state.backup);
+    let loses = state.part.replace.then(|| format!("if {name} exists in {}, it will be replaced, and its data will be lost", target.name));
     let unknown = rows
         .is_none()
         .then(|| format!("not checked: whether the backup has {what}, and whether it can be copied; that shows when the backup runs"));

@@ -19,7 +19,7 @@ pub enum Verb {
     List {
         #[command(flatten)]
         of: OfCluster,
-        /// Only backups with this status: running, completed, partial, failed, deleting, expired
+        /// Only backups with this status: running, completed, partial, failed (includes cancelled ones), deleting, expired
         #[arg(long)]
         status: Option<String>,
         /// Only backups of this kind, such as manual, scheduled, final, pre_restore

@@ -29,6 +29,7 @@ const COMMANDS: Partial<Record<string, string>> = {
   'cluster resize': '“Resize”',
   'cluster restart': '“Restart”',
   'cluster resync': '“Resync”',
+  'cluster resync --node': '“Resync”@',
   'cluster resync --rewind': '“Resync” with a rewind',
   'cluster rotate': '“Rotate credentials”',
   'cluster settings': 'the Settings tab',

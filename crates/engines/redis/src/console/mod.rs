@@ -190,7 +190,8 @@ impl Conversation for Talk {
             return to.say(ConsoleSaid::Error(ConsoleError { message, code, ..ConsoleError::default() })).await;
         }
         if cluster::is_member(&self.handle.node) && OF_ONE_SHARD.contains(&name.as_str()) {
-            let text = format!("this reached only the shard of {}; for another shard, choose one of its nodes (--node)", self.opened.node);
+            let text =
+                format!("this reached only the shard of {}; for another shard, open a terminal on one of its nodes", self.opened.node);
             to.say(ConsoleSaid::Notice { text }).await?;
         }
         to.say(ConsoleSaid::Reply { value }).await?;
