@@ -98,6 +98,8 @@ class Contents(unittest.TestCase):
     def test_quoted_figures_agree_with_their_sources(self) -> None:
         promotion = figures("## Planned promotion", column=1)[0]
         restore = figures("<!-- restore -->", column=2, row="pgBackRest")[0]
+        replay = figures("<!-- restore -->", column=1, row="Mainstay, 630 MB")[0]
+        peer = figures("<!-- restore -->", column=1, row="pgBackRest")[0]
         mysql = figures("<!-- mysql-restore -->", column=2, row="`CLONE`")[0]
         endpoint = figures("<!-- endpoint -->", column=3)
         memory = max(figures("<!-- terabyte -->", column=1))
@@ -105,6 +107,7 @@ class Contents(unittest.TestCase):
         quotes = [
             ("README.md", f"writes for {promotion:.2f} s"),
             ("README.md", f"A restore takes {restore:.1f} times"),
+            ("README.md", f"or {replay / peer:.1f} times with much WAL"),
             ("README.md", f"MySQL restore takes {mysql:.1f} times"),
             ("README.md", f"{min(endpoint):.2f} to {max(endpoint):.2f} of HAProxy"),
             ("README.md", f"cut off {int(lease) / 1000:g} s"),
