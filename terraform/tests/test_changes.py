@@ -47,6 +47,17 @@ class Changes(World):
         self.apply()
         self.assertEqual(self.names("storage") + self.names("notifier"), ["local"])
 
+    def test_a_plan_shows_the_warnings_of_the_server(self) -> None:
+        self.configure(resource("cluster", "cache", engine="valkey", settings={"maxmemory-policy": "allkeys-lru"}))
+        self.apply()
+        fill = "for n = 1, 100 do redis.call('SETRANGE', 'key' .. n, 1000000, 'x') end"
+        self.call("redis-cli", "--no-auth-warning", "-u", self.state("cache")["url"], "EVAL", fill, "0")
+        settings = {"maxmemory-policy": "allkeys-lru", "maxmemory": "64MB"}
+        self.configure(resource("cluster", "cache", engine="valkey", settings=settings, allow_list=["192.0.2.7"]))
+        plan = " ".join(self.tofu("plan").split())
+        self.assertIn("keys are evicted at once", plan)
+        self.assertIn("your own IP address is not on this list", plan)
+
     def test_cluster_and_its_parts(self) -> None:
         databases = resource("database", "kept", cluster_id=SHOP) + resource("database", "dropped", cluster_id=SHOP, drop_on_destroy=True)
         self.configure(

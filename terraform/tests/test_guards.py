@@ -10,7 +10,7 @@ class Guards(World):
         self.edit("unknown", "small")
         self.apply()
         cluster = self.state("cache")["id"]
-        for step in (self.replacements, self.unknown_values, self.wrong_access):
+        for step in (self.replacements, self.tainted_and_renamed, self.unknown_values, self.wrong_access):
             step()
             self.assertEqual(self.state("cache")["id"], cluster)
             self.assertEqual(self.names("cluster") + self.names("cluster", "--deleted"), ["cache"])
@@ -33,6 +33,16 @@ class Guards(World):
         self.edit('"cache" {', '"renamed" {')
         self.assert_refused("moved block", *APPLY)
         self.edit('"renamed" {', '"cache" {')
+
+    def tainted_and_renamed(self) -> None:
+        schedule = resource("schedule", "extra", cluster_id="${mainstay_cluster.cache.id}")
+        self.configure(resource("cluster", "cache", engine="valkey"), schedule)
+        self.apply()
+        self.tofu("taint", "mainstay_cluster.cache")
+        self.configure(resource("cluster", "cache", engine="valkey", name="other"), schedule)
+        self.assert_refused("Cannot change cluster_id", *APPLY)
+        self.assertEqual(self.names("schedule", "cache"), ["default", "extra"])
+        self.tofu("untaint", "mainstay_cluster.cache")
 
     def unknown_values(self) -> None:
         later = 'resource "terraform_data" "later" { input = "other" }\n'

@@ -48,5 +48,7 @@ class Interrupted(World):
 
         self.edit("replicas = 0", "replicas = 1")
         self.interrupt(signal.SIGKILL, "add_node")
-        self.apply()
+        self.tofu(*APPLY)
+        self.assertEqual([each["status"] for each in self.mainstay("operation", "list") if each["kind"] == "add_node"], ["succeeded"])
+        self.assert_empty_plan()
         self.assert_ran_once("add_node")

@@ -54,15 +54,26 @@ func findOrders(t *testing.T, replies ...reply) error {
 func TestOnlyMainstaySaysThatAnObjectIsGone(t *testing.T) {
 	for answer, isGone := range map[reply]bool{
 		refusal(404, "not_found"):     true,
-		{200, `{"items":[]}`}:         true,
 		refusal(404, "no_such_route"): false,
-		refusal(403, "forbidden"):     false,
 		{404, "<h1>Not Found</h1>"}:   false,
 		{404, `{"code":"not_found"}`}: false,
-		{200, "<h1>Sign in</h1>"}:     false,
-		{200, "{}"}:                   false,
-		{302, ""}:                     false,
-		{502, ""}:                     false,
+	} {
+		client, _ := serve(t, answer)
+		if _, err := client.ShowCluster(t.Context(), "shop", nil); err == nil || IsNotFound(err) != isGone {
+			t.Errorf("%v: %v", answer, err)
+		}
+	}
+}
+
+func TestOnlyAWholeListSaysThatAnItemIsGone(t *testing.T) {
+	for answer, isGone := range map[reply]bool{
+		refusal(404, "not_found"): false,
+		{200, `{"items":[]}`}:     true,
+		refusal(403, "forbidden"): false,
+		{200, "<h1>Sign in</h1>"}: false,
+		{200, "{}"}:               false,
+		{302, ""}:                 false,
+		{502, ""}:                 false,
 	} {
 		if err := findOrders(t, answer); err == nil || IsNotFound(err) != isGone {
 			t.Errorf("%v: %v", answer, err)
@@ -81,6 +92,15 @@ func TestARepeatedPostKeepsItsKeyAndBody(t *testing.T) {
 	_, err := client.AddNode(t.Context(), "shop", nil, AddNode{})
 	if sent := *requests; err != nil || len(sent) != 3 || sent[0] != sent[2] || strings.Index(sent[0], "{") < 1 {
 		t.Fatal(sent, err)
+	}
+}
+
+func TestOnlyOperationsOfTheNamedKindsAreAwaited(t *testing.T) {
+	for kind, isAwaited := range map[string]bool{"add_node": true, "back_up": false} {
+		client, _ := serve(t, reply{200, fmt.Sprintf(`{"items":[{"id":"op_1","kind":%q}]}`, kind)}, operation("stuck"))
+		if err := client.WaitForCluster(t.Context(), "shop", "add_node"); (err != nil) != isAwaited {
+			t.Errorf("%s: %v", kind, err)
+		}
 	}
 }
 

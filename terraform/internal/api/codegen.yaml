@@ -20,6 +20,7 @@ output-options:
     - deleteCluster
     - showCredentials
     - setAllowList
+    - showTls
     - setTls
     - setPointInTime
     - setMaintenanceWindow

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 )
 
@@ -38,12 +39,16 @@ func (c *Client) Run(ctx context.Context, start func() (*http.Response, error)) 
 }
 
 // WaitForCluster waits until the operations that are active on a cluster have ended, with any result.
-func (c *Client) WaitForCluster(ctx context.Context, cluster string) error {
+// If kinds are given, it waits only for operations of these kinds.
+func (c *Client) WaitForCluster(ctx context.Context, cluster string, kinds ...string) error {
 	active, err := Decode[page[Operation]](c.ListOperations(ctx, &ListOperationsParams{Cluster: &cluster, Active: new("true")}))
 	if err != nil {
 		return err
 	}
 	for _, operation := range active.Items {
+		if len(kinds) > 0 && !slices.Contains(kinds, operation.Kind) {
+			continue
+		}
 		if err := c.waitForEnd(ctx, operation.Id); err != nil {
 			return err
 		}

@@ -63,7 +63,8 @@ func Find[T any](name string, nameOf func(T) string, list func(cursor *string) (
 	for {
 		found, err := Decode[page[T]](list(cursor))
 		if err != nil {
-			return nil, err
+			// The cause is not wrapped, because a missing node or host does not mean that the item is missing.
+			return nil, fmt.Errorf("the list could not be read: %v", err)
 		}
 		if found.Items == nil {
 			return nil, errors.New("the answer is not a list; check the server's URL and any proxy")

@@ -30,7 +30,7 @@ var clusterAttributes = inProject(attributes{
 	"auto_failover":      {types.BoolType, defaulted, "Whether a replica takes over if the primary fails."},
 	"protected":          {types.BoolType, defaulted, "Whether termination protection is on."},
 	"pitr_days":          {types.Int64Type, defaulted, "Days of point-in-time recovery. 0 turns it off."},
-	"pitr_storages":      {stringSet, defaulted, "Names of the storages for the WAL archive."},
+	"pitr_storages":      {stringSet, defaulted | normalized, "Names of the storages for the WAL archive."},
 	"maintenance_window": {types.StringType, defaulted | normalized | ignoresCase, "Weekly window, such as sun 03:00-05:00, or off."},
 	"time_zone":          {types.StringType, defaulted | normalized | ignoresCase, "Time zone of the maintenance window."},
 	"auto_upgrade":       {types.BoolType, defaulted, "Whether patch releases are applied in the window."},
@@ -68,6 +68,14 @@ type cluster struct {
 func (c *cluster) validate() error {
 	if isSet(c.PITRStorages) && c.PITRDays.IsNull() {
 		return errors.New("pitr_storages does not turn on point-in-time recovery; set pitr_days too")
+	}
+	if isSet(c.PITRStorages) && len(c.PITRStorages.Elements()) == 0 && c.PITRDays.ValueInt64() > 0 {
+		return errors.New("pitr_storages cannot be empty; name a storage, or turn point-in-time recovery off with pitr_days = 0")
+	}
+	window := strings.ToLower(strings.TrimSpace(c.Window.ValueString()))
+	needsWindow := c.AutoUpgrade.ValueBool() || c.WeeklyRestart.ValueBool() || c.TimeZone.ValueString() != ""
+	if needsWindow && (window == "off" || window == "none") {
+		return errors.New("auto_upgrade, weekly_restart and time_zone need a maintenance_window; leave them out to turn the window off")
 	}
 	return nil
 }
@@ -122,6 +130,7 @@ func (c *cluster) read(ctx context.Context, s session) error {
 		return errors.New("the cluster is attached, and the provider manages only clusters that Mainstay runs")
 	}
 	c.observe(found)
+	c.checkTLS(ctx, s)
 	// The cluster exists, so the following errors are not wrapped and cannot count as "not found".
 	if err := c.readSettings(ctx, s); err != nil {
 		return fmt.Errorf("its settings could not be read: %v", err)
@@ -174,6 +183,19 @@ func (c *cluster) observe(found api.Cluster) {
 	c.TimeZone = types.StringValue(window.TimeZone)
 	c.AutoUpgrade = types.BoolValue(window.AutoUpgrade)
 	c.WeeklyRestart = types.BoolValue(window.WeeklyRestart)
+}
+
+// checkTLS warns if a host does not enforce require_tls, because a change succeeds even while a host is away.
+func (c *cluster) checkTLS(ctx context.Context, s session) {
+	if !c.RequireTLS.ValueBool() {
+		return
+	}
+	found, err := api.Decode[api.ClusterTls](s.ShowTls(ctx, c.id(), nil))
+	if err != nil {
+		s.warn("Required TLS could not be checked", "Cluster %s: %v.", c.name(), err)
+	} else if !found.Enforced {
+		s.warn("Clients may still connect without TLS", "Cluster %s: %s.", c.name(), strings.Join(found.Warnings, "; "))
+	}
 }
 
 // readSettings reads only the named settings, because Mainstay chooses others to suit the plan.

@@ -61,7 +61,8 @@ func (l *lifecycle[M, P]) planAttributes(ctx context.Context, req resource.Modif
 		case planned[name].Equal(prior[name]):
 		case l.isRespelled(ctx, req, each, planned[name], prior[name]):
 			planned[name] = prior[name]
-		case holdsData && slices.Contains(addressAttributes, name) && !planned[name].IsKnown():
+		// An unknown cluster_id means that the cluster is replaced. Its users and schedules would go before its protection is checked.
+		case (holdsData || name == "cluster_id") && slices.Contains(addressAttributes, name) && !planned[name].IsKnown():
 			detail := "Its value is not known in the plan, which could hide a replacement. Use a value that is known before the apply."
 			resp.Diagnostics.AddAttributeError(path.Root(name), "Cannot change "+name, detail)
 		case each.is(replaces), each.is(removalReplaces) && planned[name].IsNull():

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/terraform-plugin-framework/diag"
 	"github.com/hashicorp/terraform-plugin-framework/resource"
 	"github.com/hashicorp/terraform-plugin-framework/tfsdk"
 	"github.com/hashicorp/terraform-plugin-framework/types"
@@ -38,6 +39,8 @@ func refusingServer(t *testing.T, status int, code string) *connection {
 			fmt.Fprint(w, `{"name": "postgres"}`)
 		case strings.HasSuffix(path, "/cl_1") && r.URL.Query().Get("project") == "p2":
 			fmt.Fprint(w, `{"id": "cl_1"}`)
+		case strings.HasSuffix(path, "/cl_1/databases"):
+			fmt.Fprint(w, `{"items": []}`)
 		default:
 			refuse(http.StatusNotFound, "not_found")
 		}
@@ -105,6 +108,37 @@ func TestSomeValuesAreCheckedWithoutAServer(t *testing.T) {
 	for time, isValid := range map[string]bool{"25:30": false, "03:60": false, "08:09": true, "3pm": true, "4": true} {
 		if err := (&schedule{Times: fromStrings([]string{time})}).validate(); (err == nil) != isValid {
 			t.Error(time, err)
+		}
+	}
+}
+
+func TestValuesThatWouldNeverSettleAreRefused(t *testing.T) {
+	off := types.StringValue("Off")
+	for name, refused := range map[string]cluster{
+		"upgrades":    {Window: off, AutoUpgrade: types.BoolValue(true)},
+		"restarts":    {Window: off, WeeklyRestart: types.BoolValue(true)},
+		"time zone":   {Window: off, TimeZone: types.StringValue("UTC")},
+		"no storages": {PITRDays: types.Int64Value(7), PITRStorages: fromStrings([]string{})},
+	} {
+		if refused.validate() == nil {
+			t.Error(name)
+		}
+	}
+	allOff := cluster{Window: off, AutoUpgrade: types.BoolValue(false), PITRDays: types.Int64Value(0), PITRStorages: fromStrings([]string{})}
+	if err := allOff.validate(); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestTLSThatIsNotEnforcedIsAWarning(t *testing.T) {
+	for answer, warnings := range map[string]int{`{"enforced": true}`: 0, `{"warnings": ["host b is away"]}`: 1, "<h1>": 1} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, answer) }))
+		t.Cleanup(server.Close)
+		client, _ := api.Connect(server.URL, "token", "")
+		var diagnostics diag.Diagnostics
+		(&cluster{RequireTLS: types.BoolValue(true)}).checkTLS(t.Context(), newSession(client, "shop", &diagnostics))
+		if diagnostics.WarningsCount() != warnings {
+			t.Error(answer, diagnostics)
 		}
 	}
 }

@@ -30,6 +30,12 @@ type session struct {
 	diagnostics *diag.Diagnostics
 }
 
+func newSession(client *api.Client, name string, diagnostics *diag.Diagnostics) session {
+	// Terraform folds warnings that have the same summary, so the summary is the warning itself.
+	warn := func(warning string) { diagnostics.AddWarning(name+": "+warning, "") }
+	return session{client.WithWarnings(warn), diagnostics}
+}
+
 func (s session) warn(summary, format string, values ...any) {
 	s.diagnostics.AddWarning(summary, fmt.Sprintf(format, values...))
 }
@@ -47,7 +53,7 @@ func (n *Named) name() string { return n.Name.ValueString() }
 func (n *Named) address() string { return n.name() }
 
 func (n *Named) open(_ context.Context, c *connection, diagnostics *diag.Diagnostics) (session, error) {
-	return session{c.client, diagnostics}, nil
+	return newSession(c.client, n.name(), diagnostics), nil
 }
 
 // InProject has the attributes of a resource that belongs to a project.
@@ -74,7 +80,7 @@ func (p *InProject) open(ctx context.Context, c *connection, diagnostics *diag.D
 		if role.ProjectId == wanted || role.Project == wanted {
 			p.Project = types.StringValue(cmp.Or(p.Project.ValueString(), role.Project))
 			p.ProjectID = types.StringValue(role.ProjectId)
-			return session{c.client.InProject(role.ProjectId), diagnostics}, nil
+			return newSession(c.client.InProject(role.ProjectId), p.name(), diagnostics), nil
 		}
 	}
 	name := cmp.Or(p.Project.ValueString(), wanted)
@@ -140,8 +146,16 @@ func (c *InCluster) readCluster(ctx context.Context, s session) (api.Cluster, er
 	return found, err
 }
 
-// liveCluster waits for a creation or deletion, which an interrupted run may have left. A deleted cluster is not found.
+// changeKinds are the operations that change what the provider reads. They record the new value first, and may still be rolled back.
+var changeKinds = []string{
+	"add_node", "remove_node", "resize", "configure", "set_allow_list", "set_tls", "set_log", "set_database", "set_db_user",
+}
+
+// liveCluster waits for a creation, change or deletion, which an interrupted run may have left. A deleted cluster is not found.
 func (s session) liveCluster(ctx context.Context, idOrName string) (api.Cluster, error) {
+	if err := s.WaitForCluster(ctx, idOrName, changeKinds...); err != nil && !api.IsNotFound(err) {
+		return api.Cluster{}, err
+	}
 	found, err := api.Decode[api.Cluster](s.ShowCluster(ctx, idOrName, nil))
 	if found.Status == api.ClusterStatusCreating || found.Status == api.ClusterStatusDeleting {
 		if err := s.WaitForCluster(ctx, found.Id); err != nil {
