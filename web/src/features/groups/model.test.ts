@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { GroupBackup } from '~/api/schema';
-import { deletedMembersText, lanesOf, membersChange, membersFault, newestWhole, partOf, partsText, suffixFault } from './model';
+import { deletedMembersText, flawOf, lanesOf, membersChange, membersFault, newestWhole, partOf, partsText, suffixFault } from './model';
 
 const now = Date.parse('2026-11-20T12:00:00Z');
 const whole = (id: string, at: string, restorable: boolean, statuses: (string | null)[]): GroupBackup =>
@@ -42,4 +42,11 @@ it('finds a name that is taken', () => {
 it('says that a group with a deleted member cannot be backed up', () => {
   expect(deletedMembersText({ members: ['a', 'b'], size: 2 })).toBeUndefined();
   expect(deletedMembersText({ members: ['a'], size: 2 })).toContain('1 of 2 members was deleted');
+});
+
+it('finds the flaw of a backup that can be restored', () => {
+  const withPart = (backup: object) => ({ parts: [{ cluster: 'orders', backup }] }) as never;
+  expect(flawOf(withPart({ status: 'completed', proof: 'verified' }))).toBeUndefined();
+  expect(flawOf(withPart({ status: 'partial', proof: 'verified' }))).toBe('not every storage has a copy');
+  expect(flawOf(withPart({ status: 'completed', proof: 'suspicious' }))).toBe('the backup of orders is suspicious');
 });

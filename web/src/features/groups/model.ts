@@ -36,6 +36,13 @@ export function lanesOf(backups: readonly GroupBackup[], now: number): Lanes {
 export const newestWhole = (backups: readonly GroupBackup[]): GroupBackup | undefined =>
   backups.filter((b) => b.restorable).toSorted((a, b) => b.created_at.localeCompare(a.created_at))[0];
 
+/** Why a group backup that can be restored is not good. */
+export function flawOf(b: GroupBackup): string | undefined {
+  const suspicious = b.parts.filter((p) => p.backup?.proof === 'suspicious').map((p) => p.cluster);
+  if (suspicious.length > 0) return `the backup of ${suspicious.join(', ')} is suspicious`;
+  return b.parts.some((p) => p.backup?.status === 'partial') ? 'not every storage has a copy' : undefined;
+}
+
 /** "3 of 3 parts", for who does not see the lanes. */
 export function partsText(b: GroupBackup): string {
   const there = b.parts.filter((p) => p.backup?.status === 'completed').length;

@@ -10,6 +10,14 @@ it('calls a key good only when it opens all there is', () => {
   expect(keySays(found(), 'far').tone).toBe('unknown');
 });
 
+it('neither blames the key for a storage that does not answer, nor counts damaged backups', () => {
+  const unread = { items: [{ opens: false, unchecked: true, error: 'the storage does not answer', backups: [] }] } as never;
+  expect(keySays(unread, 'far')).toEqual({ tone: 'unknown', text: 'The key could not be tested on 1 of 1 repository in far. The storage does not answer.' });
+  const damaged = { items: [{ opens: true, backups: [{ error: null }, { error: 'a pack is missing' }] }] } as never;
+  expect(keySays(damaged, 'far')).toEqual({ tone: 'warn', text: 'The key opens everything in far: 1 backup in 1 repository. Not all backups can be restored. A pack is missing.' });
+  expect(keySays({ items: [{ opens: true, error: 'the listing failed', backups: [] }] } as never, 'far').tone).toBe('warn');
+});
+
 it('tells the key of a project from the control-plane key', () => {
   const opening = (cluster: boolean, own: boolean) => ({ items: [{ holds: 'cluster', opens: cluster, backups: [] }, { holds: 'control_plane', opens: own, backups: [] }] }) as never;
   expect(keySays(opening(true, false), 'far')).toEqual({ tone: 'good', text: 'The key opens everything in far except Mainstay’s own backups: 0 backups in 1 repository.' });

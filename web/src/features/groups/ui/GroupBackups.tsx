@@ -7,15 +7,22 @@ import { lookOf } from '~/shared/lib/statuses';
 import { between, parse } from '~/shared/lib/time';
 import { DataTable, type MenuItem } from '~/shared/ui/DataTable';
 import { Elapsed } from '~/shared/ui/Duration';
+import { useBlocked } from '~/shared/ui/RoleGate';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Time } from '~/shared/ui/Time';
-import { partsText } from '../model';
+import { flawOf, partsText } from '../model';
 import classes from './Groups.module.css';
+
+function completeness(backup: GroupBackup): string {
+  const flaw = flawOf(backup);
+  return flaw ? `Restorable, but ${flaw}` : 'Complete';
+}
 
 /** What the lanes show, in words. */
 export function GroupBackups({ group, backups, onRestore }: { group: Group; backups: readonly GroupBackup[]; onRestore: (b: GroupBackup) => void }) {
-  const menu = (b: GroupBackup): MenuItem[] => [{ label: 'Restore…', blocked: b.restorable ? undefined : 'This group backup is incomplete and cannot be restored.', onClick: () => onRestore(b) }];
-  const whole = (b: GroupBackup) => (b.restorable ? 'Complete' : b.status === 'running' ? 'In progress' : 'Incomplete');
+  const denied = useBlocked('operator');
+  const menu = (b: GroupBackup): MenuItem[] => [{ label: 'Restore…', blocked: b.restorable ? denied : 'This group backup is incomplete and cannot be restored.', onClick: () => onRestore(b) }];
+  const whole = (b: GroupBackup) => (b.restorable ? completeness(b) : b.status === 'running' ? 'In progress' : 'Incomplete');
   return (
     <details>
       <summary>{count(backups.length, 'backup')} of the group</summary>

@@ -10,7 +10,7 @@ import { Loaded } from '~/shared/ui/Loaded';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
-import { deletedMembersText, newestWhole } from '../model';
+import { deletedMembersText, flawOf, newestWhole } from '../model';
 import { useGroupBackups } from '../queries';
 import { GroupBackups } from './GroupBackups';
 import { BackUpGroupDialog, DeleteGroupDialog, MembersDialog } from './GroupDialogs';
@@ -37,6 +37,7 @@ export function GroupCard({ project, group: g, schedule, onSchedule }: Props) {
   const members = (clusters?.items ?? []).filter((c) => g.members.includes(c.name));
   const backups = query.data?.items ?? [];
   const newest = newestWhole(backups) ?? (g.last_backup?.restorable ? g.last_backup : undefined);
+  const flaw = newest && flawOf(newest);
   const deleted = deletedMembersText(g);
   const close = () => setAsked(undefined);
   const items: MenuItem[] = [
@@ -61,8 +62,9 @@ export function GroupCard({ project, group: g, schedule, onSchedule }: Props) {
         </div>
         {deleted ? <Sentence tone="bad">{deleted}</Sentence> : null}
         {newest ? (
-          <Sentence tone="good">
-            The latest restore point of the group is <Time at={newest.created_at} />: the backups of all members are complete and verified.
+          <Sentence tone={flaw ? 'warn' : 'good'}>
+            The latest restore point of the group is <Time at={newest.created_at} />
+            {flaw ? `, but ${flaw}.` : ': the backups of all members are complete and verified.'}
           </Sentence>
         ) : query.data ? (
           <Sentence tone="bad">No complete group backup yet.</Sentence>

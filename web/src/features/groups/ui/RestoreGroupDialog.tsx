@@ -9,9 +9,10 @@ import { useMay } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
+import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { Time } from '~/shared/ui/Time';
-import { suffixFault } from '../model';
+import { membersChange, suffixFault } from '../model';
 import { groupRestorePlanQuery, useRestoreGroup } from '../queries';
 
 /** All members together; new clusters come first, as nothing is lost by them. */
@@ -20,7 +21,10 @@ export function RestoreGroupDialog({ project, group, backup, onClose }: { projec
   const { data: clusters } = useQuery(clustersQuery(project));
   const [where, setWhere] = useState<'new' | 'members'>('new');
   const [suffix, setSuffix] = useState('restored');
-  const fault = where === 'new' ? suffixFault(suffix, group.members, clusters?.items.map((c) => c.name) ?? []) : undefined;
+  // The group may have had other members then.
+  const members = backup.parts.map((part) => part.cluster);
+  const hadOthers = membersChange(members, group.members) !== undefined;
+  const fault = where === 'new' ? suffixFault(suffix, members, clusters?.items.map((c) => c.name) ?? []) : undefined;
   const wish = where === 'members' ? { in_place: true } : fault ? undefined : { new_suffix: `-${suffix}` };
   const [settled] = useDebouncedValue(wish, 300);
   const plan = useQuery(groupRestorePlanQuery(project, backup.id, settled as RestoreGroup | undefined));
@@ -46,13 +50,14 @@ export function RestoreGroupDialog({ project, group, backup, onClose }: { projec
       <p style={{ margin: 0 }}>
         All members get the data as of <Time at={backup.created_at} />, so that their data is consistent.
       </p>
+      {hadOthers ? <Sentence tone="warn">The group had other members at that time. Only {members.join(', ')} will be restored.</Sentence> : null}
       <Radio.Group value={where} onChange={(next) => setWhere(next as typeof where)} aria-label="Where to restore">
         <Stack gap="sm">
           <Radio value="new" label="New clusters" description="The existing clusters and their data are not changed." />
           {where === 'new' ? (
-            <TextInput label="Name suffix" description={group.members.map((m) => `${m}-${suffix}`).join(', ')} value={suffix} onChange={(e) => setSuffix(e.currentTarget.value)} error={fault} ml={28} autoComplete="off" spellCheck={false} />
+            <TextInput label="Name suffix" description={members.map((m) => `${m}-${suffix}`).join(', ')} value={suffix} onChange={(e) => setSuffix(e.currentTarget.value)} error={fault} ml={28} autoComplete="off" spellCheck={false} />
           ) : null}
-          {admin ? <Radio value="members" label="Existing member clusters" description="Their data is replaced. Safety backups are made first, and the current data is kept for a few days." /> : null}
+          {admin ? <Radio value="members" label="Existing member clusters" description={`The data of ${members.join(', ')} is replaced. Safety backups are made first, and the current data is kept for a few days.`} /> : null}
         </Stack>
       </Radio.Group>
       {plan.isFetching && !plan.data ? <Waiting /> : plan.data && current ? <PlanText plan={plan.data} /> : <ActError error={plan.error} />}

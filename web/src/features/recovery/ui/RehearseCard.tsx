@@ -15,7 +15,7 @@ export function RehearseCard({ project, storages }: { project: string; storages:
   const [text, setText] = useState('');
   const look = useTryKey(project);
   const chosen = storage ?? storages[0]?.name ?? '';
-  const said = look.data ? keySays(look.data, look.variables?.storage ?? chosen) : undefined;
+  const said = look.data && look.variables.key === text ? keySays(look.data, look.variables.storage) : undefined;
   const run = () => look.mutate({ key: text, storage: chosen });
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Test your key" className={classes.screen}>
