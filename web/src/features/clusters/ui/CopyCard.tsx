@@ -53,7 +53,7 @@ function ChangeDialog({ project, name, copy, onClose }: { project: string; name:
       </Sentence>
       <NativeSelect label="Expires" description={EXPIRY_NOTE} data={[UNCHANGED, ...EXPIRY]} value={expires} onChange={(e) => setExpires(e.currentTarget.value)} />
       <NativeSelect label="Refresh" description={REFRESH_NOTE} data={[UNCHANGED, ...REFRESH, CUSTOM]} value={refresh} onChange={(e) => setRefresh(e.currentTarget.value)} />
-      {isCustom ? <TextInput label="Days and times" value={times} onChange={(e) => setTimes(e.currentTarget.value)} autoComplete="off" /> : null}
+      {isCustom ? <TextInput label="Days and times" description="In the time zone of the server" value={times} onChange={(e) => setTimes(e.currentTarget.value)} autoComplete="off" /> : null}
     </ConfirmDialog>
   );
 }

@@ -4,6 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
+import { timeZone } from '~/features/maintenance';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
@@ -43,7 +44,7 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
   // The nodes only restart: there is nothing to rehearse, and nothing to wait for.
   const minor = data?.plan.kind === 'update_cluster';
   const missing = engines && to === undefined ? `No newer version of ${engineTitle(cluster.engine)} is installed on the host that runs Mainstay.` : undefined;
-  const wanted = { to, rehearse_only: when === 'rehearse', window: when === 'window' && !minor ? span : undefined };
+  const wanted = { to, rehearse_only: when === 'rehearse', ...(when === 'window' && !minor ? { window: span, time_zone: timeZone() } : {}) };
   return (
     <ConfirmDialog
       opened
@@ -68,7 +69,7 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
         </Radio.Group>
       )}
       {when === 'window' && !minor ? (
-        <TextInput label="Maintenance window" description="Days and times, such as sun 03:00-05:00" value={span} onChange={(event) => setSpan(event.currentTarget.value)} />
+        <TextInput label="Maintenance window" description={`Days and times in ${timeZone()}, such as sun 03:00-05:00`} value={span} onChange={(event) => setSpan(event.currentTarget.value)} />
       ) : null}
       {isLoading ? <Waiting /> : data ? <PlanText plan={data.plan} /> : <ActError error={error} />}
     </ConfirmDialog>

@@ -3,6 +3,7 @@ import { Button, Group, Stack } from '@mantine/core';
 import { IconPlus } from '@tabler/icons-react';
 import { isProblem } from '~/api/problem';
 import type { Assertion, Assertions, Check } from '~/api/schema';
+import { useTaggedDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { ActButton } from '~/shared/ui/RoleGate';
@@ -22,9 +23,9 @@ interface Props {
 
 /** The whole list, changed here and saved at once; what it says of the live data can be seen before. */
 export function AssertionsDialog({ project, cluster, kept, onStale, onClose }: Props) {
-  const [all, setAll] = useState<readonly Assertion[]>(kept.assertions);
   const [editing, setEditing] = useState<number | 'new' | undefined>(kept.assertions.length === 0 ? 'new' : undefined);
   const set = useSetAssertions(project, cluster);
+  const { draft: all, setDraft: setAll, tag } = useTaggedDraft<readonly Assertion[]>(kept.assertions, kept.tag, set.error);
   const tried = useTryAssertions(project, cluster);
   const change = (next: readonly Assertion[]) => {
     setAll(next);
@@ -33,7 +34,7 @@ export function AssertionsDialog({ project, cluster, kept, onStale, onClose }: P
     set.reset();
   };
   const blocked = editing !== undefined ? 'Finish or cancel the check that you are editing.' : same(all, kept.assertions) ? 'No changes to apply.' : undefined;
-  const save = () => set.mutate({ assertions: [...all], tag: kept.tag }, { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() });
+  const save = () => set.mutate({ assertions: [...all], tag }, { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() });
   const done = (at: number | undefined) => (a: Assertion) => change(placed(all, at, a));
   return (
     <ConfirmDialog opened onClose={onClose} title={`Restore test checks of ${cluster}`} action="Save checks" size={720} busy={set.isPending} error={set.error} blocked={blocked} onConfirm={save}>

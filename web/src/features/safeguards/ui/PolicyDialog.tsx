@@ -1,8 +1,8 @@
-import { useState } from 'react';
 import { Checkbox, NumberInput, Radio, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { isProblem } from '~/api/problem';
 import type { BackupPolicy } from '~/api/schema';
+import { useTaggedDraft } from '~/shared/lib/draft';
 import { useSettled } from '~/shared/lib/settled';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -24,9 +24,9 @@ interface Props {
 }
 
 /** What a change would delete is listed before it is saved; where it deletes, the name is typed. */
-export function PolicyDialog({ project, cluster, fixedSource, policy, tag, onStale, onClose }: Props) {
-  const [draft, setDraft] = useState<PolicyDraft>(() => policyDraft(policy));
+export function PolicyDialog({ project, cluster, fixedSource, policy, tag: currentTag, onStale, onClose }: Props) {
   const set = useSetPolicy(project, cluster);
+  const { draft, setDraft, tag } = useTaggedDraft(policyDraft(policy), currentTag, set.error);
   const change = (part: Partial<PolicyDraft>) => setDraft((before) => ({ ...before, ...part }));
   const wrong = policyFaults(draft);
   const ready = Object.keys(wrong).length === 0;
