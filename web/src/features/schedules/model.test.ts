@@ -19,6 +19,12 @@ it('knows times between the hours', () => {
   expect([bodyOf(draft).times, faults({ ...draft, name: 'odd' }, [])]).toEqual([['3:30'], {}]);
 });
 
+it('asks for no days where generations are kept', () => {
+  const draft = { ...draftOf(undefined, 'UTC', ['local']), name: 'old', keepDays: '' };
+  expect(faults(draft, []).retention).toBeDefined();
+  expect(faults(draft, [], undefined, { retention: { gfs: { daily: 7 } } } as never)).toEqual({});
+});
+
 it('keeps days and hours in their order', () => {
   expect(toggledDay({ days: ['wed'], hours: [] }, 'mon').days).toEqual(['mon', 'wed']);
   expect(toggledDay({ days: ['mon', 'wed'], hours: [] }, 'mon').days).toEqual(['wed']);

@@ -37,7 +37,7 @@ function minutesOf({ hours, between = [] }: When): number[] {
     const [, hour, minute] = /^(\d{1,2}):(\d\d)$/.exec(time) ?? [];
     return hour === undefined ? [] : [Number(hour) * 60 + Number(minute)];
   });
-  return [...hours.map((hour) => hour * 60), ...typed];
+  return [...new Set([...hours.map((hour) => hour * 60), ...typed])];
 }
 
 /** How many runs begin in each hour of the week: 7 rows of 24. */
@@ -144,9 +144,11 @@ const whole = (v: number | string): number | undefined => (typeof v === 'number'
 const unseen = (before: Schedule | undefined): Partial<Retention> =>
   before?.retention.gfs || before?.retention.max_bytes ? { gfs: before.retention.gfs, max_bytes: before.retention.max_bytes } : {};
 
+export const hasOtherRules = (before: Schedule | undefined): boolean => Object.keys(unseen(before)).length > 0;
+
 /** What is wrong with the days of copies; `snapshots` are the storages that keep such. */
 export function copiesWrong(d: Draft, before?: Schedule, snapshots: readonly string[] = []): ReturnType<typeof copyFaults> {
-  const byDays = whole(d.keepLast) === undefined && Object.keys(unseen(before)).length === 0;
+  const byDays = whole(d.keepLast) === undefined && !hasOtherRules(before);
   return copyFaults({ places: d.storages, days: d.copyDays, snapshots, most: byDays ? whole(d.keepDays) : undefined });
 }
 
@@ -155,6 +157,7 @@ export function faults(
   d: Draft,
   taken: readonly string[],
   copies = copiesWrong(d),
+  before?: Schedule,
 ): Partial<Record<'name' | 'days' | 'hours' | 'timeZone' | 'retention' | 'storages' | 'copies', string>> {
   const out: ReturnType<typeof faults> = {};
   const wrong = nameWrong(d.name);
@@ -164,7 +167,7 @@ export function faults(
   if (d.hours.length === 0 && !d.between?.length) out.hours = 'Choose at least one time of day.';
   if (d.timeZone === '') out.timeZone = 'Choose a time zone.';
   if (typeof d.keepDays === 'string' && d.keepDays !== '') out.retention = 'Enter a number of days, such as 14 or 2w.';
-  else if (whole(d.keepDays) === undefined && whole(d.keepLast) === undefined) out.retention = 'Enter the number of days or the number of backups to keep.';
+  else if (whole(d.keepDays) === undefined && whole(d.keepLast) === undefined && !hasOtherRules(before)) out.retention = 'Enter the number of days or the number of backups to keep.';
   if (d.storages.length === 0) out.storages = 'Choose at least one storage.';
   if (hasFaults(copies)) out.copies = 'Enter a valid number of days for each storage, or leave its field empty.';
   return out;

@@ -14,6 +14,7 @@ it.each(['', '1,5GB', '1Gbit', '20Mb/s', '-1', '1e3', 'much'])('does not guess w
 
 it('reads durations of several parts, capitals, fractions and grouped digits', () => {
   expect(['1h 30m', '1m30s', '5 Min', '1.1h', '3 600'].map(secondsOf)).toEqual([5400, 90, 300, 3960, 3600]);
+  expect([secondsOf('1 hr'), secondsOf('1w'), megabytesPerSecondOf('20M')]).toEqual([3600, 604_800, '20M']);
   expect(bytesOf('16 777 216')).toBe(2 ** 24);
   for (const text of ['5M', '1h 30', '1 30']) expect(secondsOf(text)).toBe(text);
 });

@@ -17,15 +17,16 @@ export const gigabytesOf = (text: string) => sizeOf(text, 3);
 
 export const bytesOf = (text: string) => sizeOf(text, 0);
 
-/** `20`, `20MB/s` or `512KiB/s`. `20Mb/s` is not read, because it may mean megabits. */
-export const megabytesPerSecondOf = (text: string) => amountOf(text, (unit) => (/^[kKmMgG]i?B?(\/s)?$/.test(unit) ? (unit.includes('i') ? 1024 : 1000) ** powerOf(unit) / 1e6 : undefined));
+/** `20`, `20MB/s` or `512KiB/s`. `20Mb/s` and `20M` are not read, because they may mean megabits. */
+export const megabytesPerSecondOf = (text: string) => amountOf(text, (unit) => (/^[kKmMgG]i?B(\/s)?$/.test(unit) ? (unit.includes('i') ? 1024 : 1000) ** powerOf(unit) / 1e6 : undefined));
 
 const TIME_UNITS: [names: RegExp, seconds: number][] = [
   [/^ms$/, 0.001],
   [/^(s|secs?|seconds?)$/, 1],
   [/^(m|mins?|minutes?)$/, 60],
-  [/^(h|hours?)$/, 3600],
+  [/^(h|hrs?|hours?)$/, 3600],
   [/^(d|days?)$/, 86_400],
+  [/^(w|weeks?)$/, 604_800],
 ];
 
 function durationOf(text: string, secondsPerUnit: number): number | string {
@@ -42,6 +43,8 @@ function durationOf(text: string, secondsPerUnit: number): number | string {
 export const secondsOf = (text: string) => durationOf(text, 1);
 
 export const minutesOf = (text: string) => durationOf(text, 60);
+
+export const daysIn = (text: string) => durationOf(text, 86_400);
 
 export const percentOf = (text: string) => amountOf(text.replace(/%\s*$/, ''), () => undefined);
 

@@ -14,7 +14,7 @@ import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { Time } from '~/shared/ui/Time';
-import { bodyOf, copiesTighter, copiesWrong, draftOf, faults, keptAtOnce, tighter, toggledDay, toggledHour, type Draft, type Of } from '../model';
+import { bodyOf, copiesTighter, copiesWrong, draftOf, faults, hasOtherRules, keptAtOnce, tighter, toggledDay, toggledHour, type Draft, type Of } from '../model';
 import { previewQuery, useSetSchedule } from '../queries';
 import { WhenFields } from './WhenFields';
 import { WeekGrid } from './WeekGrid';
@@ -47,7 +47,7 @@ function Inside({ project, of, all, schedule, onClose, storages }: Props & { sto
   const change = (part: Partial<Draft>) => setDraft((before) => ({ ...before, ...part }));
   const { data: snapshots } = useQuery(snapshotStoragesQuery(project));
   const copies = copiesWrong(draft, schedule, snapshots);
-  const wrong = faults(draft, schedule ? [] : all.map((s) => s.name), copies);
+  const wrong = faults(draft, schedule ? [] : all.map((s) => s.name), copies, schedule);
   const shown = tried ? wrong : {};
   const save = () => {
     setTried(true);
@@ -94,7 +94,7 @@ function Preview({ project, of, draft, schedule, ready }: { project: string; of:
   const body = bodyOf({ ...settled, name: 'preview' }, schedule);
   const { data, error } = useQuery(previewQuery(project, of, body, ready));
   const number = (v: number | string) => (typeof v === 'number' ? v : undefined);
-  const kept = keptAtOnce(draft, number(draft.keepDays), number(draft.keepLast));
+  const kept = hasOtherRules(schedule) ? undefined : keptAtOnce(draft, number(draft.keepDays), number(draft.keepLast));
   if (!ready) return null;
   return (
     <section aria-label="Preview" aria-live="polite">
