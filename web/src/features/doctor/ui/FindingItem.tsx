@@ -2,11 +2,11 @@ import { useState } from 'react';
 import { TextInput } from '@mantine/core';
 import type { Finding, FindingObject } from '~/api/schema';
 import { plainText } from '~/shared/lib/localTimes';
-import { useMay } from '~/shared/lib/role';
+import { useMay, useStanding } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { LinkButton } from '~/shared/ui/LinkButton';
-import { ActButton, RoleGate } from '~/shared/ui/RoleGate';
+import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
 import { labelOf, nameOf, placeOf, TONES, withoutCommands } from '../model';
@@ -42,6 +42,9 @@ function ObjectRow({ project, finding: f, object: o }: Props & { object: Finding
   const [asked, setAsked] = useState(false);
   const reopen = useReopenFinding(project);
   const owner = useMay('owner');
+  const admin = useMay('admin');
+  const { administrator } = useStanding();
+  const mayDecide = f.object_kind === 'host' || f.object_kind === 'installation' ? administrator : admin;
   const place = placeOf(f.code, project, o.name);
   const label = labelOf(f, o);
   return (
@@ -59,17 +62,16 @@ function ObjectRow({ project, finding: f, object: o }: Props & { object: Finding
       <LinkButton size="compact-sm" to={place.to} search={place.opens && owner ? { open: true } : undefined}>
         {place.label}
       </LinkButton>
-      <RoleGate needs="admin">
-        {f.state === 'accepted' ? (
-          <ActButton variant="subtle" size="compact-sm" loading={reopen.isPending} onClick={() => reopen.mutate({ code: f.code, name: nameOf(f, o) })}>
-            Reopen
-          </ActButton>
-        ) : (
-          <ActButton variant="subtle" size="compact-sm" onClick={() => setAsked(true)}>
-            Accept…
-          </ActButton>
-        )}
-      </RoleGate>
+      {mayDecide && f.state === 'accepted' ? (
+        <ActButton variant="subtle" size="compact-sm" loading={reopen.isPending} onClick={() => reopen.mutate({ code: f.code, name: nameOf(f, o) })}>
+          Reopen
+        </ActButton>
+      ) : null}
+      {mayDecide && f.state !== 'accepted' ? (
+        <ActButton variant="subtle" size="compact-sm" onClick={() => setAsked(true)}>
+          Accept…
+        </ActButton>
+      ) : null}
       <ActError error={reopen.error} />
       {asked ? <AcceptDialog project={project} finding={f} object={o} onClose={() => setAsked(false)} /> : null}
     </li>

@@ -24,11 +24,12 @@ const REKEYED = 'The encryption key was changed. New backups go to the storage t
 /** One place, and what was found when it was looked at. */
 export function StorageCard({ project, storage: s, warn, onAsk }: { project: string; storage: Storage; warn: boolean; onAsk: (what: StorageAsk) => void }) {
   const check = useCheckStorage(project, s.name);
+  const admin = useMay('admin');
   const owner = useMay('owner');
   const { data: space } = useQuery(lastCheckQuery(project, s.name));
   const blocked = s.as_of ? 'This storage is read-only.' : s.rekeyed ? REKEYED : undefined;
-  const items: MenuItem[] = [
-    { label: 'Use for backups…', blocked, onClick: () => onAsk('use') },
+  const use: MenuItem = { label: 'Use for backups…', blocked, onClick: () => onAsk('use') };
+  const ownerItems: MenuItem[] = [
     { label: 'Set limits…', onClick: () => onAsk('limits') },
     ...(loginFields(s).length > 0 ? [{ label: 'Change credentials…', onClick: () => onAsk('login') }] : []),
     { label: 'Change encryption key…', blocked, onClick: () => onAsk('rekey') },
@@ -51,7 +52,7 @@ export function StorageCard({ project, storage: s, warn, onAsk }: { project: str
           <ActButton needs="admin" variant="default" size="compact-sm" onClick={() => onAsk('repair')} aria-label={`Repair, ${s.name}`}>
             Repair…
           </ActButton>
-          {owner ? <RowMenu name={s.name} items={() => items} /> : null}
+          {admin ? <RowMenu name={s.name} items={() => (owner ? [use, ...ownerItems] : [use])} /> : null}
         </div>
         <span className={classes.where}>{s.location}</span>
         <Verdict storage={s} />
