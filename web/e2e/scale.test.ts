@@ -188,6 +188,26 @@ async function held(cdp: CDPSession): Promise<{ heap: number; nodes: number; lis
   return { heap: of('JSHeapUsedSize'), nodes: of('Nodes'), listeners: of('JSEventListeners') };
 }
 
+it('shows all active alerts, and older resolved ones on request', async () => {
+  const page = await patient();
+  await page.route('**/api/v1/alerts?*', async (route) => {
+    const { searchParams } = new URL(route.request().url());
+    const number = Number(searchParams.get('cursor') ?? 1);
+    const state = searchParams.get('state') ?? 'open';
+    const alert = { id: `al_${state}${number}`, kind: 'disk_full', state, object: 'kept', object_kind: 'cluster', object_name: 'kept', raised_at: new Date().toISOString(), sentence: `alert of page ${number}` };
+    await route.fulfill({ json: { items: [alert], next: number < 3 ? String(number + 1) : null } });
+  });
+  await page.goto('/p/default/alerts');
+  await page.getByRole('list', { name: 'Active alerts' }).getByText('Alert of page 3').waitFor();
+  await page.getByRole('button', { name: 'Show resolved' }).click();
+  const resolved = page.getByRole('list', { name: 'Resolved alerts' });
+  await resolved.getByText('Alert of page 1').waitFor();
+  expect(await resolved.getByRole('listitem').count()).toBe(1);
+  await page.getByRole('button', { name: 'Load more' }).click();
+  await resolved.getByText('Alert of page 2').waitFor();
+  await world.close(page);
+});
+
 it('holds no more after an hour of live updates than before', async () => {
   const page = await patient();
   const cdp = await page.context().newCDPSession(page);

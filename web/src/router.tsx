@@ -217,6 +217,8 @@ export const router = createRouter({
   context: { queryClient },
   defaultPreload: 'intent',
   defaultPreloadStaleTime: 0,
+  // What a page remembers, such as the result of a test, belongs to one project or cluster.
+  defaultRemountDeps: ({ params }) => params,
   scrollRestoration: true,
   defaultNotFoundComponent: Missing,
   defaultErrorComponent: PageError,

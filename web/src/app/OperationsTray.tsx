@@ -3,11 +3,12 @@ import { Group, Stack, Text, UnstyledButton } from '@mantine/core';
 import { IconActivity, IconLoader2 } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import type { Operation } from '~/api/schema';
-import { OperationSteps, recentOperationsQuery, title, tray } from '~/features/operations';
+import { activeOperationsQuery, merged, OperationSteps, recentOperationsQuery, title, tray } from '~/features/operations';
 import { count } from '~/shared/lib/bytes';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { Drawer } from '~/shared/ui/Drawer';
 import { Elapsed } from '~/shared/ui/Duration';
+import { Loaded } from '~/shared/ui/Loaded';
 import { active, currentStep, progress } from '~/shared/ui/OperationBar';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import classes from './OperationsTray.module.css';
@@ -16,10 +17,12 @@ import classes from './OperationsTray.module.css';
 export function OperationsTray({ project }: { project: string }) {
   const [opened, setOpened] = useState(false);
   const { data } = useQuery(recentOperationsQuery(project));
+  const unfinished = useQuery(activeOperationsQuery(project));
   useNow(60_000);
-  const { running, ended } = tray(data?.items ?? [], serverNow());
+  const { running, ended } = tray(merged(unfinished.data?.items ?? [], data?.items ?? []), serverNow());
   const stuck = running.filter((o) => o.status === 'stuck').length;
-  const label = running.length === 0 ? 'Operations: nothing is running' : `Operations: ${count(running.length, 'operation')} running${stuck ? `, ${stuck} stuck` : ''}`;
+  const idle = unfinished.data ? 'Operations: nothing is running' : 'Operations: not loaded';
+  const label = running.length === 0 ? idle : `Operations: ${count(running.length, 'operation')} running${stuck ? `, ${stuck} stuck` : ''}`;
   const Icon = running.length > stuck ? IconLoader2 : IconActivity;
   return (
     <>
@@ -29,7 +32,9 @@ export function OperationsTray({ project }: { project: string }) {
       </UnstyledButton>
       <Drawer opened={opened} onClose={() => setOpened(false)} title="Operations">
         <Stack gap="lg">
-          <List project={project} items={running} title="Running" empty="Nothing is running." />
+          <Loaded query={unfinished} things="the running operations">
+            {() => <List project={project} items={running} title="Running" empty="Nothing is running." />}
+          </Loaded>
           {ended.length > 0 ? <List project={project} items={ended} title="Finished in the last hour" empty="" /> : null}
         </Stack>
       </Drawer>

@@ -1,16 +1,26 @@
-import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
+import { infiniteQueryOptions, queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, ask, askTagged } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
 import { wholeList } from '~/api/pages';
 import type { AddNotifier, Alert, PatchNotifier } from '~/api/schema';
 
-export const alertsQuery = (project: string, state?: 'cleared') =>
+export const alertsQuery = (project: string) =>
   queryOptions({
-    queryKey: keys.list(project, 'alerts', state ? { state } : {}),
-    queryFn: () => ask(api.GET('/api/v1/alerts', { params: { query: { project, limit: '200', ...(state ? { state } : {}) } } })),
+    queryKey: keys.list(project, 'alerts'),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/alerts', { params: { query: { project, ...paging } } }))),
     refetchInterval: pace(10_000),
-    meta: { belongs: (a: Alert) => (state ? a.state === state : a.state !== 'cleared') },
+    meta: { belongs: (a: Alert) => a.state !== 'cleared' },
+  });
+
+export const resolvedAlertsQuery = (project: string) =>
+  infiniteQueryOptions({
+    queryKey: keys.list(project, 'alerts', { state: 'cleared' }),
+    queryFn: ({ pageParam }) => ask(api.GET('/api/v1/alerts', { params: { query: { project, state: 'cleared', limit: '100', ...(pageParam ? { cursor: pageParam } : {}) } } })),
+    initialPageParam: '',
+    getNextPageParam: (page) => page.next ?? undefined,
+    refetchInterval: pace(10_000),
+    meta: { belongs: (a: Alert) => a.state === 'cleared' },
   });
 
 export function useAcknowledge(project: string) {

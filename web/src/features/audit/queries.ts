@@ -1,7 +1,7 @@
 import { infiniteQueryOptions, useMutation } from '@tanstack/react-query';
 import { api, ask } from '~/api/client';
 import { keys } from '~/api/keys';
-import { pace } from '~/api/pace';
+import { polled } from '~/api/pace';
 
 const NOUN = 'audit';
 
@@ -20,7 +20,7 @@ export const auditQuery = (project: string, filters: AuditFilters) =>
     queryFn: ({ pageParam }) => ask(api.GET('/api/v1/audit', { params: { query: { project, limit: '100', ...filters, ...(pageParam ? { cursor: pageParam } : {}) } } })),
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
-    refetchInterval: pace(10_000),
+    ...polled(10_000),
     retry: false,
   });
 

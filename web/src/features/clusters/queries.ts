@@ -283,7 +283,7 @@ export const unhealthyStoragesQuery = (project: string) =>
 export const schedulesQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.list(project, 'schedules', { cluster }),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/schedules', { params: { path: { id: cluster }, query: { project, limit: '100' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/clusters/{id}/schedules', { params: { path: { id: cluster }, query: { project, ...paging } } }))),
     meta: { belongs: (s: Schedule) => s.cluster === cluster },
   });
 

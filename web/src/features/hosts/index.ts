@@ -1,2 +1,2 @@
 export { placeText } from './model';
-export { useHosts } from './queries';
+export { hostsQuery, useHosts } from './queries';

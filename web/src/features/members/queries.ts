@@ -1,7 +1,7 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
-import { pace } from '~/api/pace';
+import { pace, polled } from '~/api/pace';
 import { allPages, wholeList } from '~/api/pages';
 import type { Invite, Role } from '~/api/schema';
 
@@ -19,7 +19,7 @@ export const invitationsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN, { invited: true }),
     queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/projects/{id}/invitations', { params: { path: { id: project }, query: paging } }))),
-    refetchInterval: pace(15_000),
+    ...polled(15_000),
     retry: false,
   });
 
@@ -76,14 +76,14 @@ export function usePasswordLink() {
 export const peopleQuery = queryOptions({
   queryKey: ['/users', 'all'],
   queryFn: () => allPages((paging) => ask(api.GET('/api/v1/users', { params: { query: paging } }))),
-  refetchInterval: pace(15_000),
+  ...polled(15_000),
   retry: false,
 });
 
 export const secondFactorPolicyQuery = queryOptions({
   queryKey: ['/users', 'second-factor-policy'],
   queryFn: () => ask(api.GET('/api/v1/second-factor-policy', { params: { query: {} } })),
-  refetchInterval: pace(15_000),
+  ...polled(15_000),
   retry: false,
 });
 

@@ -1,5 +1,5 @@
 export { activeOperationsQuery, began, clusterOperationsQuery, hasBar, isMine, operationQuery, recentOperationsQuery, useChoose } from './queries';
-export { barsOf, choices, endedQuietly, title, tray } from './model';
+export { barsOf, choices, endedQuietly, merged, title, tray } from './model';
 export { doneText } from './done';
 export { ObjectBar, type Banner } from './ui/ObjectBar';
 export { OperationSteps } from './ui/OperationSteps';

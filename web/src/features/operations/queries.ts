@@ -2,6 +2,7 @@ import { infiniteQueryOptions, queryOptions, useMutation, useQueryClient } from 
 import { api, ask } from '~/api/client';
 import { connection } from '~/api/connection';
 import { keys } from '~/api/keys';
+import { wholeList } from '~/api/pages';
 import type { Operation } from '~/api/schema';
 import { active } from '~/shared/ui/OperationBar';
 
@@ -37,7 +38,7 @@ export const allOperationsQuery = (project: string) =>
 export const activeOperationsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN, { active: true }),
-    queryFn: () => ask(api.GET('/api/v1/operations', { params: { query: { project, active: 'true', limit: '200' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/operations', { params: { query: { project, active: 'true', ...paging } } }))),
     refetchInterval: (query) => pace(query.state.data?.items),
     meta: { belongs: active },
   });

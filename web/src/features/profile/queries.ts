@@ -1,13 +1,14 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, ask } from '~/api/client';
-import { pace } from '~/api/pace';
+import { polled } from '~/api/pace';
+import { wholeList } from '~/api/pages';
 import type { ChangeSecondFactor, PatchMe } from '~/api/schema';
 import { meQuery } from '~/features/auth';
 
 export const sessionsQuery = queryOptions({
   queryKey: ['me', 'sessions'],
-  queryFn: () => ask(api.GET('/api/v1/me/sessions', { params: { query: { limit: '100' } } })),
-  refetchInterval: pace(30_000),
+  queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/me/sessions', { params: { query: paging } }))),
+  ...polled(30_000),
   retry: false,
 });
 

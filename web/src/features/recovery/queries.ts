@@ -1,7 +1,7 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, ask } from '~/api/client';
 import { keys } from '~/api/keys';
-import { pace } from '~/api/pace';
+import { polled } from '~/api/pace';
 import type { Operation } from '~/api/schema';
 import { began, operationQuery } from '~/features/operations';
 
@@ -9,7 +9,7 @@ export const recoveryKeysQuery = (project: string) =>
   queryOptions({
     queryKey: keys.part(project, 'projects', project, 'recovery-keys'),
     queryFn: () => ask(api.GET('/api/v1/projects/{id}/recovery-keys', { params: { path: { id: project }, query: {} } })),
-    refetchInterval: pace(10_000),
+    ...polled(10_000),
     retry: false,
   });
 
@@ -81,7 +81,7 @@ export function useTryKey(project: string) {
 export const ownBackupsQuery = queryOptions({
   queryKey: ['system', 'backups'],
   queryFn: () => ask(api.GET('/api/v1/system/backups', { params: { query: {} } })),
-  refetchInterval: pace(30_000),
+  ...polled(30_000),
   retry: false,
 });
 

@@ -2,6 +2,7 @@ import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query
 import { api, ask, askTagged } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
+import { wholeList } from '~/api/pages';
 import type { Schedule, SetSchedule } from '~/api/schema';
 import { schedulesQuery } from '~/features/clusters';
 import type { Of } from './model';
@@ -14,7 +15,7 @@ export const schedulesOf = (project: string, of: Of) => (of.kind === 'clusters' 
 const groupSchedulesQuery = (project: string, { id, name }: Of) =>
   queryOptions({
     queryKey: keys.list(project, NOUN, { group: name }),
-    queryFn: () => ask(api.GET('/api/v1/groups/{id}/schedules', { params: { path: { id }, query: { project, limit: '100' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/groups/{id}/schedules', { params: { path: { id }, query: { project, ...paging } } }))),
     refetchInterval: pace(30_000),
     meta: { belongs: (s: Schedule) => s.group === name },
   });

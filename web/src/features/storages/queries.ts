@@ -59,7 +59,7 @@ export function useAddStorage(project: string) {
 export const projectSchedulesQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'schedules', { all: true }),
-    queryFn: () => ask(api.GET('/api/v1/schedules', { params: { query: { project, limit: '500' } } })),
+    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/schedules', { params: { query: { project, ...paging } } }))),
     meta: { belongs: () => true },
   });
 
@@ -67,7 +67,7 @@ export const projectSchedulesQuery = (project: string) =>
 export function useUseStorage(project: string, storage: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: async ({ users, backups }: { users: readonly User[]; backups: readonly Backup[] }) => {
+    mutationFn: async ({ users, backups }: { users: readonly User[]; backups: readonly Backup[]; isPartial: boolean }) => {
       const query = { project };
       for (const u of users) {
         for (const s of u.schedules) await ask(api.POST(`/api/v1/${u.kind}/{id}/schedules`, { params: { path: { id: u.name }, query }, body: { name: s.name, storages: [...s.storages, storage] } }));

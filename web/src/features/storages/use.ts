@@ -19,13 +19,12 @@ export function usersOf(storage: string, all: readonly Schedule[]): User[] {
 }
 
 /** Each copy is an operation of its own. */
-const MOST = 100;
+export const MOST_COPIES = 100;
 
 /** Good backups of some clusters that have no copy in a storage, the newest first. */
 export function copyable(storage: string, clusters: readonly string[], backups: readonly Backup[]): Backup[] {
   const isThere = (b: Backup) => b.copies.some((c) => c.storage === storage && c.status !== 'failed' && c.status !== 'expired');
   return backups
     .filter((b) => clusters.includes(b.cluster) && restorable(b) && !isThere(b))
-    .toSorted((a, b) => b.created_at.localeCompare(a.created_at))
-    .slice(0, MOST);
+    .toSorted((a, b) => b.created_at.localeCompare(a.created_at));
 }

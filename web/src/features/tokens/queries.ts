@@ -1,7 +1,7 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
-import { pace } from '~/api/pace';
+import { polled } from '~/api/pace';
 import { wholeList } from '~/api/pages';
 import type { CreateToken } from '~/api/schema';
 
@@ -9,7 +9,7 @@ export const tokensQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'tokens'),
     queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/tokens', { params: { query: { project, ...paging } } }))),
-    refetchInterval: pace(30_000),
+    ...polled(30_000),
     retry: false,
   });
 

@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { Button, Stack } from '@mantine/core';
-import { useQuery } from '@tanstack/react-query';
+import { useInfiniteQuery, useQuery } from '@tanstack/react-query';
 import { Link, useParams } from '@tanstack/react-router';
 import type { Alert } from '~/api/schema';
 import { actorName } from '~/shared/lib/actor';
@@ -17,7 +17,7 @@ import { Badge } from '~/shared/ui/StatusBadge';
 import { Time } from '~/shared/ui/Time';
 import type { Field } from '~/shared/ui/table';
 import { alertKind, alertLook, byUrgency } from '../model';
-import { alertsQuery, useAcknowledge } from '../queries';
+import { alertsQuery, resolvedAlertsQuery, useAcknowledge } from '../queries';
 import { Notifiers } from './Notifiers';
 import { ThresholdsDialog } from './ThresholdsDialog';
 import classes from './Alerts.module.css';
@@ -46,14 +46,14 @@ export function AlertsPage() {
       {setting ? <ThresholdsDialog project={project} onClose={() => setSetting(false)} /> : null}
       <Stack gap="md">
         <Loaded query={query} things="the alerts">
-          {({ items, next }) => {
+          {({ items }) => {
             const open = byUrgency(items.filter((a) => a.state !== 'cleared'));
             return open.length === 0 ? (
               <Sentence tone="good" large>
                 No active alerts.
               </Sentence>
             ) : (
-              <List project={project} alerts={open} partial={Boolean(next)} label="Active alerts" />
+              <List project={project} alerts={open} label="Active alerts" />
             );
           }}
         </Loaded>
@@ -71,18 +71,26 @@ export function AlertsPage() {
 }
 
 function Cleared({ project }: { project: string }) {
-  const query = useQuery(alertsQuery(project, 'cleared'));
+  const query = useInfiniteQuery(resolvedAlertsQuery(project));
   return (
     <section aria-label="Resolved alerts">
       <h2 className={classes.section}>Resolved</h2>
       <Loaded query={query} things="the resolved alerts">
-        {({ items, next }) => (items.length === 0 ? <Sentence tone="idle">No resolved alerts.</Sentence> : <List project={project} alerts={items} partial={Boolean(next)} label="Resolved alerts" />)}
+        {({ pages }) => {
+          const alerts = pages.flatMap((page) => page.items);
+          return alerts.length === 0 ? <Sentence tone="idle">No resolved alerts.</Sentence> : <List project={project} alerts={alerts} partial={query.hasNextPage} label="Resolved alerts" />;
+        }}
       </Loaded>
+      {query.hasNextPage ? (
+        <Button variant="default" mt="sm" loading={query.isFetchingNextPage} onClick={() => void query.fetchNextPage()}>
+          Load more
+        </Button>
+      ) : null}
     </section>
   );
 }
 
-function List({ project, alerts, partial, label }: { project: string; alerts: readonly Alert[]; partial: boolean; label: string }) {
+function List({ project, alerts, partial, label }: { project: string; alerts: readonly Alert[]; partial?: boolean; label: string }) {
   return (
     <ListView rows={alerts} fields={fields} partial={partial}>
       {(shown) => (

@@ -80,8 +80,8 @@ export function BackupsPage() {
 }
 
 function None({ project, cluster, backUp, addSchedule }: { project: string; cluster: string; backUp: () => void; addSchedule: () => void }) {
-  const { data } = useQuery(schedulesQuery(project, cluster));
-  const next = data?.items.flatMap((s) => s.next_runs).toSorted()[0];
+  const schedules = useQuery(schedulesQuery(project, cluster));
+  const next = schedules.data?.items.flatMap((s) => s.next_runs).toSorted()[0];
   const now = (
     <ActButton needs="operator" variant="default" onClick={backUp}>
       Back up now
@@ -105,7 +105,7 @@ function None({ project, cluster, backUp, addSchedule }: { project: string; clus
         </>
       }
     >
-      No backups and no schedule: this cluster cannot be recovered.
+      {schedules.data ? 'No backups and no schedule' : 'No backups'}: this cluster cannot be recovered.
     </EmptyState>
   );
 }

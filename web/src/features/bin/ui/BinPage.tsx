@@ -33,12 +33,12 @@ export function BinPage() {
   useTitle('Recycle bin', project);
   useNow(60_000);
   const query = useQuery(deletedClustersQuery(project));
-  const { data: going } = useQuery(goingBackupsQuery(project));
+  const going = useQuery(goingBackupsQuery(project));
   const { data: backups } = useQuery({ ...recentBackupsQuery(project), enabled: inBin(query.data?.items ?? []).length > 0 });
   const known = backups?.items ?? [];
   const isWhole = backups?.next === null;
   const [asked, setAsked] = useState<Asked>();
-  const waiting = (going?.items ?? []).filter((b) => b.deleting_until);
+  const waiting = (going.data?.items ?? []).filter((b) => b.deleting_until);
   const acts = (c: Cluster) => (
     <Group gap="sm" wrap="nowrap" justify="flex-end">
       {c.attached ? (
@@ -62,7 +62,9 @@ export function BinPage() {
         {({ items }) => {
           const deleted = inBin(items);
           return deleted.length === 0 && waiting.length === 0 ? (
-            <EmptyState>The recycle bin is empty. Deleted clusters stay here for 15 days.</EmptyState>
+            <Loaded query={going} things="the deleted backups">
+              {() => <EmptyState>The recycle bin is empty. Deleted clusters stay here for 15 days.</EmptyState>}
+            </Loaded>
           ) : (
             <Stack gap="lg">
               {deleted.length > 0 ? (
@@ -85,7 +87,9 @@ export function BinPage() {
                   )}
                 />
               ) : null}
-              {waiting.length > 0 ? <Backups project={project} backups={waiting} /> : null}
+              <Loaded query={going} things="the deleted backups">
+                {() => (waiting.length > 0 ? <Backups project={project} backups={waiting} /> : null)}
+              </Loaded>
             </Stack>
           );
         }}

@@ -1,9 +1,10 @@
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate, useParams, useSearch } from '@tanstack/react-router';
-import { useHosts } from '~/features/hosts';
+import { hostsQuery } from '~/features/hosts';
 import { useRented } from '~/features/providers';
 import { useTitle } from '~/shared/lib/title';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
+import { Loaded } from '~/shared/ui/Loaded';
 import { PageHead } from '~/shared/ui/PageHead';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { clean, type CreateSearch } from '~/search';
@@ -28,7 +29,8 @@ export function CreateWizard() {
   const query = useQuery(catalogueQuery(project));
   const engines = query.data?.items ?? [];
   const plans = useQuery(plansQuery(project)).data?.items;
-  const hosts = useHosts(project);
+  const hostList = useQuery({ ...hostsQuery(project), refetchInterval: 15_000 });
+  const hosts = hostList.data?.items ?? [];
   const rented = useRented(project, search.rent && { provider: search.provider, region: search.region, plan: search.machine });
   const choice = chosen(search, engines, plans, hosts, rented);
   const change = (part: CreateSearch, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
@@ -48,7 +50,12 @@ export function CreateWizard() {
             <Steps step={step} last={attached ? 1 : 3} go={(to) => change({ step: to === 1 ? undefined : to }, false)} />
             {step === 1 ? <CreateService engines={engines} plans={plans ?? []} search={search} choice={choice} change={change} /> : null}
             {step === 2 ? <CreatePlace project={project} hosts={hosts} wanted={search.version} choice={choice} change={change} /> : null}
-            {step === 3 ? <CreateName project={project} choice={choice} search={search} change={change} isReachable={hosts.some((host) => host.has_network_endpoints)} /> : null}
+            {/* The hosts decide whether TLS and an allow-list are suggested. */}
+            {step === 3 ? (
+              <Loaded query={hostList} things="the hosts">
+                {({ items }) => <CreateName project={project} choice={choice} search={search} change={change} isReachable={items.some((host) => host.has_network_endpoints)} />}
+              </Loaded>
+            ) : null}
           </div>
           {attached ? (
             <section className={classes.summary} aria-label="Summary">

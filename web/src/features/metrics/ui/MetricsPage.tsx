@@ -31,9 +31,9 @@ const ranges: readonly { range: Range; label: string }[] = [
   { range: '30d', label: '30 days' },
 ];
 
-function pace({ step_seconds: step }: Curves, custom: boolean): string {
+function pace({ step_seconds: step }: Curves, isLive: boolean): string {
   if (step >= 60) return `Average of ${duration(step)}, shaded up to the maximum`;
-  return custom ? `One value every ${duration(step)}` : 'Live, every 5 s';
+  return isLive ? 'Live, every 5 s' : `One value every ${duration(step)}`;
 }
 
 /** What is it doing? */
@@ -66,8 +66,13 @@ export function MetricsPage() {
           <PeriodFields period={search} onChange={change} />
         </Group>
       ) : null}
+      {query.isRefetchError ? (
+        <Sentence tone="unknown" banner>
+          The metrics could not be updated. They are as of <Time at={new Date(query.dataUpdatedAt).toISOString()} />.
+        </Sentence>
+      ) : null}
       <Loaded query={query} things="the metrics">
-        {(curves) => <Charts key={cluster?.id} curves={withCpus(curves, nodes, hosts)} limited={nodes} sync={cluster?.id ?? name} custom={custom} left={search.without ?? []} change={change} />}
+        {(curves) => <Charts key={cluster?.id} curves={withCpus(curves, nodes, hosts)} limited={nodes} sync={cluster?.id ?? name} custom={custom} isLive={!custom && !query.isError} left={search.without ?? []} change={change} />}
       </Loaded>
     </Stack>
   );
@@ -79,12 +84,13 @@ interface Props {
   limited: Cluster['nodes'];
   sync: string;
   custom: boolean;
+  isLive: boolean;
   /** Nodes that are not drawn. */
   left: readonly string[];
   change: (part: Partial<MetricsSearch>) => void;
 }
 
-function Charts({ curves, limited, sync, custom, left, change }: Props) {
+function Charts({ curves, limited, sync, custom, isLive, left, change }: Props) {
   const [table, setTable] = useState(false);
   const nodes = curves.nodes.map((node, index) => ({ node, index }));
   const drawn = nodes.filter(({ node }) => !left.includes(node.name));
@@ -110,7 +116,7 @@ function Charts({ curves, limited, sync, custom, left, change }: Props) {
         </Group>
         <Group gap="md">
           <Text size="sm" c="dimmed">
-            {pace(curves, custom)}
+            {pace(curves, isLive)}
           </Text>
           <Button variant="default" size="xs" aria-pressed={table} onClick={() => setTable(!table)}>
             Table

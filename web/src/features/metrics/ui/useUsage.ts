@@ -15,7 +15,8 @@ const isMeasurable = (node: Node) => ['running', 'lagging', 'stopped'].includes(
 /** What each node uses, and how much room the fullest of their hosts has left. */
 export function useUsage(project: string, cluster: string, nodes: readonly Node[]) {
   const hosts = useHosts(project);
-  const curves = withCpus(useCurves(project, cluster, '1h').data ?? NO_CURVES, nodes, hosts);
+  const lastHour = useCurves(project, cluster, '1h');
+  const curves = withCpus(lastHour.isSuccess ? lastHour.data : NO_CURVES, nodes, hosts);
   const queries = nodes.filter(isMeasurable).map((node) => ({ ...nodeMetricsQuery(project, cluster, node.name), refetchInterval: DISK_INTERVAL, staleTime: DISK_INTERVAL }));
   const disks = useQueries({ queries }).flatMap((query) => (query.isSuccess ? query.data : []));
   return {

@@ -53,8 +53,8 @@ export function OperationsPage() {
   const navigate = useNavigate({ from: '/p/$project/operations' });
   useTitle('Operations', project);
   const listed = useInfiniteQuery(allOperationsQuery(project));
-  const { data: running } = useQuery(activeOperationsQuery(project));
-  const all = useMemo(() => merged(running?.items ?? [], listed.data?.pages.flatMap((p) => p.items) ?? []), [running, listed.data]);
+  const running = useQuery(activeOperationsQuery(project));
+  const all = useMemo(() => merged(running.data?.items ?? [], listed.data?.pages.flatMap((p) => p.items) ?? []), [running.data, listed.data]);
   const change = (part: Partial<OperationsSearch>, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
   const show = search.show ?? 'running';
   const hasOlder = show !== 'running' && show !== 'decision' && listed.hasNextPage;
@@ -62,7 +62,7 @@ export function OperationsPage() {
   return (
     <>
       <PageHead title="Operations" />
-      <Loaded query={listed} things="the operations">
+      <Loaded<unknown> query={running.data ? listed : running} things="the operations">
         {() => (
           <Stack gap="sm">
             <Filters all={all} search={search} change={change} />

@@ -55,7 +55,7 @@ export function RestoresPage() {
       {({ pages }) => {
         const rows = pages.flatMap((p) => p.items);
         if (tables.isPending) return <Waiting />;
-        return rows.length === 0 && !tables.data?.length ? (
+        return rows.length === 0 && tables.data?.length === 0 ? (
           <NoRestores project={project} testable={c?.attached || !button ? undefined : newestGood(known)} restore={button} />
         ) : (
           <Stack gap="md">
@@ -88,7 +88,9 @@ export function RestoresPage() {
                 Load more
               </Button>
             ) : null}
-            {tables.data?.length ? <TableRestores operations={tables.data} /> : null}
+            <Loaded query={tables} things="the restored tables">
+              {(operations) => (operations.length > 0 ? <TableRestores operations={operations} /> : null)}
+            </Loaded>
             {undoing ? <UndoDialog project={project} restore={undoing} onClose={() => setUndoing(undefined)} /> : null}
           </Stack>
         );

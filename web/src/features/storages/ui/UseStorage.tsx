@@ -7,7 +7,7 @@ import { ActError } from '~/shared/ui/ErrorCard';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { projectSchedulesQuery, storedQuery, useUseStorage } from '../queries';
-import { copyable, usersOf, type User } from '../use';
+import { copyable, MOST_COPIES, usersOf, type User } from '../use';
 import classes from './Storages.module.css';
 
 const idOf = (u: User) => `${u.kind} ${u.name}`;
@@ -22,7 +22,9 @@ export function UseStorage({ project, storage, onClose }: { project: string; sto
   const users = usersOf(storage, schedules?.items ?? []);
   const chosen = users.filter((u) => !left.includes(idOf(u)));
   const clusters = chosen.filter((u) => u.kind === 'clusters').map((u) => u.name);
-  const existing = copyable(storage, clusters, stored?.backups ?? []);
+  const missing = copyable(storage, clusters, stored?.backups ?? []);
+  const existing = missing.slice(0, MOST_COPIES);
+  const limit = missing.length > existing.length || !stored?.whole ? `Only the newest ${existing.length} are copied. Older backups stay where they are; copy those that you need one by one.` : undefined;
   // Without any schedule there is nothing to say.
   if (!schedules || !stored || schedules.items.length === 0) return null;
   if (users.length === 0 && !use.data) {
@@ -43,7 +45,7 @@ export function UseStorage({ project, storage, onClose }: { project: string; sto
               <Link to="/p/$project/operations" params={{ project }}>
                 Operations
               </Link>
-              .
+              .{use.variables.isPartial ? ' Older backups are not copied.' : null}
             </>
           ) : null}
         </Sentence>
@@ -60,10 +62,10 @@ export function UseStorage({ project, storage, onClose }: { project: string; sto
               />
             ))}
           </Group>
-          {existing.length > 0 ? <Checkbox label={`Copy existing backups too (${existing.length})`} checked={copies} onChange={(e) => setCopies(e.currentTarget.checked)} /> : null}
+          {existing.length > 0 ? <Checkbox label={`Copy existing backups too (${existing.length})`} description={limit} checked={copies} onChange={(e) => setCopies(e.currentTarget.checked)} /> : null}
           <ActError error={use.error} />
           <Group gap="sm">
-            <ActButton needs="admin" blocked={chosen.length === 0 && 'Choose at least one cluster or group.'} loading={use.isPending} onClick={() => use.mutate({ users: chosen, backups: copies ? existing : [] })}>
+            <ActButton needs="admin" blocked={chosen.length === 0 && 'Choose at least one cluster or group.'} loading={use.isPending} onClick={() => use.mutate({ users: chosen, backups: copies ? existing : [], isPartial: Boolean(limit) })}>
               Use {storage}
             </ActButton>
             <Close onClose={onClose}>Not now</Close>
