@@ -76,6 +76,13 @@ describe('editing', () => {
     expect(editor.value).toBe('ab');
   });
 
+  it('sends tabs and direction marks unchanged, and does not let them steer the screen', () => {
+    const editor = asked();
+    editor.keys("'a\tb\u202ec'");
+    expect(editor.draw(80)).toContain("'a b\ufffdc'");
+    expect(editor.keys('\r')).toEqual([{ type: 'line', text: "'a\tb\u202ec'" }]);
+  });
+
   it('ignores keys it does not know', () => {
     const editor = asked();
     editor.keys(`a${ESC}[200~b${ESC}[5~${ESC}OPc\u0000\u001fd`);
@@ -114,6 +121,14 @@ describe('while a statement runs', () => {
     expect(editor.ask('> ')).toEqual([{ type: 'line', text: 'b;' }]);
     expect(editor.ask('> ')).toEqual([]);
     expect(editor.value).toBe('c');
+  });
+
+  it('loses no line of a long script', () => {
+    const editor = asked();
+    const lines = Array.from({ length: 3000 }, (_, n) => `insert into orders values (${n});`);
+    const sent = editor.keys(`${lines.join('\r')}\r`);
+    while (editor.isBusy) sent.push(...editor.ask('> '));
+    expect(sent).toEqual(lines.map((text) => ({ type: 'line', text })));
   });
 
   it('cancels with Ctrl-C and forgets what was typed ahead', () => {

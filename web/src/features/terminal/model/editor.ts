@@ -4,8 +4,6 @@ import { clean, widthOf } from './width';
 export type Asked = { type: 'line'; text: string } | { type: 'cancel' } | { type: 'end' } | { type: 'clear' };
 
 const HISTORY = 500;
-/** Typed while a statement runs; it is taken when it has ended. */
-const AHEAD = 64 * 1024;
 
 /** Keys that are more than one character, as terminals send them. */
 const KEYS: Record<string, Move> = {
@@ -63,6 +61,7 @@ export class LineEditor {
   private back = 0;
   private draft = '';
   private busy = true;
+  /** Typed while a statement runs; it is taken when it has ended. It has no limit, as a script must not lose a part. */
   private ahead = '';
 
   get isBusy(): boolean {
@@ -100,7 +99,7 @@ export class LineEditor {
         if (rest.includes('\u0003')) {
           this.ahead = '';
           asked.push({ type: 'cancel' });
-        } else if (this.ahead.length + rest.length <= AHEAD) {
+        } else {
           this.ahead += rest;
         }
         return asked;
@@ -140,11 +139,9 @@ export class LineEditor {
         return [1];
       case '\u000c':
         return [1, { type: 'clear' }];
-      case '\t':
-        this.insert('  ');
-        return [1];
       default:
-        if (clean(first) === first) this.insert(first);
+        // Tabs and direction marks can be part of a value, so they are sent as they came.
+        if (first === '\t' || !/\p{Cc}/u.test(first)) this.insert(first);
         return [first.length];
     }
   }
@@ -233,9 +230,14 @@ export class LineEditor {
     this.draft = '';
   }
 
+  /** One character on the screen for each of the line. */
+  private shown(): string[] {
+    return [...this.prompt, ...this.text.map((character) => (character === '\t' ? ' ' : clean(character)))];
+  }
+
   /** Draws the line anew from its first row on; the cursor ends where the next character goes. */
   draw(columns: number): string {
-    const shown = [...this.prompt, ...this.text];
+    const shown = this.shown();
     const end = placeOf(shown, columns);
     const cursor = placeOf(shown.slice(0, this.prompt.length === 0 ? this.at : [...this.prompt].length + this.at), columns);
     // At the edge a terminal waits for one more character before it goes on to the next row.
@@ -247,7 +249,7 @@ export class LineEditor {
 
   /** Goes to where output may begin: below the line, however many rows it has. */
   leave(columns: number): string {
-    const end = placeOf([...this.prompt, ...this.text], columns);
+    const end = placeOf(this.shown(), columns);
     const out = `${down(end.row - this.row)}\r\n`;
     this.row = 0;
     return out;

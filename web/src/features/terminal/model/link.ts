@@ -49,7 +49,7 @@ export class Link {
     this.socket.addEventListener('message', (event) => this.heard(String(event.data)));
     this.socket.addEventListener('close', () => {
       if (this.over) return;
-      if (this.opened) this.end({ code: 'lost', reason: 'The connection to Mainstay was lost. An open transaction was rolled back.' });
+      if (this.opened) this.end({ code: 'lost', reason: 'The connection to Mainstay was lost. The result of a statement that was still running is unknown. An open transaction was rolled back.' });
       else void reasonOf(place).then((ended) => this.end(ended));
     });
   }

@@ -44,7 +44,8 @@ function Desk({ project, cluster }: { project: string; cluster: Cluster }) {
   const host = useRef<HTMLDivElement>(null);
   const shell = useConsole(host, size, leave);
   const { state } = shell;
-  const node = nodeOf(cluster, search.node);
+  // A promotion changes the default node, but not that of an open session.
+  const node = nodeOf(cluster, state.is === 'open' ? state.opened.node : search.node);
   const open = () => node && shell.open({ project, cluster: cluster.name, node: node.name, database: search.database });
   const isOpen = state.is === 'open' || state.is === 'opening';
   // Who ended it by hand goes on where it is opened again.
@@ -54,6 +55,7 @@ function Desk({ project, cluster }: { project: string; cluster: Cluster }) {
   const choose = (part: TerminalSearch) => void navigate({ to: '.', search: { ...search, ...part }, replace: true });
   const hasDatabases = useEngine(project, cluster)?.capabilities.includes('databases') ?? false;
   const { data: databases = [] } = useQuery({ ...databasesQuery(project, cluster.name), enabled: hasDatabases && ['running', 'degraded'].includes(cluster.status), staleTime: 'static' });
+  const names = [...new Set([...databases.map((d) => d.name), ...(search.database ? [search.database] : [])])];
   return (
     <Stack gap="sm">
       <div className={classes.bar}>
@@ -64,8 +66,8 @@ function Desk({ project, cluster }: { project: string; cluster: Cluster }) {
           data={cluster.nodes.map((n) => ({ value: n.name, label: `${n.name} · ${n.role === 'primary' ? 'primary, read-write' : n.role}` }))}
           onChange={(e) => choose({ node: e.currentTarget.value })}
         />
-        {databases.length > 1 ? (
-          <NativeSelect aria-label="Database" maw="100%" value={search.database ?? databases.find((d) => d.default)?.name} disabled={isOpen} data={databases.map((d) => d.name)} onChange={(e) => choose({ database: e.currentTarget.value })} />
+        {names.length > 1 || search.database ? (
+          <NativeSelect aria-label="Database" maw="100%" value={search.database ?? databases.find((d) => d.default)?.name} disabled={isOpen} data={names} onChange={(e) => choose({ database: e.currentTarget.value })} />
         ) : null}
         <div className={classes.state}>
           <Standing state={state} />
