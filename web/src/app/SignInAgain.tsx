@@ -1,4 +1,4 @@
-import { useEffect, useRef } from 'react';
+import { useCallback, useEffect, useRef } from 'react';
 import { Modal, Stack, Text } from '@mantine/core';
 import { useQuery, useQueryClient } from '@tanstack/react-query';
 import { setConnection, useConnection } from '~/api/connection';
@@ -13,32 +13,24 @@ export function SignInAgain() {
   const client = useQueryClient();
   const { data: me } = useQuery(meQuery);
   const who = useRef(me?.id);
+  // Somebody else sees nothing of what the one before had on the page.
   useEffect(() => {
-    if (!signedOut) who.current = me?.id;
-  }, [signedOut, me]);
-  const again = () => {
+    who.current ??= me?.id;
+    if (me && me.id !== who.current) location.reload();
+  }, [me]);
+  const resume = useCallback(() => {
     setConnection({ signedOut: false });
     reconnect();
     void client.invalidateQueries();
-  };
-  useEffect(() => {
-    return hearSession((what) => {
-      if (what === 'out') {
-        setConnection({ signedOut: true });
-        return;
-      }
-      setConnection({ signedOut: false });
-      reconnect();
-      void client.invalidateQueries();
-    });
   }, [client]);
-  // Somebody else sees nothing of what the one before had on the page.
-  const done = () => (who.current && client.getQueryData(meQuery.queryKey)?.id !== who.current ? location.reload() : again());
+  useEffect(() => {
+    return hearSession((what) => (what === 'out' ? setConnection({ signedOut: true }) : resume()));
+  }, [resume]);
   return (
     <Modal opened={signedOut} onClose={() => undefined} withCloseButton={false} closeOnEscape={false} closeOnClickOutside={false} title="Sign in again" zIndex={1000} data-modal-content>
       <Stack gap="md">
         <Text c="dimmed">Your session has ended. Sign in to continue. Your input on this page is kept.</Text>
-        <SignInForm onDone={done} />
+        <SignInForm onDone={resume} />
         <SsoInNewTab />
       </Stack>
     </Modal>

@@ -1,7 +1,10 @@
+import { notifications } from '@mantine/notifications';
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, ask } from '~/api/client';
 import { setConnection } from '~/api/connection';
+import { isProblem } from '~/api/problem';
 import { tellSession } from '~/api/session';
+import { asSentence } from '~/shared/lib/localTimes';
 import { setDrift } from '~/shared/lib/now';
 
 /** Who asks, and the role in each project. Not a project's: it outlives a change of project. */
@@ -21,6 +24,7 @@ export const meQuery = queryOptions({
 export function useSignIn() {
   const client = useQueryClient();
   return useMutation({
+    gcTime: 0,
     mutationFn: (body: { user: string; password: string; code?: string }) => ask(api.POST('/api/v1/session', { body })),
     onSuccess: (me) => {
       setConnection({ signedOut: false });
@@ -40,8 +44,12 @@ export function useSignOut() {
   return useMutation({
     /** `leave` goes to where nobody has to be signed in: a page that is still there asks for all that it lost. */
     mutationFn: async (leave: () => Promise<void>) => {
-      await ask(api.DELETE('/api/v1/session')).finally(leave);
+      await ask(api.DELETE('/api/v1/session')).catch((error: unknown) => {
+        if (!isProblem(error, 401)) throw error;
+      });
+      await leave();
     },
+    onError: (error) => void notifications.show({ title: 'You are still signed in', message: asSentence(error.message), color: 'danger', autoClose: false, role: 'alert' }),
     onSuccess: () => {
       client.clear();
       tellSession('out');
@@ -56,6 +64,7 @@ export function useLinkLook() {
 export function useAcceptLink() {
   const client = useQueryClient();
   return useMutation({
+    gcTime: 0,
     mutationFn: (body: { token: string; name?: string; email?: string; password: string }) => ask(api.POST('/api/v1/welcome', { body })),
     onSuccess: (me) => {
       // A link does not sign in a user who needs a second factor.

@@ -20,7 +20,9 @@ export function ProviderDialog({ provider, onClose }: { provider?: SsoProvider; 
   });
   const fieldOf = (error: unknown) => (isProblem(error, 422) && error.field && error.field in form.values ? error.field : undefined);
   const save = () => {
-    const body = { ...form.values, scopes: form.values.scopes.split(/[\s,]+/).filter(Boolean) };
+    const all = { ...form.values, scopes: form.values.scopes.split(/[\s,]+/).filter(Boolean) };
+    // A field that was not edited is left out, so that it cannot revert somebody else's change.
+    const body = provider ? Object.fromEntries(Object.entries(all).filter(([field]) => form.isDirty(field))) : all;
     const onError = (error: Error) => {
       const field = fieldOf(error);
       if (field) form.setFieldError(field, error.message);

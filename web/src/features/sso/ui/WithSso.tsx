@@ -1,7 +1,7 @@
 import type { ReactNode } from 'react';
 import { Button, Divider, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { ActError } from '~/shared/ui/ErrorCard';
+import { ActError, ErrorCard } from '~/shared/ui/ErrorCard';
 import { offerQuery, useStartSignIn } from '../queries';
 
 interface Props {
@@ -14,7 +14,7 @@ interface Props {
 
 /** Adds the identity provider's button below a form. */
 export function WithSso({ children, next, invitation }: Props) {
-  const { data: offer } = useQuery(offerQuery);
+  const { data: offer, error, refetch } = useQuery(offerQuery);
   const start = useStartSignIn();
   return (
     <Stack gap="md">
@@ -26,6 +26,7 @@ export function WithSso({ children, next, invitation }: Props) {
         </Button>
       ) : null}
       <ActError error={start.error} />
+      {error && !offer ? <ErrorCard error={error} things="the ways to sign in" retry={() => void refetch()} /> : null}
     </Stack>
   );
 }
