@@ -14,20 +14,20 @@ export interface AuditFilters {
   until?: string;
 }
 
-export const auditQuery = (project: string, filters: AuditFilters) =>
+export const auditQuery = (project: string, filters: AuditFilters, isWhole: boolean) =>
   infiniteQueryOptions({
-    queryKey: keys.list(project, NOUN, { ...filters }),
-    queryFn: ({ pageParam }) => ask(api.GET('/api/v1/audit', { params: { query: { project, limit: '100', ...filters, ...(pageParam ? { cursor: pageParam } : {}) } } })),
+    queryKey: keys.list(project, NOUN, { ...filters, isWhole }),
+    queryFn: ({ pageParam }) => ask(api.GET('/api/v1/audit', { params: { query: { project: isWhole ? undefined : project, limit: '100', ...filters, ...(pageParam ? { cursor: pageParam } : {}) } } })),
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
     ...polled(10_000),
     retry: false,
   });
 
-/** The browser fetches it by itself, with the filters that are chosen. */
-export function exportAddress(project: string, filters: AuditFilters, format: 'csv' | 'json'): string {
-  const given = Object.entries(filters).filter((pair): pair is [string, string] => Boolean(pair[1]));
-  return `/api/v1/audit/export?${new URLSearchParams([['project', project], ['format', format], ...given]).toString()}`;
+/** The browser fetches it by itself, with the filters that are chosen. Without a project, an administrator gets all entries. */
+export function exportAddress(project: string | undefined, filters: AuditFilters, format: 'csv' | 'json'): string {
+  const given = Object.entries({ project, format, ...filters }).filter((pair): pair is [string, string] => Boolean(pair[1]));
+  return `/api/v1/audit/export?${new URLSearchParams(given).toString()}`;
 }
 
 /** Each entry holds the sum of the one before: a change made outside shows. */

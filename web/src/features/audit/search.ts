@@ -8,6 +8,8 @@ export interface AuditSearch {
   from?: string;
   until?: string;
   entry?: string;
+  /** For administrators: all projects, and what belongs to none, such as sign-ins. */
+  scope?: 'installation';
 }
 
 const day = (value: unknown) => {
@@ -24,5 +26,6 @@ export function auditSearch(raw: Record<string, unknown>): AuditSearch {
     from: day(raw['from']),
     until: day(raw['until']),
     entry: text(raw['entry'], 60),
+    scope: oneOf(raw['scope'], ['installation'] as const),
   });
 }

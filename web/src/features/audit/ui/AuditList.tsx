@@ -25,14 +25,16 @@ interface Props {
   change: (part: Partial<AuditSearch>, replace?: boolean) => void;
   /** Of one cluster alone. */
   object?: string;
+  /** Of the whole installation. */
+  isWhole?: boolean;
 }
 
 const results = ['done', 'refused', 'failed'];
 
 /** Who did what? */
-export function AuditList({ project, search, change, object }: Props) {
+export function AuditList({ project, search, change, object, isWhole = false }: Props) {
   const { actor, action, result } = search;
-  const query = useInfiniteQuery(auditQuery(project, clean({ actor, action, result, object: object ?? search.object, ...span(search) })));
+  const query = useInfiniteQuery(auditQuery(project, clean({ actor, action, result, object: object ?? search.object, ...span(search) }), isWhole));
   const all = useMemo(() => query.data?.pages.flatMap((p) => p.items) ?? [], [query.data]);
   const show = (e: AuditEntry) => change({ entry: e.id }, false);
   return (

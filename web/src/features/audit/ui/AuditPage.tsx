@@ -1,4 +1,4 @@
-import { Button, Menu, Stack } from '@mantine/core';
+import { Button, Checkbox, Menu, Stack } from '@mantine/core';
 import { useNavigate, useParams, useSearch } from '@tanstack/react-router';
 import { count } from '~/shared/lib/bytes';
 import { asSentence } from '~/shared/lib/localTimes';
@@ -23,6 +23,7 @@ export function AuditPage() {
   useTitle('Audit', project);
   const { actor, action, object, result } = search;
   const filters = clean({ actor, action, object, result, ...span(search) });
+  const isWhole = administrator && search.scope === 'installation';
   const change = (part: Partial<AuditSearch>, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
   return (
     <>
@@ -32,10 +33,10 @@ export function AuditPage() {
             <Button variant="default">Export</Button>
           </Menu.Target>
           <Menu.Dropdown>
-            <Menu.Item component="a" href={exportAddress(project, filters, 'csv')} download>
+            <Menu.Item component="a" href={exportAddress(isWhole ? undefined : project, filters, 'csv')} download>
               CSV
             </Menu.Item>
-            <Menu.Item component="a" href={exportAddress(project, filters, 'json')} download>
+            <Menu.Item component="a" href={exportAddress(isWhole ? undefined : project, filters, 'json')} download>
               JSON
             </Menu.Item>
           </Menu.Dropdown>
@@ -53,7 +54,10 @@ export function AuditPage() {
             {asSentence(verify.error.message)}
           </Sentence>
         ) : null}
-        <AuditList project={project} search={search} change={change} />
+        {administrator ? (
+          <Checkbox label="Whole installation" description="All projects, and entries of no project, such as sign-ins" checked={isWhole} onChange={(e) => change({ scope: e.currentTarget.checked ? 'installation' : undefined })} />
+        ) : null}
+        <AuditList project={project} search={search} change={change} isWhole={isWhole} />
       </Stack>
     </>
   );
