@@ -71,8 +71,8 @@ pub fn not_opened(found: &[FoundRepository]) -> String {
 /// An error if a later repository of the same cluster could not be read, as the newest backup may be in that one.
 pub fn refuse_unread_successor(found: &[FoundRepository], chosen: &FoundRepository) -> Result<()> {
     let later = found.iter().filter(|r| r.cluster == chosen.cluster && r.edition > chosen.edition);
-    let unread = later.filter(|r| r.unchecked || r.opens && r.backups.is_empty()).find_map(|r| r.error.as_deref());
-    let Some(why) = unread else { return Ok(()) };
+    let mut unread = later.filter(|r| r.unchecked || r.opens && r.backups.iter().all(|b| b.error.is_some()));
+    let Some(why) = unread.find_map(|r| r.error.as_ref().or_else(|| r.backups.last()?.error.as_ref())) else { return Ok(()) };
     let message = format!("a repository that may have newer backups of {} could not be read: {why}", chosen.name);
     Err(Error::conflict(ErrorCode::NoBackup, message).with_hint("try again, or choose an older backup by its ID"))
 }

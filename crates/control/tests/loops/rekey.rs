@@ -192,6 +192,11 @@ async fn a_repository_that_cannot_be_read_is_neither_locked_nor_passed_over() {
     let refusal = recovery::choose(&unread, "shop", None).unwrap_err().message;
     assert!(refusal.contains("could not be checked: storage local does not answer") && !refusal.contains("this key"), "{refusal}");
 
+    for backup in found.iter_mut().filter(|r| r.edition == 2).flat_map(|r| &mut r.backups) {
+        backup.error = Some("a pack is missing".into());
+    }
+    assert!(recovery::choose(&found, "shop", None).unwrap_err().message.contains("a pack is missing"));
+
     found.retain(|r| r.edition == 1);
     found.extend(unread.into_iter().filter(|r| r.edition == 2));
     assert_eq!(recovery::choose(&found, "shop", None).unwrap_err().code, "no_backup");

@@ -73,8 +73,8 @@ pub fn newest(looked: &[(usize, Vec<Found>)], wanted: &Wanted<'_>, backup: Optio
     // Of equal ones the first, as the kit lists them.
     let mut chosen = None;
     for (at, found) in looked {
-        if let Some(why) = found.iter().filter(|f| f.unchecked).find_map(|f| f.error.as_deref()) {
-            note(format!("warning: a repository could not be checked, and may have a newer backup: {}", crate::output::clean(why)));
+        if let Some(why) = found.iter().filter(|f| f.unchecked || f.opens).find_map(|f| f.error.as_deref()) {
+            note(format!("warning: a repository could not be read completely, and may have a newer backup: {}", crate::output::clean(why)));
         }
         let Some(made) = best(found) else { continue };
         if chosen.is_none_or(|(_, newest)| made > newest) {

@@ -27,7 +27,7 @@ pub fn warning(found: &[FoundRepository], key: &Secret) -> Option<String> {
     if control_plane_key::is_key(key) {
         return None;
     }
-    let has_newer = found.iter().any(|repository| !repository.opens && control_plane_key::is_repository(&repository.cluster));
+    let has_newer = found.iter().any(|r| !r.opens && !r.unchecked && control_plane_key::is_repository(&r.cluster));
     let newer = if has_newer { "The storage also has backups of a newer version. They need" } else { "Backups of newer versions need" };
     Some(format!(
         "a project's key opens only backups that an earlier version of Mainstay made of itself, and everybody who has that key could have \
