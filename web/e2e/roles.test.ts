@@ -36,7 +36,7 @@ async function joinAs(role: string): Promise<Page> {
 /** The names of the buttons and menu items that can be used on a cluster's overview. */
 async function offered(page: Page, cluster: string): Promise<string[]> {
   await new Clusters(page).open(cluster);
-  await page.getByRole('heading', { name: 'Danger zone' }).waitFor();
+  await page.getByRole('region', { name: 'Nodes' }).first().waitFor();
   await quiet(page);
   const buttons = await page.getByRole('button', { disabled: false }).allInnerTexts();
   const menu = page.getByRole('button', { name: `More actions for ${cluster}`, exact: true });

@@ -1,6 +1,6 @@
 import { beforeAll, expect, it } from 'vitest';
 import { Asking } from './pages/clusters';
-import { expectComplaints, ownWorld, quiet } from './world';
+import { expectComplaints, ownWorld, PERSON, quiet } from './world';
 
 const world = ownWorld();
 
@@ -32,7 +32,7 @@ it('says that metrics are old when they cannot be updated', async () => {
   await page.goto('/p/default/clusters/cache/metrics');
   await page.getByText('Live, every 5 s').waitFor();
   await page.route(/\/api\/v1\/clusters\/cache\/metrics/, (route) => route.fulfill(FAILURE));
-  await page.getByText('The metrics could not be updated').waitFor();
+  await page.getByText('Could not update the metrics').waitFor();
   expect(await page.getByText('Live, every 5 s').count()).toBe(0);
   await world.close(page);
 });
@@ -67,5 +67,45 @@ it('does not save a draft over a change that somebody else has made', async () =
   await ask.dialog.getByText('This item changed after you opened it').waitFor();
   expect(await ask.dialog.getByRole('textbox', { name: /^Good backups to always keep/ }).inputValue()).toBe('9');
   expect(JSON.parse(world.cli('cluster', 'backup-policy', 'cache', '--output', 'json'))).toMatchObject({ min_keep: 9 });
+  await world.close(page);
+});
+
+it('stays on the page if signing out fails', async () => {
+  const page = await world.newPage();
+  expectComplaints(page, /status of 500/);
+  await page.route('**/api/v1/session', (route) => route.fulfill(FAILURE));
+  await page.goto('/p/default/clusters');
+  await page.getByRole('button', { name: /^You:/ }).click();
+  await page.getByRole('menuitem', { name: 'Sign out' }).click();
+  await page.getByText('You are still signed in').waitFor();
+  expect(page.url()).toContain('/clusters');
+  await world.close(page);
+});
+
+it('shows an administrator the audit entries that belong to no project', async () => {
+  const headers = { 'content-type': 'application/json', 'x-mainstay-csrf': '1' };
+  await fetch(`${world.base}/api/v1/session`, { method: 'POST', headers, body: JSON.stringify({ user: PERSON.email, password: 'a wrong guess' }) });
+  const page = await world.newPage();
+  await page.goto('/p/default/audit?result=refused');
+  await page.getByRole('checkbox', { name: 'Whole installation' }).click();
+  await page.getByRole('row', { name: /sign/i }).waitFor();
+  await world.close(page);
+});
+
+it('loads the page anew when another user signs in', async () => {
+  const { url } = JSON.parse(world.cli('member', 'invite', 'bob@example.org', '--role', 'admin', '--output', 'json')) as { url: string };
+  const page = await world.newPage();
+  await page.goto('/p/default/clusters/cache/settings');
+  await quiet(page);
+  expectComplaints(page, /status of 401/);
+  await page.context().clearCookies();
+  const other = await world.newTab(page.context(), true);
+  await other.goto(url);
+  await other.getByRole('textbox', { name: 'Name', exact: true }).fill('Bob');
+  await other.getByLabel('Password', { exact: true }).fill('a staple of horses');
+  const reloaded = page.waitForEvent('load');
+  await other.getByRole('button', { name: 'Join' }).click();
+  await reloaded;
+  await page.getByRole('button', { name: 'You: Bob' }).waitFor();
   await world.close(page);
 });

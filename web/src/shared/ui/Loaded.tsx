@@ -6,6 +6,7 @@ import { ErrorCard } from './ErrorCard';
 import { Message } from './Message';
 import { Sentence } from './Sentence';
 import { Waiting } from './Skeletons';
+import { Time } from './Time';
 
 interface Props<T> {
   query: UseQueryResult<T>;
@@ -15,10 +16,23 @@ interface Props<T> {
   children: (data: T) => ReactNode;
 }
 
-/** The states that every list has before it has anything to show. What was loaded once stays while a newer try fails. */
+/** The states that every list has before it has anything to show. What was loaded once stays, with a notice, while a newer try fails. */
 export function Loaded<T>({ query, things, skeleton, children }: Props<T>) {
   const { role, project } = useStanding();
-  if (query.data !== undefined) return children(query.data);
+  if (query.data !== undefined) {
+    // A lost connection and an ended session have notices of their own.
+    const failure = isProblem(query.error) && query.error.status !== 401 ? query.error : undefined;
+    return (
+      <>
+        {failure ? (
+          <Sentence tone="unknown" banner>
+            Could not update {things} since <Time at={new Date(query.dataUpdatedAt).toISOString()} />. <Message text={failure.message} />
+          </Sentence>
+        ) : null}
+        {children(query.data)}
+      </>
+    );
+  }
   if (query.isPending) return <Waiting>{skeleton}</Waiting>;
   if (isProblem(query.error, 403)) {
     return (

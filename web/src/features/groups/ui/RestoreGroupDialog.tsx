@@ -57,7 +57,7 @@ export function RestoreGroupDialog({ project, group, backup, onClose }: { projec
           {where === 'new' ? (
             <TextInput label="Name suffix" description={members.map((m) => `${m}-${suffix}`).join(', ')} value={suffix} onChange={(e) => setSuffix(e.currentTarget.value)} error={fault} ml={28} autoComplete="off" spellCheck={false} />
           ) : null}
-          {admin ? <Radio value="members" label="Existing member clusters" description={`The data of ${members.join(', ')} is replaced. Safety backups are made first, and the current data is kept for a few days.`} /> : null}
+          {admin ? <Radio value="members" label="Existing member clusters" description={`This replaces the data of ${members.join(', ')}. Safety backups are made first, and the current data is kept for a few days.`} /> : null}
         </Stack>
       </Radio.Group>
       {plan.isFetching && !plan.data ? <Waiting /> : plan.data && current ? <PlanText plan={plan.data} /> : <ActError error={plan.error} />}

@@ -8,7 +8,6 @@ import { ProvidersSection } from '~/features/providers/ui/ProvidersSection';
 import { useStanding } from '~/shared/lib/role';
 import { lookOf } from '~/shared/lib/statuses';
 import { useTitle } from '~/shared/lib/title';
-import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { ListView } from '~/shared/ui/ListView';
 import { Loaded } from '~/shared/ui/Loaded';
 import { PageHead } from '~/shared/ui/PageHead';
@@ -66,7 +65,6 @@ export function HostsPage() {
       <Loaded query={query} things="the hosts" skeleton={<CardsSkeleton />}>
         {({ items }) => (
           <Stack gap="md">
-            {query.isError ? <ErrorCard error={query.error} things="the current status of the hosts" /> : null}
             {items.length === 1 ? (
               <Sentence tone="idle" banner>
                 All nodes run on one host. With more hosts, replicas keep a copy of the data on other machines, and you can move nodes between hosts. Failover between hosts needs three hosts.

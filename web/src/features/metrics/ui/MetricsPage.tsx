@@ -66,11 +66,6 @@ export function MetricsPage() {
           <PeriodFields period={search} onChange={change} />
         </Group>
       ) : null}
-      {query.isRefetchError ? (
-        <Sentence tone="unknown" banner>
-          The metrics could not be updated. They are as of <Time at={new Date(query.dataUpdatedAt).toISOString()} />.
-        </Sentence>
-      ) : null}
       <Loaded query={query} things="the metrics">
         {(curves) => <Charts key={cluster?.id} curves={withCpus(curves, nodes, hosts)} limited={nodes} sync={cluster?.id ?? name} custom={custom} isLive={!custom && !query.isError} left={search.without ?? []} change={change} />}
       </Loaded>

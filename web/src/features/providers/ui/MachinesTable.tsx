@@ -3,7 +3,6 @@ import { Group, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Machine } from '~/api/schema';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
-import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -64,7 +63,6 @@ export function MachinesTable({ project }: { project: string }) {
       <Loaded query={query} things="the machines" skeleton={<RowsSkeleton rows={2} />}>
         {({ items, warning }) => (
           <>
-            {query.isError ? <ErrorCard error={query.error} things="the current status of the machines" /> : null}
             {warning ? <Sentence tone="warn"><Message text={warning} /></Sentence> : null}
             {items.length > 0 ? (
               <DataTable caption="Machines" table="machines" rows={items} columns={columns} id={(m) => m.id} name={(m) => `machine ${m.name}`} menu={menu} card={card} />

@@ -27,7 +27,10 @@ interface Props {
 export function PolicyDialog({ project, cluster, fixedSource, policy, tag: currentTag, onStale, onClose }: Props) {
   const set = useSetPolicy(project, cluster);
   const { draft, setDraft, tag } = useTaggedDraft(policyDraft(policy), currentTag, set.error);
-  const change = (part: Partial<PolicyDraft>) => setDraft((before) => ({ ...before, ...part }));
+  const change = (part: Partial<PolicyDraft>) => {
+    setDraft((before) => ({ ...before, ...part }));
+    set.reset();
+  };
   const wrong = policyFaults(draft);
   const ready = Object.keys(wrong).length === 0;
   const body = policyBody(draft);

@@ -14,8 +14,8 @@ const idOf = (u: User) => `${u.kind} ${u.name}`;
 
 /** A storage does nothing until schedules use it: those that do not are offered here, with the backups there are. */
 export function UseStorage({ project, storage, onClose }: { project: string; storage: string; onClose: () => void }) {
-  const { data: schedules } = useQuery(projectSchedulesQuery(project));
-  const { data: stored } = useQuery(storedQuery(project));
+  const { data: schedules, error: schedulesError } = useQuery(projectSchedulesQuery(project));
+  const { data: stored, error: storedError } = useQuery(storedQuery(project));
   const [left, setLeft] = useState<readonly string[]>([]);
   const [copies, setCopies] = useState(true);
   const use = useUseStorage(project, storage);
@@ -25,8 +25,9 @@ export function UseStorage({ project, storage, onClose }: { project: string; sto
   const missing = copyable(storage, clusters, stored?.backups ?? []);
   const existing = missing.slice(0, MOST_COPIES);
   const limit = missing.length > existing.length || !stored?.whole ? `Only the newest ${existing.length} are copied. Older backups stay where they are; copy those that you need one by one.` : undefined;
+  if (!schedules || !stored) return <ActError error={schedulesError ?? storedError} />;
   // Without any schedule there is nothing to say.
-  if (!schedules || !stored || schedules.items.length === 0) return null;
+  if (schedules.items.length === 0) return null;
   if (users.length === 0 && !use.data) {
     return (
       <Sentence tone="good" banner action={<Close onClose={onClose}>Close</Close>}>
