@@ -73,6 +73,21 @@ const running = () => {
   return Number(out);
 };
 
+it('asks before it leaves pasted lines behind, and counts those that a closed session did not send', async () => {
+  const page = await world.newPage();
+  const terminal = new Terminal(page);
+  await terminal.open('kept');
+  await terminal.paste('select pg_sleep(3600);\nselect 1;\nselect 2;\n');
+  await until(async () => saw(running()) === 1);
+  await page.getByRole('link', { name: 'Browse', exact: true }).click();
+  await page.getByText('Some of the pasted lines have not run yet').waitFor();
+  await page.getByRole('button', { name: 'Stay' }).click();
+  await page.getByRole('button', { name: 'End session' }).click();
+  await terminal.sees('2 more lines were not sent.');
+  await until(async () => saw(running()) === 0);
+  await world.close(page);
+});
+
 it('is read only on a replica, and says so', async () => {
   const page = await world.newPage({ dark: true });
   const terminal = new Terminal(page);

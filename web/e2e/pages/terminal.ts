@@ -26,6 +26,14 @@ export class Terminal {
     await this.screen.locator('.xterm-rows').getByText(what).first().waitFor();
   }
 
+  async paste(text: string) {
+    await this.screen.locator('textarea').evaluate((input, pasted) => {
+      const clipboardData = new DataTransfer();
+      clipboardData.setData('text/plain', pasted);
+      input.dispatchEvent(new ClipboardEvent('paste', { clipboardData }));
+    }, text);
+  }
+
   async type(line: string) {
     await this.page.keyboard.type(line);
     await this.page.keyboard.press('Enter');

@@ -3,15 +3,17 @@ import { useBlocker } from '@tanstack/react-router';
 import { count } from '~/shared/lib/bytes';
 
 /** Asks before changes are left behind; what it answers is drawn by the page. */
-export function useLeaveGuard(changed: number) {
+export const useLeaveGuard = (changed: number) => useLeaveQuestion(() => changed > 0, `Leave without saving the ${count(changed, 'change')}?`);
+
+export function useLeaveQuestion(isNeeded: () => boolean, question: string) {
   const { status, proceed, reset } = useBlocker({
-    shouldBlockFn: ({ current, next }) => changed > 0 && current.pathname !== next.pathname,
-    enableBeforeUnload: () => changed > 0,
+    shouldBlockFn: ({ current, next }) => isNeeded() && current.pathname !== next.pathname,
+    enableBeforeUnload: isNeeded,
     withResolver: true,
   });
   return (
     <Modal opened={status === 'blocked'} onClose={() => reset?.()} title="Leave this page" closeButtonProps={{ 'aria-label': 'Close' }}>
-      <Text mb="md">Leave without saving the {count(changed, 'change')}?</Text>
+      <Text mb="md">{question}</Text>
       <Group justify="flex-end" gap="sm">
         <Button variant="default" onClick={() => reset?.()} data-autofocus>
           Stay

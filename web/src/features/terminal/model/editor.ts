@@ -68,6 +68,10 @@ export class LineEditor {
     return this.busy;
   }
 
+  get hasUnsentLines(): boolean {
+    return /[\r\n]/.test(this.ahead);
+  }
+
   get value(): string {
     return this.text.join('');
   }

@@ -14,6 +14,7 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { Time } from '~/shared/ui/Time';
+import { useLeaveQuestion } from '~/shared/ui/useLeaveGuard';
 import { blocked, endSentence, nodeOf } from '../model/words';
 import type { TerminalSearch } from '../search';
 import { TouchKeys } from './TouchKeys';
@@ -44,6 +45,7 @@ function Desk({ project, cluster }: { project: string; cluster: Cluster }) {
   const host = useRef<HTMLDivElement>(null);
   const shell = useConsole(host, size, leave);
   const { state } = shell;
+  const guard = useLeaveQuestion(shell.hasUnsentLines, 'Some of the pasted lines have not run yet. If you leave, they will not run.');
   // A promotion changes the default node, but not that of an open session.
   const node = nodeOf(cluster, state.is === 'open' ? state.opened.node : search.node);
   const open = () => node && shell.open({ project, cluster: cluster.name, node: node.name, database: search.database });
@@ -99,6 +101,7 @@ function Desk({ project, cluster }: { project: string; cluster: Cluster }) {
       <div ref={host} className={classes.screen} data-empty={state.is === 'closed' || undefined} data-testid="terminal-screen" />
       {state.is === 'open' ? <TouchKeys press={shell.keys} /> : null}
       <Footer state={state} />
+      {guard}
     </Stack>
   );
 }

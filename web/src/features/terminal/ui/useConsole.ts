@@ -23,6 +23,8 @@ export interface Console {
   clear: () => void;
   copy: () => void;
   keys: (data: string) => void;
+  /** Whether pasted lines still wait for their turn. */
+  hasUnsentLines: () => boolean;
 }
 
 /** One console at a time, and the screen that shows it. The screen stays when the console has ended. */
@@ -107,10 +109,7 @@ export function useConsole(host: RefObject<HTMLDivElement | null>, fontSize: num
         return;
       }
       screen.lines(paper.of(one));
-      if (one.type === 'error') {
-        const forgotten = editor.forget();
-        if (forgotten > 0) screen.lines([`${forgotten} more ${forgotten === 1 ? 'line was' : 'lines were'} not sent.`]);
-      }
+      if (one.type === 'error') reportUnsent(editor, screen);
     },
     [ask],
   );
@@ -132,6 +131,7 @@ export function useConsole(host: RefObject<HTMLDivElement | null>, fontSize: num
           ended: (ended) => {
             all.link = undefined;
             all.screen?.write('\r\n');
+            reportUnsent(all.editor, all.screen);
             setState({ is: 'ended', ended });
             say(endSentence(ended), 'assertive');
           },
@@ -154,7 +154,13 @@ export function useConsole(host: RefObject<HTMLDivElement | null>, fontSize: num
       () => say('The browser blocked access to the clipboard.'),
     );
   }, []);
-  return { state, open, close, clear, copy, keys };
+  const hasUnsentLines = useCallback(() => parts.current.link !== undefined && parts.current.editor.hasUnsentLines, []);
+  return { state, open, close, clear, copy, keys, hasUnsentLines };
+}
+
+function reportUnsent(editor: LineEditor, screen: Screen | undefined) {
+  const forgotten = editor.forget();
+  if (forgotten > 0) screen?.lines([`${forgotten} more ${forgotten === 1 ? 'line was' : 'lines were'} not sent.`]);
 }
 
 function useLooks(fontSize: number): Looks {
