@@ -269,7 +269,8 @@ async fn at_server(s: &Session, from: Source, wanted: &Wanted, key: &Secret) -> 
     if wanted.as_of.is_some() {
         note(READ_ONLY);
     }
-    note(format!("next: mainstay cluster credentials {}; to see its earlier backups: mainstay backup list", back.name));
+    note("the recovered backups belong to the original cluster; to see them, run `mainstay backup list` without a name");
+    note(format!("next: mainstay cluster credentials {}", back.name));
     Ok(Exit::Done)
 }
 
@@ -310,7 +311,10 @@ async fn here(common: Common, from: Source, wanted: &Wanted, key: &Secret, mut c
     }
     let exit = done?;
     if !is_dry_run {
-        note(format!("the database is running; to manage it: mainstay up --data-dir {}", dir.display()));
+        note(format!(
+            "the database is running, but Mainstay is not; before any other command, run: mainstay up --data-dir {}",
+            dir.display()
+        ));
     }
     Ok(exit)
 }
