@@ -50,7 +50,7 @@ it('shows what is not in the event stream anew on each visit', async () => {
   await world.close(page);
 });
 
-it('does not save a draft over a change that somebody else has made', async () => {
+it('does not save a draft over a change that another user has made', async () => {
   const page = await world.newPage();
   expectComplaints(page, /status of 412/);
   await page.goto('/p/default/clusters/cache/backups');

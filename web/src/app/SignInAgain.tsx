@@ -13,7 +13,7 @@ export function SignInAgain() {
   const client = useQueryClient();
   const { data: me } = useQuery(meQuery);
   const who = useRef(me?.id);
-  // Somebody else sees nothing of what the one before had on the page.
+  // The page is reloaded for a different user, who must not see the previous user's input.
   useEffect(() => {
     who.current ??= me?.id;
     if (me && me.id !== who.current) location.reload();

@@ -102,7 +102,7 @@ pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Backup>
 }
 
 /// The backup that `latest` means: the newest one that can be restored, from `storage` if one is given.
-/// A safety backup does not count, as it has data that somebody chose to replace.
+/// A safety backup does not count, as it has data that a user chose to replace.
 pub async fn latest(app: &App, cluster: &ClusterId, storage: Option<&StorageId>) -> Result<Backup> {
     let is_there = |b: &Backup| storage.is_none_or(|id| b.copies.iter().any(|copy| copy.is_good() && copy.storage == *id));
     let all = store::backups::of_cluster(&mut *app.store.read().await?, cluster).await?;

@@ -21,7 +21,7 @@ export function ProviderDialog({ provider, onClose }: { provider?: SsoProvider; 
   const fieldOf = (error: unknown) => (isProblem(error, 422) && error.field && error.field in form.values ? error.field : undefined);
   const save = () => {
     const all = { ...form.values, scopes: form.values.scopes.split(/[\s,]+/).filter(Boolean) };
-    // A field that was not edited is left out, so that it cannot revert somebody else's change.
+    // A field that was not edited is left out, so that it cannot revert another user's change.
     const body = provider ? Object.fromEntries(Object.entries(all).filter(([field]) => form.isDirty(field))) : all;
     const onError = (error: Error) => {
       const field = fieldOf(error);
