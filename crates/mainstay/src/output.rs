@@ -97,6 +97,20 @@ pub fn cell(text: &str) -> String {
     clean(&in_local_time(text)).replace('\n', " ")
 }
 
+/// A value of a database. A text gets quotes if it would look like a missing value, or like another text that got quotes.
+pub fn nullable(value: Option<&str>) -> String {
+    match value {
+        None => "NULL".into(),
+        Some(text) if text.trim_matches(|c: char| c == '\'' || c.is_whitespace()) == "NULL" => format!("'{text}'"),
+        Some(text) => text.into(),
+    }
+}
+
+/// The data of users in one line, where tabs and line ends can be told from spaces.
+pub fn escaped(text: &str) -> String {
+    clean(&text.replace('\n', "\\n").replace('\r', "\\r").replace('\t', "\\t"))
+}
+
 /// Sentences of the server name moments in UTC, and everything else that is printed is in this machine's zone.
 pub fn in_local_time(text: &str) -> String {
     text::with_times(text, local)

@@ -4,13 +4,13 @@ use crate::{
     args::inspect::Browse,
     exit::{Exit, Outcome},
     input,
-    output::{Show, bytes, clean, note, or_dash, verbatim_grid},
+    output::{Show, bytes, clean, escaped, note, nullable, or_dash, verbatim_grid},
     session::Session,
 };
 use mainstay_api_types::{DataItem, DataItems, DataRows, routes};
 use mainstay_model::browse::cut;
 
-pub async fn run(s: &Session, a: Browse) -> Outcome {
+pub(crate) async fn run(s: &Session, a: Browse) -> Outcome {
     let filter = (!a.filter.is_empty()).then(|| a.filter.join(" and "));
     let query = [
         ("name", a.name.clone()),
@@ -53,20 +53,22 @@ impl Show for DataItems {
 impl Show for DataRows {
     fn people(&self) -> String {
         if let ([_], [row]) = (&self.columns[..], &self.rows[..]) {
-            return clean(&shown_value(row[0].as_deref()).replace('\t', "    "));
+            return clean(&nullable(row[0].as_deref()).replace('\t', "    "));
         }
-        let header: Vec<String> = self.columns.iter().map(|name| clean(name)).collect();
-        let cells =
-            |row: &Vec<Option<String>>| row.iter().map(|value| cut(&shown_value(value.as_deref()), 60).replace('\t', " ")).collect();
+        let header: Vec<String> = self.columns.iter().map(|name| escaped(name)).collect();
+        let cells = |row: &Vec<Option<String>>| row.iter().map(|value| escaped(&cut(&nullable(value.as_deref()), 60))).collect();
         verbatim_grid(&header.iter().map(String::as_str).collect::<Vec<_>>(), self.rows.iter().map(cells))
     }
 }
 
-/// A text gets quotes if it would look like a missing value, or like another text that got quotes.
-fn shown_value(value: Option<&str>) -> String {
-    match value {
-        None => "NULL".into(),
-        Some(text) if text.trim_matches(|c: char| c == '\'' || c.is_whitespace()) == "NULL" => format!("'{text}'"),
-        Some(text) => text.into(),
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tabs_and_line_ends_are_told_from_spaces() {
+        let rows = ["a b", "a\tb", "a\r\nb"].map(|text| vec![Some(text.to_string())]).to_vec();
+        let page = DataRows { columns: vec!["note".into()], rows, ..DataRows::default() };
+        assert_eq!(page.people(), "NOTE\na b\na\\tb\na\\r\\nb");
     }
 }

@@ -1,13 +1,12 @@
 //! What a console says, as text for people: rows in the shape of a table, replies as the family's own
 //! command line shows them. Whatever a value holds, no byte of it steers the terminal.
 
-use crate::output;
+use crate::output::{self, escaped, nullable};
 use mainstay_api_types::{ConsoleColumn, ConsoleError, ConsoleSaid, ConsoleValue};
 use unicode_width::UnicodeWidthStr;
 
 /// Columns are not made wider than this by what is in them.
 const WIDEST: usize = 60;
-const NULL: &str = "NULL";
 
 /// Remembers the table that is being drawn: rows come in parts.
 #[derive(Default)]
@@ -48,10 +47,10 @@ impl Paper {
 
     /// The first ones say how wide a column is, and come after its head.
     fn rows(&mut self, rows: &[Vec<Option<String>>]) -> String {
-        let shown: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|v| v.as_deref().map_or(NULL.into(), cell)).collect()).collect();
+        let shown: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|v| escaped(&nullable(v.as_deref()))).collect()).collect();
         let mut out = String::new();
         if self.widths.is_empty() {
-            let names: Vec<String> = self.columns.iter().map(|c| cell(&c.name)).collect();
+            let names: Vec<String> = self.columns.iter().map(|c| escaped(&c.name)).collect();
             let widest = |at: usize| shown.iter().filter_map(|r| r.get(at)).map(|v| v.width().min(WIDEST)).max().unwrap_or(0);
             self.widths = names.iter().enumerate().map(|(at, name)| name.width().max(widest(at))).collect();
             out = format!("{}\n{}\n", self.line(&names, false), rule(&self.widths));
@@ -78,19 +77,14 @@ fn with_tabs(text: &str) -> String {
     text.split('\t').map(output::clean).collect::<Vec<_>>().join("\t")
 }
 
-/// One line, whatever is in it.
-fn cell(text: &str) -> String {
-    output::clean(&text.replace('\n', "\\n").replace('\r', "\\r").replace('\t', "\\t"))
-}
-
 fn error(e: &ConsoleError) -> String {
     let code = e.code.as_deref().filter(|c| !e.message.starts_with(c)).map(|c| format!(" ({c})")).unwrap_or_default();
     let mut out = format!("error: {}{code}\n", e.message);
     if let Some(place) = &e.place {
         let head = format!("line {}: ", place.line);
         let before: String = place.text.chars().take(place.column.saturating_sub(1) as usize).collect();
-        let room = " ".repeat(head.width() + cell(&before).width());
-        out.push_str(&format!("{head}{}\n{room}^\n", cell(&place.text)));
+        let room = " ".repeat(head.width() + escaped(&before).width());
+        out.push_str(&format!("{head}{}\n{room}^\n", escaped(&place.text)));
     }
     out.extend(e.detail.iter().map(|d| format!("detail: {d}\n")));
     out.extend(e.hint.iter().map(|h| format!("hint: {h}\n")));
@@ -157,6 +151,14 @@ mod tests {
         paper.of(&ConsoleSaid::Columns { columns: vec![column("a", false)] });
         assert_eq!(paper.of(&done(Some(0), None)), " a\n---\n(0 rows)\n");
         assert_eq!(paper.of(&done(None, None)), "SELECT\n");
+    }
+
+    #[test]
+    fn a_missing_value_is_told_from_a_text() {
+        let mut paper = Paper::default();
+        paper.of(&ConsoleSaid::Columns { columns: vec![column("a", false)] });
+        let rows = [None, Some("NULL"), Some("'NULL'")].map(|value| vec![value.map(String::from)]).to_vec();
+        assert_eq!(paper.of(&ConsoleSaid::Rows { rows }), " a\n----------\n NULL\n 'NULL'\n ''NULL''\n");
     }
 
     #[test]

@@ -24,6 +24,11 @@ describe('rows', () => {
     expect(lines).toEqual([' id  | näme', '-----+------', '   7 | ada', ' 123 | NULL', '   8 | longer\\nthan before', '(3 rows)', 'cut off: x']);
   });
 
+  it('tell a missing value from a text', () => {
+    const lines = shown({ type: 'columns', columns: [column('a')] }, { type: 'rows', rows: [[null], ['NULL'], ["'NULL'"], ['NULLS']] });
+    expect(lines.slice(2)).toEqual([' NULL', " 'NULL'", " ''NULL''", ' NULLS']);
+  });
+
   it('have a head although there are none', () => {
     expect(shown({ type: 'columns', columns: [column('a')] }, done({ rows: 0 }))).toEqual([' a', '---', '(0 rows)']);
     expect(shown(done({ tag: 'INSERT 0 1' }))).toEqual(['INSERT 0 1']);

@@ -48,7 +48,7 @@ export class Paper {
 
   /** The first ones say how wide a column is, and come after its head. */
   private rows(rows: (string | null)[][]): string[] {
-    const shown = rows.map((row) => row.map((value) => (value === null ? 'NULL' : cell(value))));
+    const shown = rows.map((row) => row.map((value) => cell(nullable(value))));
     const { columns } = this.table;
     const head: string[] = [];
     if (this.table.widths.length === 0) {
@@ -118,4 +118,10 @@ function list(items: ConsoleValue[], indent: string): string {
       return `${at === 0 ? '' : indent}${number}${reply(item, indent + ' '.repeat(number.length))}`;
     })
     .join('\n');
+}
+
+/** A text gets quotes if it would look like a missing value, or like another text that got quotes. */
+function nullable(value: string | null): string {
+  if (value === null) return 'NULL';
+  return /^['\s]*NULL['\s]*$/.test(value) ? `'${value}'` : value;
 }
