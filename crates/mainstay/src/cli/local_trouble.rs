@@ -14,7 +14,7 @@ pub fn explain(failure: Failure, common: &Common) -> Failure {
     if is_server_named {
         return failure;
     }
-    let dir = common.data_dir.clone().or_else(data_disk::of_service).unwrap_or_else(data_dir::default_path);
+    let dir = data_disk::local_data_dir(common.data_dir.as_deref());
     let is_unreachable = failure.exit == Exit::Unreachable;
     let why = match data_dir::holder(&dir) {
         Some(_) if is_unreachable => missing_address(&dir),

@@ -4,7 +4,7 @@ use crate::{
     args::nouns::RecoveryKey as Wanted,
     exit::{Exit, Failure, Outcome},
     output::{Show, card, clean, grid, local, note, or_dash, yes_no},
-    process::{data_dir, data_disk},
+    process::data_disk,
     session::Session,
 };
 use mainstay_api_types::{AddRecoveryKey, RecoveryKeyMade, RecoveryKeys, request::Request, routes};
@@ -21,7 +21,7 @@ struct KeyWritten {
     file: PathBuf,
 }
 
-pub async fn run(s: &Session, a: Wanted) -> Outcome {
+pub(crate) async fn run(s: &Session, a: Wanted) -> Outcome {
     if a.list {
         s.show(&s.get(routes::list_recovery_keys(&a.name)).await?)?;
         return Ok(Exit::Done);
@@ -107,7 +107,7 @@ fn written(s: &Session, key: KeyWritten) -> Outcome {
 }
 
 pub(super) fn warn_if_in_data_dir(s: &Session, file: &Path) {
-    let dir = s.common.data_dir.clone().or_else(data_disk::of_service).unwrap_or_else(data_dir::default_path);
+    let dir = data_disk::local_data_dir(s.common.data_dir.as_deref());
     if let (Ok(file), Ok(dir)) = (file.canonicalize(), dir.canonicalize())
         && file.starts_with(&dir)
     {

@@ -39,9 +39,9 @@ fn read_marker() -> Option<Marker> {
     serde_json::from_slice(&std::fs::read(marker_file()).ok()?).ok()
 }
 
-/// The data directory that the service of this machine had last.
-pub fn of_service() -> Option<PathBuf> {
-    read_marker().map(|marker| marker.data_dir)
+/// The data directory that a command means: the named one, or else the one that the service of this machine had last.
+pub fn local_data_dir(named: Option<&Path>) -> PathBuf {
+    named.map(PathBuf::from).or_else(|| Some(read_marker()?.data_dir)).unwrap_or_else(data_dir::default_path)
 }
 
 /// True also for a directory that cannot be read: opening it says why.
@@ -130,7 +130,7 @@ fn describe(missing: &Missing, dir: &Path) -> String {
 }
 
 /// The service waits until the data is there, and holds no lock meanwhile, so that `recover` can bring it. Other starts fail at once.
-pub async fn wait(dir: &Path) -> Result<()> {
+pub(crate) async fn wait(dir: &Path) -> Result<()> {
     let mut told = None;
     while let Some(why) = why_missing(dir) {
         if marker_of_service().is_none() {
