@@ -66,6 +66,9 @@ const RULES: &[Rule] = &[
 const PURE: &[&str] = &["model/src/", "coordination/src/lead", "control/src/plan/"];
 const IMPURE: &[&str] = &["async fn", ".await", "std::fs", "std::net::Tcp", "tokio::"];
 
+/// rustc compiles each free `pub async fn` and all that it calls into the unit tests too. In these crates that would be everything.
+const NO_PUBLIC_ASYNC: &[&str] = &["api/src/", "mainstay/src/"];
+
 /// Engines are named in their own room alone, so that forms, help and tests enumerate the list.
 const ENGINES: &[&str] = &[
     "\"postgres\"",
@@ -103,6 +106,9 @@ fn faults_in(file: &File) -> Vec<String> {
         for word in IMPURE.iter().filter(|w| pure && code.contains(**w)) {
             say(word, "this room is pure: no async, clock or I/O");
         }
+        if code.starts_with("pub async fn") && NO_PUBLIC_ASYNC.iter().any(|p| file.path.starts_with(p)) {
+            say("pub async fn", "write pub(crate), or the unit tests take much longer to compile");
+        }
         for name in ENGINES.iter().filter(|n| code.contains(**n) && !at_home(MAY_NAME_ENGINES)) {
             say(name, "no engine is named outside its room");
         }
@@ -126,6 +132,7 @@ mod tests {
             ("control/src/plan/x.rs", "async fn f() {}"),
             ("api/src/x.rs", "if engine == \"postgres\" {"),
             ("engines/src/x.rs", "run(\"sh\")"),
+            ("mainstay/src/x.rs", "pub async fn run() {}"),
         ] {
             assert_eq!(check(&[file(path, line)]).len(), 1, "{path}: {line}");
         }

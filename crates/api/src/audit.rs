@@ -73,7 +73,7 @@ impl Outcome {
     }
 }
 
-pub async fn write(app: &App, act: &Act<'_>, outcome: Outcome) -> Result<()> {
+pub(crate) async fn write(app: &App, act: &Act<'_>, outcome: Outcome) -> Result<()> {
     let object = known(app, act).await;
     let named = act.named.first().cloned();
     let (kind, id, name) = match object {
@@ -123,7 +123,7 @@ pub fn turned_away(app: &App, request: &Request, peer: IpAddr, why: &Error) -> A
     }
 }
 
-pub async fn append(app: &App, entry: &AuditEntry) -> Result<()> {
+pub(crate) async fn append(app: &App, entry: &AuditEntry) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     mainstay_store::audit::append(&mut tx, entry).await?;
     mainstay_store::commit(tx).await

@@ -84,7 +84,7 @@ pub fn permitted(actor: &Actor, need: Need) -> Result<()> {
 
 /// A valid token is always accepted, regardless of failed attempts from the same address: several clients can share an
 /// address, and a token cannot be guessed.
-pub async fn authenticated(shared: &Shared, method: &Method, headers: &HeaderMap, peer: IpAddr) -> Result<Actor> {
+pub(crate) async fn authenticated(shared: &Shared, method: &Method, headers: &HeaderMap, peer: IpAddr) -> Result<Actor> {
     match actor(shared, method, headers, peer).await {
         Ok(actor) => {
             shared.touched.note(&shared.app, &actor);
@@ -147,7 +147,7 @@ pub fn no_forgery(method: &Method, headers: &HeaderMap) -> Result<()> {
 }
 
 /// The project of a request. A project that the caller cannot access is reported as not found.
-pub async fn project(app: &App, actor: &Actor, named: Option<&str>) -> Result<Project> {
+pub(crate) async fn project(app: &App, actor: &Actor, named: Option<&str>) -> Result<Project> {
     let name = match (named, &actor.project, &actor.person) {
         (Some(n), ..) => n.to_string(),
         (None, Some(own), _) => own.to_string(),
@@ -170,7 +170,7 @@ async fn of_person(app: &App, person: &app::Person) -> Result<String> {
 }
 
 /// Finds a project by ID or name. A project that `actor` cannot access is reported as not found.
-pub async fn seen(app: &App, actor: &Actor, name: &str) -> Result<Project> {
+pub(crate) async fn seen(app: &App, actor: &Actor, name: &str) -> Result<Project> {
     let missing = || Error::not_found("project", name);
     match projects::resolve(app, name).await {
         Ok(project) if actor.sees(&project.id) => Ok(project),

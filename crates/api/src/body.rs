@@ -50,7 +50,7 @@ fn is_json(headers: &HeaderMap) -> Result<()> {
     Err(Error::new(Kind::Invalid, ErrorCode::UnsupportedMediaType, "send the request body as application/json"))
 }
 
-pub async fn read(content: Body) -> Result<Bytes> {
+pub(crate) async fn read(content: Body) -> Result<Bytes> {
     let too_large =
         |e| Error::new(Kind::TooLarge, ErrorCode::TooLarge, format!("the request body is larger than {MAX_BODY} bytes")).with_inside(e);
     to_bytes(content, MAX_BODY).await.map_err(too_large)

@@ -2,12 +2,15 @@
 
 use crate::shared::Shared;
 use axum::{
-    Router,
+    extract::{Request, State},
     handler::Handler,
-    routing::{MethodFilter, on},
+    response::Response,
+    routing::{MethodFilter, MethodRouter, on},
 };
+use futures::future::BoxFuture;
 pub use mainstay_api_types::request::Method;
 use mainstay_model::role::Role;
+use std::sync::Arc;
 use utoipa::{
     ToSchema,
     openapi::{ArrayBuilder, ObjectBuilder, Ref, RefOr, Schema, Type, schema::SchemaType},
@@ -194,27 +197,22 @@ impl Endpoint {
 pub struct Noun {
     pub name: &'static str,
     pub endpoints: Vec<Endpoint>,
-    pub router: Router<Shared>,
 }
 
-impl Noun {
-    pub fn new(name: &'static str) -> Self {
-        Noun { name, endpoints: vec![], router: Router::new() }
-    }
-    pub fn route<H, T>(mut self, endpoint: Endpoint, handler: H) -> Self
-    where
-        H: Handler<T, Shared>,
-        T: 'static,
-    {
-        let filter = match endpoint.method {
-            Method::Get => MethodFilter::GET,
-            Method::Post => MethodFilter::POST,
-            Method::Put => MethodFilter::PUT,
-            Method::Patch => MethodFilter::PATCH,
-            Method::Delete => MethodFilter::DELETE,
-        };
-        self.router = self.router.route(endpoint.path, on(filter, handler));
-        self.endpoints.push(endpoint);
-        self
-    }
+/// A handler without its type. Axum's router is then compiled once, and not for each route.
+pub type BoxHandler = Arc<dyn Fn(Request, Shared) -> BoxFuture<'static, Response> + Send + Sync>;
+
+pub fn boxed<T>(handler: impl Handler<T, Shared>) -> BoxHandler {
+    Arc::new(move |request, shared| Box::pin(handler.clone().call(request, shared)))
+}
+
+pub fn method_router(method: Method, handler: BoxHandler) -> MethodRouter<Shared> {
+    let filter = match method {
+        Method::Get => MethodFilter::GET,
+        Method::Post => MethodFilter::POST,
+        Method::Put => MethodFilter::PUT,
+        Method::Patch => MethodFilter::PATCH,
+        Method::Delete => MethodFilter::DELETE,
+    };
+    on(filter, move |State(shared): State<Shared>, request: Request| handler(request, shared))
 }

@@ -27,7 +27,7 @@ const PLAIN_MEDIA: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// More clusters than an installation can have.
 const ALL: u32 = 500;
 
-pub async fn show(
+pub(crate) async fn show(
     State(s): State<Shared>,
     ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
     method: Method,

@@ -35,7 +35,6 @@ use std::{
 };
 
 /// Routes by method and path template.
-#[derive(Default)]
 struct Table(HashMap<(Method, String), Endpoint>);
 
 impl Table {
@@ -54,14 +53,10 @@ struct Guarded {
 }
 
 pub fn router(shared: Shared) -> Router {
-    let mut api: Router<Shared> = Router::new();
-    let mut table = Table::default();
-    for noun in routes::all() {
-        api = api.merge(noun.router);
-        table.0.extend(noun.endpoints.into_iter().map(|e| ((e.http_method(), format!("{BASE}{}", e.path)), e)));
-    }
+    let endpoints = routes::all().into_iter().flat_map(|noun| noun.endpoints);
+    let table = Table(endpoints.map(|e| ((e.http_method(), format!("{BASE}{}", e.path)), e)).collect());
     let guarded = Guarded { shared: shared.clone(), table: Arc::new(table) };
-    let api = api.route_layer(from_fn_with_state(guarded, guard));
+    let api = routes::router().route_layer(from_fn_with_state(guarded, guard));
     Router::new()
         .nest(BASE, api)
         .merge(docs::router())

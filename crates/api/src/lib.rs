@@ -40,6 +40,7 @@ use axum::{
     extract::connect_info::Connected,
     serve::{IncomingStream, Listener},
 };
+use futures::future::BoxFuture;
 use mainstay_control::App;
 use mainstay_model::{Error, ErrorCode, Result};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -102,7 +103,12 @@ const OPENINGS: u32 = 30;
 const LINGER: Duration = Duration::from_secs(5);
 
 /// Serves until `shutdown`, which also ends event streams.
-pub async fn serve(listener: TcpListener, app: Arc<App>, options: Options, shutdown: CancellationToken) -> Result<()> {
+pub fn serve(listener: TcpListener, app: Arc<App>, options: Options, shutdown: CancellationToken) -> BoxFuture<'static, Result<()>> {
+    // A `pub async fn` would be compiled into the unit tests too, with every handler.
+    Box::pin(serve_until(listener, app, options, shutdown))
+}
+
+async fn serve_until(listener: TcpListener, app: Arc<App>, options: Options, shutdown: CancellationToken) -> Result<()> {
     {
         let mut tx = app.store.begin_write().await?;
         mainstay_store::idempotency::abandon_all(&mut tx).await?;

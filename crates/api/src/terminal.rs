@@ -52,7 +52,7 @@ pub struct Held {
     pub terminal: Terminal,
 }
 
-pub async fn hold(mut held: Held, mut socket: WebSocket) {
+pub(crate) async fn hold(mut held: Held, mut socket: WebSocket) {
     let begun = Instant::now();
     let mut counted = Counted::default();
     let shutdown = held.shutdown.clone();

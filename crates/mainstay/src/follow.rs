@@ -18,14 +18,14 @@ const PAUSE: Duration = Duration::from_millis(300);
 const SILENCE: Duration = Duration::from_secs(45);
 
 /// The operation once it is over, well or not.
-pub async fn to_the_end(client: &Client, last: Operation) -> Outcome<Operation> {
+pub(crate) async fn to_the_end(client: &Client, last: Operation) -> Outcome<Operation> {
     until(client, last, &|_| false).await
 }
 
 type Reached<'a> = &'a (dyn Fn(&Operation) -> bool + Sync);
 
 /// The operation once it is over, or has reached what the caller waits for.
-pub async fn until(client: &Client, mut last: Operation, reached: Reached<'_>) -> Outcome<Operation> {
+pub(crate) async fn until(client: &Client, mut last: Operation, reached: Reached<'_>) -> Outcome<Operation> {
     let mut progress = Progress::new();
     progress.show(&last);
     let mut away_since: Option<Instant> = None;

@@ -12,7 +12,7 @@ pub struct UsedProject {
 }
 
 /// It reads only the caller's own roles, and so reveals nothing of other projects.
-pub async fn used_project(s: &Session) -> Option<UsedProject> {
+pub(crate) async fn used_project(s: &Session) -> Option<UsedProject> {
     let roles = s.get(routes::show_me()).await.ok()?.roles;
     if let [only] = roles.as_slice() {
         return Some(UsedProject { role: only.role, hint: String::new() });

@@ -301,7 +301,7 @@ fn can_ask() -> bool {
 }
 
 /// `false` without a terminal.
-pub async fn is_agreed(question: &str) -> Outcome<bool> {
+pub(crate) async fn is_agreed(question: &str) -> Outcome<bool> {
     Ok(can_ask() && ["y", "yes"].contains(&asked(format!("{question} [y/N]")).await?.to_lowercase().as_str()))
 }
 
@@ -318,7 +318,7 @@ async fn asked(prompt: String) -> Outcome<String> {
 }
 
 /// Has a person choose where a server would not: by number, or in full. Without a terminal the refusal stands.
-pub async fn choose(refusal: Error) -> Outcome<String> {
+pub(crate) async fn choose(refusal: Error) -> Outcome<String> {
     if refusal.choices.is_empty() || !can_ask() {
         return Err(refusal.into());
     }

@@ -21,7 +21,7 @@ const BATCH: i64 = 500;
 
 type Dirty = BTreeSet<(String, String, String)>;
 
-pub async fn run(s: Shared) {
+pub(crate) async fn run(s: Shared) {
     let shutdown = s.shutdown.clone();
     let _ = shutdown
         .run_until_cancelled(async {

@@ -20,7 +20,7 @@ pub fn active() -> Filter {
     Filter { active_only: true, ..Filter::default() }
 }
 
-pub async fn operation(s: &Shared, id: &OperationId) {
+pub(crate) async fn operation(s: &Shared, id: &OperationId) {
     let Ok(view) = s.app.runner.get(id).await else { return };
     let Some(project) = view.project.as_deref().and_then(ProjectId::parse) else { return };
     if let Ok(object) = value(views::operation(view)) {
@@ -29,7 +29,7 @@ pub async fn operation(s: &Shared, id: &OperationId) {
 }
 
 /// Sends the current state of an object. If it cannot be read, the next change tries again.
-pub async fn tell(s: &Shared, noun: &str, id: &str, project: &ProjectId) {
+pub(crate) async fn tell(s: &Shared, noun: &str, id: &str, project: &ProjectId) {
     match object(s, noun, id, project).await {
         Ok(Some(object)) => s.feed.put(noun, id, project, &object),
         Ok(None) => {}

@@ -5,7 +5,7 @@ use axum::{Json, extract::State, response::IntoResponse};
 use mainstay_api_types as dto;
 use mainstay_control::requests::monitoring::public_certificate;
 
-pub async fn show(State(s): State<Shared>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>) -> Answer {
     let now = s.app.now();
     let certificate = public_certificate::show(&s.app).map(|found| dto::PublicCertificate {
         valid: found.is_valid(now),

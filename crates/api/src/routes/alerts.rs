@@ -40,7 +40,7 @@ async fn cluster(s: &Shared, c: &Caller, q: &Query) -> Result<Option<Cluster>> {
     }
 }
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let cluster = cluster(&s, &c, &q).await?.map(|c| c.id);
     let filter = AlertFilter { project: Some(c.project.id.clone()), cluster, open: open(&q)? };
     Ok(page(alerts::list(&s.app, &filter, &q.paging()?).await?, views::alert).into_response())
@@ -52,11 +52,11 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Alert> {
     Ok(alert)
 }
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     Ok(Json(views::alert(get(&s, &c, &id).await?)).into_response())
 }
 
-pub async fn acknowledge(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn acknowledge(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let alert = get(&s, &c, &id).await?;
     Ok(Json(views::alert(alerts::acknowledge(&s.app, &c.actor, &alert).await?)).into_response())
 }
@@ -74,11 +74,11 @@ async fn view_thresholds(s: &Shared, c: &Caller, cluster: Option<&Cluster>) -> A
     Ok(Json(dto::Thresholds { thresholds: all.into_iter().map(threshold).collect() }).into_response())
 }
 
-pub async fn show_thresholds(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn show_thresholds(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     view_thresholds(&s, &c, cluster(&s, &c, &q).await?.as_ref()).await
 }
 
-pub async fn patch_thresholds(
+pub(crate) async fn patch_thresholds(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     q: Query,

@@ -38,13 +38,13 @@ async fn answer(s: &Shared, cluster: &Cluster, all: Vec<Assertion>) -> Answer {
     Ok(with_etag(&tag, Json(dto::Assertions { cluster: cluster.name.to_string(), form, assertions })))
 }
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let all = assertions::list(&s.app, &cluster).await?;
     answer(&s, &cluster, all).await
 }
 
-pub async fn set(
+pub(crate) async fn set(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -73,7 +73,7 @@ fn planned(cluster: &Cluster, today: &[Assertion], all: &[Assertion]) -> Answer 
     Ok(Json(dto::Plan { kind: "assertions".into(), summary, steps: vec![], warnings: vec![], numbers: Default::default() }).into_response())
 }
 
-pub async fn try_now(
+pub(crate) async fn try_now(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

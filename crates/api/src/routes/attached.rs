@@ -26,7 +26,12 @@ use mainstay_control::{
 };
 use mainstay_model::{Error, Secret};
 
-pub async fn attach(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::AttachCluster>) -> Answer {
+pub(crate) async fn attach(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+    Body(b): Body<dto::AttachCluster>,
+) -> Answer {
     if b.user.is_some() != b.password.is_some() {
         return Err(Error::invalid("user", "give both user and password, or neither").into());
     }
@@ -44,7 +49,7 @@ pub async fn attach(State(s): State<Shared>, Extension(c): Extension<Caller>, q:
     Ok(warned(accepted(&s, &operation, Some(("cluster", attached.cluster.id.as_str()))).await?, warnings))
 }
 
-pub async fn restore_steps(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn restore_steps(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let backup = backups::resolve(&s.app, &c.project.id, &id).await?;
     Ok(Json(dto::RestoreSteps { backup: backup.id.to_string(), steps: backups::restore_steps(&s.app, &backup).await? }).into_response())
 }

@@ -47,7 +47,7 @@ async fn object(s: &Shared, c: &Caller, named: &str) -> ObjectFilter {
 /// Maximum number of entries. Larger exports must be split with `since` and `until`.
 const MOST: usize = 50_000;
 
-pub async fn export(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn export(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let format = match q.get("format") {
         None | Some("csv") => Format::Csv,
         Some("json") => Format::Json,

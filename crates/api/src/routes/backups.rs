@@ -60,7 +60,7 @@ async fn filtered(s: &Shared, c: &Caller, q: &Query, cluster: Option<ClusterId>)
     Ok(Json(dto::List { items, next: found.next }).into_response())
 }
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let cluster = match q.get("cluster") {
         Some(name) => Some(find(&s, &c, name).await?.id),
         None => None,
@@ -68,7 +68,7 @@ pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Q
     filtered(&s, &c, &q, cluster).await
 }
 
-pub async fn of_cluster(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn of_cluster(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     filtered(&s, &c, &q, Some(cluster.id)).await
 }
@@ -83,7 +83,7 @@ pub(crate) fn new_backup(b: dto::CreateBackup) -> Result<NewBackup> {
     Ok(NewBackup { description, retention_days, by_policy, storages, dual_region, copy_retention })
 }
 
-pub async fn create(
+pub(crate) async fn create(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -107,7 +107,7 @@ pub async fn create(
     Ok(super::answers::warned(accepted(&s, &operation, Some(("backup", backup.id.as_str()))).await?, note))
 }
 
-pub async fn copy(
+pub(crate) async fn copy(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -133,17 +133,17 @@ async fn shown(s: &Shared, backup: Backup) -> Answer {
     Ok(with_etag(&tag(&backup), Json(views::backup(backup, why))))
 }
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let backup = get(&s, &c, &id).await?;
     shown(&s, backup).await
 }
 
-pub async fn latest(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn latest(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     shown(&s, backups::latest(&s.app, &cluster.id, None).await?).await
 }
 
-pub async fn delete(
+pub(crate) async fn delete(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -177,7 +177,7 @@ pub(crate) fn confirmed(typed: Option<&str>, what: &str, name: &str) -> Result<(
     Err(Error::invalid("confirm", format!("type the {what} \"{name}\" to confirm")).with_code(ErrorCode::ConfirmationMismatch))
 }
 
-pub async fn verify(
+pub(crate) async fn verify(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -193,7 +193,7 @@ pub async fn verify(
     accepted(&s, &backups::verify(&s.app, &c.actor, &backup).await?, None).await
 }
 
-pub async fn drill(
+pub(crate) async fn drill(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -210,16 +210,16 @@ pub async fn drill(
     accepted(&s, &backups::drill(&s.app, &c.actor, &backup).await?, None).await
 }
 
-pub async fn undelete(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn undelete(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let backup = retention::undelete(&s.app, &get(&s, &c, &id).await?).await?;
     shown(&s, backup).await
 }
 
-pub async fn pin_it(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn pin_it(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     pinned(&s, &c, &id, true).await
 }
 
-pub async fn unpin(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn unpin(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     pinned(&s, &c, &id, false).await
 }
 
@@ -229,7 +229,7 @@ async fn pinned(s: &Shared, c: &Caller, id: &str, pinned: bool) -> Answer {
 }
 
 /// The file name consists of the cluster name and an ID. Nothing in it needs escaping.
-pub async fn download(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn download(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let backup = get(&s, &c, &id).await?;
     let name = backups::file_name(&s.app, &backup).await?;
     let chunks = backups::download(&s.app, &backup).await?;
@@ -240,7 +240,7 @@ pub async fn download(State(s): State<Shared>, Extension(c): Extension<Caller>, 
     Ok((headers, Stream::from_stream(chunks)).into_response())
 }
 
-pub async fn commands(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn commands(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let backup = get(&s, &c, &id).await?;
     let copies: Vec<_> = backups::commands(&s.app, &backup).await?.into_iter().map(kit::commands).collect();
     let commands = copies.iter().find(|c| c.error.is_none()).map(|c| c.commands.clone()).unwrap_or_default();

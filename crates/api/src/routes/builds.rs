@@ -29,7 +29,7 @@ use mainstay_model::{
 
 const MAX_DETAILS: usize = 100;
 
-pub async fn list(State(s): State<Shared>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, q: Query) -> Answer {
     let view = |Placed { build, hosts, unknown }| {
         dto::BuildOnHosts::new(
             build,
@@ -40,7 +40,12 @@ pub async fn list(State(s): State<Shared>, q: Query) -> Answer {
     Ok(part(&q, builds::list(&s.app).await?.into_iter().map(view).collect(), |build| &build.id)?.into_response())
 }
 
-pub async fn install(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::InstallEngines>) -> Answer {
+pub(crate) async fn install(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+    Body(b): Body<dto::InstallEngines>,
+) -> Answer {
     let planned = builds::plan_install(&s.app, &b.engines, &b.hosts).await?;
     let specs: Vec<String> = planned.builds.iter().map(EngineBuild::spec).collect();
     c.on("build", &specs.join(" "), &specs.join(" "));
@@ -55,7 +60,12 @@ pub async fn install(State(s): State<Shared>, Extension(c): Extension<Caller>, q
     Ok(warned(accepted(&s, &builds::install(&s.app, &c.actor, &c.project.id, planned).await?, None).await?, warnings))
 }
 
-pub async fn update(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::UpdateEngines>) -> Answer {
+pub(crate) async fn update(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+    Body(b): Body<dto::UpdateEngines>,
+) -> Answer {
     let ids = build_updates::plan(&s.app, b.engine.as_deref()).await?;
     c.on("build", &ids.join(" "), b.engine.as_deref().unwrap_or("all"));
     if q.is_true("dry_run") {
@@ -86,7 +96,7 @@ async fn find(s: &Shared, c: &Caller, id: &str) -> Answer<Placed> {
     Ok(placed)
 }
 
-pub async fn verify(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn verify(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let (placed, mut items) = (find(&s, &c, &id).await?, vec![]);
     if placed.hosts.is_empty() && placed.unknown.is_empty() {
         let sentence = format!(
@@ -107,7 +117,7 @@ pub async fn verify(State(s): State<Shared>, Extension(c): Extension<Caller>, Pa
     Ok(Json(dto::BuildChecks { items }).into_response())
 }
 
-pub async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let placed = find(&s, &c, &id).await?;
     let warnings: Vec<String> =
         placed.unknown.iter().map(|(host, why)| format!("host {} will keep the build if it has it: {why}", host.name)).collect();
@@ -124,12 +134,12 @@ pub async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Pa
     Ok(warned(accepted(&s, &builds::remove(&s.app, &c.actor, &c.project.id, placed).await?, None).await?, warnings))
 }
 
-pub async fn upload(State(s): State<Shared>, Path(id): Path<String>, Body(b): Body<dto::DumpPart>) -> Answer {
+pub(crate) async fn upload(State(s): State<Shared>, Path(id): Path<String>, Body(b): Body<dto::DumpPart>) -> Answer {
     builds::store_upload(&s.app, &id, b.offset, b.data).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub async fn import(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn import(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let items = builds::import_upload(&s.app, &id).await?;
     let specs = items.iter().map(EngineBuild::spec).collect::<Vec<_>>().join(" ");
     c.on("build", &specs, &specs);

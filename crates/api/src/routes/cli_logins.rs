@@ -20,7 +20,7 @@ use mainstay_control::{
 };
 use mainstay_model::Result;
 
-pub async fn start(
+pub(crate) async fn start(
     State(s): State<Shared>,
     Extension(v): Extension<Visitor>,
     headers: HeaderMap,
@@ -35,7 +35,7 @@ pub async fn start(
     Ok((StatusCode::CREATED, Json(started)).into_response())
 }
 
-pub async fn poll(State(s): State<Shared>, Body(b): Body<dto::PollCliLogin>) -> Answer {
+pub(crate) async fn poll(State(s): State<Shared>, Body(b): Body<dto::PollCliLogin>) -> Answer {
     let begun = cli_logins::poll(&s.app, &b.secret).await?;
     let session = begun.map(|(user, session, secret)| dto::CliSession {
         token: secret.reveal().into(),
@@ -45,7 +45,7 @@ pub async fn poll(State(s): State<Shared>, Body(b): Body<dto::PollCliLogin>) -> 
     Ok(Json(dto::CliLoginState { session }).into_response())
 }
 
-pub async fn look(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::CliLoginCode>) -> Answer {
+pub(crate) async fn look(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::CliLoginCode>) -> Answer {
     v.person()?;
     let login = counting(&s, &v, || cli_logins::find(&s.app, &b.code))?;
     let code = cli_logins::shown_code(&login);
@@ -53,11 +53,11 @@ pub async fn look(State(s): State<Shared>, Extension(v): Extension<Visitor>, Bod
     Ok(Json(view).into_response())
 }
 
-pub async fn approve(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::CliLoginCode>) -> Answer {
+pub(crate) async fn approve(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::CliLoginCode>) -> Answer {
     decide(&s, &v, &b.code, true)
 }
 
-pub async fn deny(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::CliLoginCode>) -> Answer {
+pub(crate) async fn deny(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::CliLoginCode>) -> Answer {
     decide(&s, &v, &b.code, false)
 }
 

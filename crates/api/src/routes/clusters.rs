@@ -64,7 +64,7 @@ async fn shown(s: &Shared, c: &Caller, cluster: &Cluster) -> Answer {
     Ok(with_etag(&on_cluster::tag(cluster), Json(limited::redact_cluster(&c.actor, views::cluster(view, &hosts)))))
 }
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     if let Some(scope) = &c.actor.copies {
         return staging::list_own(&s, &c, scope, &q).await;
     }
@@ -78,7 +78,12 @@ pub(crate) fn entries(list: Vec<dto::AllowListEntry>) -> Result<Vec<AllowEntry>>
     Ok(lists.collect::<Result<Vec<_>>>()?.concat())
 }
 
-pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::CreateCluster>) -> Answer {
+pub(crate) async fn create(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+    Body(b): Body<dto::CreateCluster>,
+) -> Answer {
     let (engine, version) = split_engine(&b.engine, b.version.as_deref())?;
     let new = NewCluster {
         name: b.name,
@@ -131,12 +136,12 @@ pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q:
     Ok(warned(answer, settings::assumed_units(&s.app, &cluster.engine, &typed).await.unwrap_or_default().into_iter().chain(experimental)))
 }
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
     shown(&s, &c, &cluster).await
 }
 
-pub async fn show_activity(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show_activity(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
     if c.actor.copies.is_some() {
         // The events quote failures, which a limited token must not read.
@@ -154,7 +159,7 @@ pub async fn show_activity(State(s): State<Shared>, Extension(c): Extension<Call
     Ok(Json(dto::ClusterEvents { events }).into_response())
 }
 
-pub async fn patch(
+pub(crate) async fn patch(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -182,7 +187,7 @@ pub async fn patch(
     shown(&s, &c, &changed.await?).await
 }
 
-pub async fn delete(
+pub(crate) async fn delete(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -289,7 +294,7 @@ fn what_stays(s: &Shared, b: &dto::DeleteCluster, left: u64, removed: u64) -> St
     }
 }
 
-pub async fn stop(on: OnCluster) -> Answer {
+pub(crate) async fn stop(on: OnCluster) -> Answer {
     let check = async |cluster: &Cluster| alive(cluster).and(managed(cluster)).and_then(|()| unprotected(cluster, "stopped"));
     on.run::<stop::StopCluster, _, _>("all nodes will stop and client connections will be closed", check, async |cluster| {
         clusters::stop(&on.shared.app, &on.caller.actor, cluster).await
@@ -297,23 +302,23 @@ pub async fn stop(on: OnCluster) -> Answer {
     .await
 }
 
-pub async fn start(on: OnCluster) -> Answer {
+pub(crate) async fn start(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::start(&on.shared.app, &on.caller.actor, cluster).await;
     on.run::<start::StartCluster, _, _>("all nodes will start", async |cluster| alive(cluster).and(managed(cluster)), act).await
 }
 
-pub async fn restart(on: OnCluster) -> Answer {
+pub(crate) async fn restart(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::restart(&on.shared.app, &on.caller.actor, cluster).await;
     on.run::<restart::RestartCluster, _, _>("all nodes will restart, one after the other", async |cluster| running(cluster), act).await
 }
 
-pub async fn reindex(on: OnCluster) -> Answer {
+pub(crate) async fn reindex(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::reindex(&on.shared.app, &on.caller.actor, cluster).await;
     let summary = "indexes whose sort order has changed will be rebuilt; queries of a table will wait while one of its indexes is rebuilt";
     on.run::<reindex::Reindex, _, _>(summary, async |cluster| running(cluster), act).await
 }
 
-pub async fn rotate(on: OnCluster) -> Answer {
+pub(crate) async fn rotate(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::rotate(&on.shared.app, &on.caller.actor, cluster).await;
     on.run::<rotate_password::Rotate, _, _>(
         "the password will be changed; the old one will no longer work",
@@ -323,14 +328,14 @@ pub async fn rotate(on: OnCluster) -> Answer {
     .await
 }
 
-pub async fn move_endpoint(on: OnCluster) -> Answer {
+pub(crate) async fn move_endpoint(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::move_endpoint(&on.shared.app, &on.caller.actor, cluster).await;
     let may = async |cluster: &Cluster| clusters::may_move_endpoint(&on.shared.app, cluster);
     on.run::<move_endpoint::MoveEndpoint, _, _>("the address of the endpoint will change and open connections will be closed", may, act)
         .await
 }
 
-pub async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
+pub(crate) async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
     let app = &on.shared.app;
     let cluster = on.cluster().await?;
     running(&cluster)?;
@@ -362,7 +367,7 @@ pub async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
     would.locking(cluster.id.as_str()).planned(&on.shared).await
 }
 
-pub async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
     if c.actor.copies.is_some() {
         staging::check_masked(&cluster)?;
@@ -387,7 +392,7 @@ pub(crate) fn shown_credentials(login: clusters::Login) -> dto::Credentials {
     }
 }
 
-pub async fn ca_certificate(State(s): State<Shared>) -> Answer {
+pub(crate) async fn ca_certificate(State(s): State<Shared>) -> Answer {
     let missing =
         || Error::new(Kind::NotFound, ErrorCode::NoCa, "this installation has no CA certificate; the log of `mainstay up` says why");
     let pem = s.app.options.ca_certificate.clone().ok_or_else(missing)?;

@@ -34,7 +34,7 @@ use std::net::IpAddr;
 /// A plan names so many clients.
 const NAMED_CLIENTS: usize = 20;
 
-pub async fn show_tls(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show_tls(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let view = tls::show(&s.app, &cluster).await?;
     let shown = dto::ClusterTls {
@@ -46,7 +46,7 @@ pub async fn show_tls(State(s): State<Shared>, Extension(c): Extension<Caller>, 
     Ok(with_etag(&tag(&cluster), Json(shown)))
 }
 
-pub async fn set_tls(on: OnCluster, Body(b): Body<dto::SetTls>) -> Answer {
+pub(crate) async fn set_tls(on: OnCluster, Body(b): Body<dto::SetTls>) -> Answer {
     let s = &on.shared;
     let cluster = on.cluster().await?;
     if !on.is_dry_run() {
@@ -81,7 +81,7 @@ fn lockout_warnings(clients: &[PlainTextClient]) -> Vec<String> {
     warnings
 }
 
-pub async fn log(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn log(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let address = q.get("address").map(str::parse::<IpAddr>).transpose();
     let filter = ConnectionFilter {

@@ -22,11 +22,11 @@ use mainstay_model::{amount::about, error::shown};
 
 type Named = Path<(String, String)>;
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     Ok(part(&q, db_users::databases(&s.app, &find(&s, &c, &id).await?).await?, |database| &database.name)?.into_response())
 }
 
-pub async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) -> Answer {
+pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) -> Answer {
     let (s, cluster) = (&on.shared, on.cluster().await?);
     db_users::check_new_database(&s.app, &cluster, &b.name).await?;
     if on.is_dry_run() {
@@ -36,7 +36,7 @@ pub async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) -> Answer
     accepted(s, &db_users::create_database(&s.app, &on.caller.actor, &cluster, &b.name).await?, None).await
 }
 
-pub async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::DeleteDatabase>) -> Answer {
+pub(crate) async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::DeleteDatabase>) -> Answer {
     let (s, cluster) = (&on.shared, on.cluster().await?);
     let (database, users) = db_users::removable_database(&s.app, &cluster, &name).await?;
     if on.is_dry_run() {
@@ -62,11 +62,11 @@ pub async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::De
     accepted(s, &operation, None).await
 }
 
-pub async fn slots(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn slots(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     Ok(part(&q, db_users::slots(&s.app, &find(&s, &c, &id).await?).await?, |slot| &slot.name)?.into_response())
 }
 
-pub async fn delete_slot(
+pub(crate) async fn delete_slot(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path((id, name)): Named,

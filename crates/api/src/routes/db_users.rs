@@ -24,23 +24,23 @@ use mainstay_model::{amount::write_duration, cluster::Cluster, error::shown};
 
 type Named = Path<(String, String)>;
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     Ok(part(&q, db_users::list(&s.app, &find(&s, &c, &id).await?).await?, |user| &user.name)?.into_response())
 }
 
-pub async fn show_credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, name)): Named) -> Answer {
+pub(crate) async fn show_credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, name)): Named) -> Answer {
     let login = clusters::credentials_of(&s.app, &find(&s, &c, &id).await?, Some(&name)).await?;
     Ok(Json(super::clusters::shown_credentials(login)).into_response())
 }
 
-pub async fn create(on: OnCluster, Body(b): Body<dto::CreateDbUser>) -> Answer {
+pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateDbUser>) -> Answer {
     let cluster = on.cluster().await?;
     let user = dto::DbUser { databases: b.databases, keys: b.keys, ..dto::DbUser::new(b.name, b.access, on.shared.app.now()) };
     let state = db_users::plan_create(&on.shared.app, &cluster, user.with_limits(b.connection_limit, b.statement_timeout_ms)).await?;
     answer(&on, &cluster, (state, vec![]), None).await
 }
 
-pub async fn set(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::PatchDbUser>) -> Answer {
+pub(crate) async fn set(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::PatchDbUser>) -> Answer {
     let cluster = on.cluster().await?;
     let patch = move |mut user: dto::DbUser| {
         user.access = b.access.unwrap_or(user.access);
@@ -52,7 +52,7 @@ pub async fn set(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::Patch
 }
 
 /// The body may be `null`, as for every route without one.
-pub async fn rotate(on: OnCluster, Path((_, name)): Named, Body(b): Body<Option<dto::RotateDbUser>>) -> Answer {
+pub(crate) async fn rotate(on: OnCluster, Path((_, name)): Named, Body(b): Body<Option<dto::RotateDbUser>>) -> Answer {
     let Some(seconds) = b.and_then(|b| b.overlap_seconds) else { return change(&on, &name, Change::Rotate, None).await };
     let cluster = on.cluster().await?;
     let state = db_users::plan_overlap(&on.shared.app, &cluster, &name, seconds).await?;
@@ -67,19 +67,19 @@ pub async fn rotate(on: OnCluster, Path((_, name)): Named, Body(b): Body<Option<
     answer(&on, &cluster, (state, notes), None).await
 }
 
-pub async fn end_overlap(on: OnCluster, Path((_, name)): Named) -> Answer {
+pub(crate) async fn end_overlap(on: OnCluster, Path((_, name)): Named) -> Answer {
     change(&on, &name, Change::EndOverlap, None).await
 }
 
-pub async fn disable(on: OnCluster, Path((_, name)): Named) -> Answer {
+pub(crate) async fn disable(on: OnCluster, Path((_, name)): Named) -> Answer {
     change(&on, &name, Change::Disable, None).await
 }
 
-pub async fn enable(on: OnCluster, Path((_, name)): Named) -> Answer {
+pub(crate) async fn enable(on: OnCluster, Path((_, name)): Named) -> Answer {
     change(&on, &name, Change::Enable, None).await
 }
 
-pub async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::Confirm>) -> Answer {
+pub(crate) async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::Confirm>) -> Answer {
     change(&on, &name, Change::Delete, b.confirm.as_deref()).await
 }
 

@@ -39,7 +39,7 @@ fn view(usage: DiskUsage, tenant: Tenant, uses: Option<Vec<DiskUse>>) -> dto::Di
     }
 }
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let mut items: Vec<dto::Disk> = vec![];
     for (usage, tenant) in disks::of_project(&s.app, &c.project.id).await? {
         let uses = disk_use::on_disk(&s.app, &usage.disk, &tenant).await?;
@@ -48,12 +48,12 @@ pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Q
     Ok(part(&q, items, |d| &d.path)?.into_response())
 }
 
-pub async fn release(State(s): State<Shared>, Extension(c): Extension<Caller>) -> Answer {
+pub(crate) async fn release(State(s): State<Shared>, Extension(c): Extension<Caller>) -> Answer {
     c.on("disk", "reserve", "reserve");
     Ok(Json(dto::ReleasedReserve { bytes: disks::release(&s.app, None).await? }).into_response())
 }
 
-pub async fn free(
+pub(crate) async fn free(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

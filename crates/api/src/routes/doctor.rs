@@ -14,7 +14,7 @@ use mainstay_control::{
 };
 use mainstay_model::Result;
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let only = q.get("project").map(|_| &c.project.id);
     let findings = doctor::examine(&s.app, &c.actor, only).await?;
     let report = dto::DoctorReport {
@@ -25,13 +25,13 @@ pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Q
     Ok(Json(report).into_response())
 }
 
-pub async fn accept(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AcceptFinding>) -> Answer {
+pub(crate) async fn accept(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AcceptFinding>) -> Answer {
     let target = target(&s, &c, &b.code, b.name.as_deref()).await?;
     doctor::accept(&s.app, &c.actor, &target, b.reason.as_deref()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub async fn reopen(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::ReopenFinding>) -> Answer {
+pub(crate) async fn reopen(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::ReopenFinding>) -> Answer {
     let target = target(&s, &c, &b.code, b.name.as_deref()).await?;
     doctor::reopen(&s.app, &target).await?;
     Ok(StatusCode::NO_CONTENT.into_response())

@@ -13,10 +13,10 @@ fn view(engine: dto::Engine) -> dto::Engine {
     dto::Engine { versions: engine.plain_versions(), ..engine }
 }
 
-pub async fn list(State(s): State<Shared>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, q: Query) -> Answer {
     Ok(part(&q, engines::list(&s.app).await?.into_iter().map(view).collect(), |e| &e.name)?.into_response())
 }
 
-pub async fn show(State(s): State<Shared>, Path(name): Path<String>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Path(name): Path<String>) -> Answer {
     Ok(Json(view(engines::get(&s.app, &name).await?)).into_response())
 }

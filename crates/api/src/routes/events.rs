@@ -30,7 +30,7 @@ struct Listener {
     heart: Interval,
 }
 
-pub async fn follow(State(s): State<Shared>, Extension(c): Extension<Caller>, headers: HeaderMap) -> Answer {
+pub(crate) async fn follow(State(s): State<Shared>, Extension(c): Extension<Caller>, headers: HeaderMap) -> Answer {
     if s.feed.listeners() >= LISTENERS {
         return Err(Error::new(
             Kind::Unavailable,

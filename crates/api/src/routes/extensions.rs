@@ -22,16 +22,16 @@ use mainstay_control::{
 };
 use mainstay_model::{cluster::Cluster, error::shown};
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     Ok(part(&q, extensions::list(&s.app, &cluster, q.get("database")).await?, |e| &e.name)?.into_response())
 }
 
-pub async fn create(on: OnCluster, Body(b): Body<dto::CreateExtension>) -> Answer {
+pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateExtension>) -> Answer {
     set(on, Change { database: b.database.as_deref(), name: &b.name, wanted: true }).await
 }
 
-pub async fn remove(on: OnCluster, Path((_, name)): Path<(String, String)>, q: Query) -> Answer {
+pub(crate) async fn remove(on: OnCluster, Path((_, name)): Path<(String, String)>, q: Query) -> Answer {
     set(on, Change { database: q.get("database"), name: &name, wanted: false }).await
 }
 

@@ -25,12 +25,12 @@ use mainstay_control::{
 };
 use mainstay_model::{Error, Result, group::Group, role::Role};
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let shown = groups::list(&s.app, &c.project.id).await?.into_iter().map(views::group).collect();
     Ok(part(&q, shown, |g: &dto::Group| &g.id)?.into_response())
 }
 
-pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateGroup>) -> Answer {
+pub(crate) async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateGroup>) -> Answer {
     let group = groups::create(&s.app, &c.project.id, &b.name, &b.members).await?;
     c.on("group", group.group.id.as_str(), group.group.name.as_str());
     let tag = etag(&group.group);
@@ -43,13 +43,13 @@ pub(crate) async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Group> {
     Ok(group)
 }
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let group = groups::show(&s.app, &c.project.id, &id).await?;
     let tag = etag(&group.group);
     Ok(with_etag(&tag, Json(views::group(group))))
 }
 
-pub async fn set(
+pub(crate) async fn set(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -66,30 +66,30 @@ pub async fn set(
     Ok(with_etag(&tag, Json(views::group(view))))
 }
 
-pub async fn pin_it(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn pin_it(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let found = find(&s, &c, &id).await?;
     Ok(Json(views::group_backup(groups::set_pinned(&s.app, &found, true).await?)).into_response())
 }
 
-pub async fn unpin(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn unpin(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let found = find(&s, &c, &id).await?;
     Ok(Json(views::group_backup(groups::set_pinned(&s.app, &found, false).await?)).into_response())
 }
 
-pub async fn delete(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn delete(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let group = get(&s, &c, &id).await?;
     still(&headers, &[&etag(&group)])?;
     groups::delete(&s.app, &group).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub async fn backups(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn backups(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let group = get(&s, &c, &id).await?;
     let found = groups::backups(&s.app, &c.project.id, Some(&group.id), &q.paging()?).await?;
     Ok(page(found, views::group_backup).into_response())
 }
 
-pub async fn back_up(
+pub(crate) async fn back_up(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -115,11 +115,11 @@ async fn find(s: &Shared, c: &Caller, id: &str) -> Result<GroupBackupView> {
     Ok(found)
 }
 
-pub async fn show_backup(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show_backup(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     Ok(Json(views::group_backup(find(&s, &c, &id).await?)).into_response())
 }
 
-pub async fn restore(
+pub(crate) async fn restore(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

@@ -41,7 +41,7 @@ pub(super) fn access(dto::SshAccess { login, fingerprint, ssh_key, password }: d
     })
 }
 
-pub async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::AddHost>) -> Answer {
+pub(crate) async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::AddHost>) -> Answer {
     let dto::AddHost { name, ssh, machine, address, region, labels, no_etcd } = b;
     let (host, operation) = match (ssh, machine) {
         (Some(ssh), None) => {
@@ -76,7 +76,12 @@ fn would<'a>(state: &add_host::State, summary: &[String]) -> Would<'a> {
     summary[1..].iter().fold(Would::of::<AddHost>(&summary[0]), Would::also).without(&idle)
 }
 
-pub async fn upgrade(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::UpgradeHosts>) -> Answer {
+pub(crate) async fn upgrade(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+    Body(b): Body<dto::UpgradeHosts>,
+) -> Answer {
     let planned = upgrade::plan(&s.app, &b.hosts).await?;
     let names = planned.hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
     c.on("host", &names, &names);
@@ -93,6 +98,6 @@ pub async fn upgrade(State(s): State<Shared>, Extension(c): Extension<Caller>, q
     Ok(warned(accepted(&s, &upgrade::upgrade(&s.app, &c.actor, &c.project.id, &planned).await?, None).await?, planned.warnings))
 }
 
-pub async fn key(State(s): State<Shared>) -> Answer {
+pub(crate) async fn key(State(s): State<Shared>) -> Answer {
     Ok(Json(dto::SshKey { public_key: ssh::public_key(&s.app).await?.line }).into_response())
 }

@@ -91,16 +91,16 @@ async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Host> {
     Ok(host)
 }
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let items: Vec<dto::Host> = hosts::list(&s.app).await?.into_iter().map(|host| view(host, &c.actor)).collect();
     Ok(part(&q, items, |host| &host.id)?.into_response())
 }
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     Ok(Json(view(hosts::show(&s.app, find(&s, &c, &id).await?).await?, &c.actor)).into_response())
 }
 
-pub async fn token(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateHostToken>) -> Answer {
+pub(crate) async fn token(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateHostToken>) -> Answer {
     c.on("host", "token", "token");
     let made = join::invite(&s.app, &c.actor.name, b.region.as_deref(), b.labels).await?;
     let (token, server) = (made.token.reveal(), made.address.to_string());
@@ -108,7 +108,7 @@ pub async fn token(State(s): State<Shared>, Extension(c): Extension<Caller>, Bod
     Ok((StatusCode::CREATED, Json(dto::HostToken { token, server, command, expires_at: made.until })).into_response())
 }
 
-pub async fn update(
+pub(crate) async fn update(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -123,17 +123,17 @@ pub async fn update(
     Ok(Json(view(hosts::show(&s.app, host).await?, &c.actor)).into_response())
 }
 
-pub async fn drain(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn drain(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     Ok(Json(moves(&s, hosts::drain(&s.app, &c.actor, &find(&s, &c, &id).await?).await?).await?).into_response())
 }
 
-pub async fn replace_gateway(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn replace_gateway(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let host = find(&s, &c, &id).await?;
     hosts::replace_gateway(&s.app, &host).await?;
     Ok(Json(view(hosts::show(&s.app, host).await?, &c.actor)).into_response())
 }
 
-pub async fn replace(
+pub(crate) async fn replace(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -175,7 +175,7 @@ async fn moves(s: &Shared, all: Vec<(Cluster, Result<OperationId>)>) -> Result<d
     Ok(answer)
 }
 
-pub async fn remove(
+pub(crate) async fn remove(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

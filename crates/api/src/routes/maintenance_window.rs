@@ -23,7 +23,7 @@ pub(crate) fn change(b: dto::SetMaintenanceWindow) -> WindowChange {
     WindowChange { window: b.window, time_zone: b.time_zone, auto_upgrade: b.auto_upgrade, weekly_restart: b.weekly_restart }
 }
 
-pub async fn set(on: OnCluster, Body(b): Body<dto::SetMaintenanceWindow>) -> Answer {
+pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetMaintenanceWindow>) -> Answer {
     let s = &on.shared;
     let cluster = on.cluster().await?;
     let asked = change(b);

@@ -26,7 +26,7 @@ use mainstay_model::{
 };
 use std::net::IpAddr;
 
-pub async fn view(s: &Shared, actor: &Actor, peer: IpAddr) -> Result<dto::Me> {
+pub(crate) async fn view(s: &Shared, actor: &Actor, peer: IpAddr) -> Result<dto::Me> {
     let mut roles = Vec::new();
     for project in projects::list(&s.app).await? {
         if let Some(role) = actor.role_in(&project.id) {
@@ -80,7 +80,7 @@ fn session(of: &Session, person: &Person) -> dto::Session {
     }
 }
 
-pub async fn show(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
     Ok(Json(view(&s, v.known()?, v.peer).await?).into_response())
 }
 
@@ -106,7 +106,7 @@ pub(super) async fn counting<T>(s: &Shared, v: &Visitor, work: impl Future<Outpu
     })?)
 }
 
-pub async fn patch(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::PatchMe>) -> Answer {
+pub(crate) async fn patch(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::PatchMe>) -> Answer {
     let person = v.person()?;
     on(&v, person);
     let new = Profile { name: b.name, email: b.email, password: b.password, preferences: b.preferences };
@@ -118,7 +118,7 @@ pub async fn patch(State(s): State<Shared>, Extension(v): Extension<Visitor>, Bo
     Ok(Json(view(&s, &actor, v.peer).await?).into_response())
 }
 
-pub async fn password(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::ChangePassword>) -> Answer {
+pub(crate) async fn password(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::ChangePassword>) -> Answer {
     let person = v.person()?;
     on(&v, person);
     let set = people::set_password(&s.app, person.user_id(), person.session_id(), &b.current, &b.new);
@@ -129,21 +129,21 @@ pub async fn password(State(s): State<Shared>, Extension(v): Extension<Visitor>,
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 
-pub async fn sessions(State(s): State<Shared>, Extension(v): Extension<Visitor>, q: Query) -> Answer {
+pub(crate) async fn sessions(State(s): State<Shared>, Extension(v): Extension<Visitor>, q: Query) -> Answer {
     let person = v.person()?;
     let all = people::sessions(&s.app, person.user_id()).await?;
     let items = all.iter().map(|of| session(of, person)).collect();
     Ok(part(&q, items, |s: &dto::Session| &s.id)?.into_response())
 }
 
-pub async fn end_others(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
+pub(crate) async fn end_others(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
     let person = v.person()?;
     on(&v, person);
     let ended = people::end_others(&s.app, person.user_id(), Some(person.session_id())).await?;
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 
-pub async fn end(State(s): State<Shared>, Extension(v): Extension<Visitor>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn end(State(s): State<Shared>, Extension(v): Extension<Visitor>, Path(id): Path<String>) -> Answer {
     let person = v.person()?;
     on(&v, person);
     let id = SessionId::parse(&id).ok_or_else(|| Error::not_found("session", &id))?;

@@ -57,13 +57,13 @@ pub(crate) async fn one(app: &App, project: &ProjectId, id: &str) -> Result<dto:
     all(app, project).await?.into_iter().find(|member| member.id == id).ok_or_else(|| Error::not_found("member", id))
 }
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let project = seen(&s, &c, &id).await?;
     let items = all(&s.app, &project.id).await?;
     Ok(part(&q, items, |m: &dto::Member| &m.id)?.into_response())
 }
 
-pub async fn add(
+pub(crate) async fn add(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -75,7 +75,7 @@ pub async fn add(
     Ok((StatusCode::CREATED, Json(one(&s.app, &project.id, member.user.id.as_str()).await?)).into_response())
 }
 
-pub async fn set_role(
+pub(crate) async fn set_role(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path((id, user)): Path<(String, String)>,
@@ -86,7 +86,7 @@ pub async fn set_role(
     Ok(Json(one(&s.app, &project.id, member.user.id.as_str()).await?).into_response())
 }
 
-pub async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, user)): Path<(String, String)>) -> Answer {
+pub(crate) async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, user)): Path<(String, String)>) -> Answer {
     let project = seen(&s, &c, &id).await?;
     people::remove(&s.app, &project, &user).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
@@ -97,13 +97,13 @@ fn invitation(l: Link) -> Option<dto::Invitation> {
     Some(dto::Invitation { id: l.id.to_string(), email, role, made_by: l.made_by, created_at: l.created_at, expires_at: l.expires_at })
 }
 
-pub async fn invitations(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn invitations(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let project = seen(&s, &c, &id).await?;
     let items = people::invitations(&s.app, &project).await?.into_iter().filter_map(invitation).collect();
     Ok(part(&q, items, |i: &dto::Invitation| &i.id)?.into_response())
 }
 
-pub async fn invite(
+pub(crate) async fn invite(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     headers: HeaderMap,
@@ -115,7 +115,11 @@ pub async fn invite(
     Ok((StatusCode::CREATED, Json(made(&s, &headers, Some(link.id.as_str()), &secret, Some(link.expires_at)))).into_response())
 }
 
-pub async fn withdraw(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, invitation)): Path<(String, String)>) -> Answer {
+pub(crate) async fn withdraw(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path((id, invitation)): Path<(String, String)>,
+) -> Answer {
     let project = seen(&s, &c, &id).await?;
     people::withdraw(&s.app, &project, &invitation).await?;
     Ok(StatusCode::NO_CONTENT.into_response())

@@ -11,7 +11,7 @@ use mainstay_control::{app::measures::NodeCurves, plan::monitoring::metrics::Ran
 use mainstay_model::{Error, Time, node::NodeRole};
 use std::collections::BTreeMap;
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let (now, seconds) = (s.app.now(), |at: Time| at.micros().div_euclid(1_000_000));
     let until = q.time("until", now)?.unwrap_or(now);

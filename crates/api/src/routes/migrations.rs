@@ -53,13 +53,13 @@ fn view(checked: Checked) -> dto::MigrationPlan {
     }
 }
 
-pub async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::MigrationRequest>) -> Answer {
+pub(crate) async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::MigrationRequest>) -> Answer {
     let checked = migrations::check(&s.app, &c.project.id, &request(b)).await?;
     c.on("cluster", checked.cluster.id.as_str(), checked.cluster.name.as_str());
     Ok(Json(view(checked)).into_response())
 }
 
-pub async fn start(
+pub(crate) async fn start(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     q: Query,
@@ -89,12 +89,12 @@ pub async fn start(
     accepted(&s, &operation, None).await
 }
 
-pub async fn cut_over(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn cut_over(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     accepted(&s, &migrations::cut_over(&s.app, &cluster).await?, None).await
 }
 
-pub async fn upload(
+pub(crate) async fn upload(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

@@ -1,4 +1,4 @@
-//! The handlers of the routes, with one file per object type. [`all`] binds them to the rows of the table in `api-types`.
+//! The handlers of the routes, with one file per object type. [`router`] binds them to the rows of the table in `api-types`.
 
 mod acme;
 pub mod alerts;
@@ -64,7 +64,11 @@ pub(crate) use on_cluster::host;
 pub(crate) use schedules::view as schedule;
 pub use storages::new_storage;
 
-use crate::endpoint::{self, Endpoint, Method, Noun};
+use crate::{
+    endpoint::{self, BoxHandler, Endpoint, Method, Noun},
+    shared::Shared,
+};
+use axum::Router;
 use mainstay_api_types::{self as dto, routes::parameters::*};
 
 macro_rules! nouns {
@@ -73,13 +77,16 @@ macro_rules! nouns {
             $method:ident $path:literal, $summary:literal, $need:ident $($option:ident $(($argument:expr))?)* => $handler:ident;
     )*})*) => {
         /// Each noun has its own function, as a single one would need more than a megabyte of stack in a debug build.
-        const NOUNS: &[fn() -> Noun] = &[$(|| Noun::new($tag)$(.route(
+        const NOUNS: &[fn() -> Noun] = &[$(|| Noun { name: $tag, endpoints: vec![$(
             Endpoint::new(Method::$method, $path, stringify!($name), $summary, endpoint::$need)
                 $(.body::<dto::$body>())?
                 .$kind$(::<dto::$reply>)?()
-                $(.$option($($argument)?))*,
-            $module::$handler,
-        ))*),*];
+                $(.$option($($argument)?))*
+        ),*] }),*];
+
+        fn handlers() -> Vec<(Method, &'static str, BoxHandler)> {
+            vec![$($((Method::$method, $path, endpoint::boxed($module::$handler)),)*)*]
+        }
     };
 }
 
@@ -87,4 +94,11 @@ mainstay_api_types::with_routes!(nouns);
 
 pub fn all() -> Vec<Noun> {
     NOUNS.iter().map(|noun| noun()).collect()
+}
+
+/// The routes without any check of who calls them; `guard` adds that.
+pub fn router() -> Router<Shared> {
+    handlers()
+        .into_iter()
+        .fold(Router::new(), |router, (method, path, handler)| router.route(path, endpoint::method_router(method, handler)))
 }

@@ -23,7 +23,12 @@ fn filter(s: &Shared, c: &Caller, q: &Query) -> Result<LogFilter> {
     })
 }
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, node)): Path<(String, String)>, q: Query) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path((id, node)): Path<(String, String)>,
+    q: Query,
+) -> Answer {
     let (cluster, limit) = (find(&s, &c, &id).await?, q.number("lines")?.unwrap_or(100));
     let (node, found) = inspect::logs(&s.app, &cluster, &node, filter(&s, &c, &q)?, limit, q.get("cursor").map(Into::into)).await?;
     let mut lines: Vec<String> = found.entries.iter().flat_map(|entry| entry.text.lines()).map(Into::into).collect();
@@ -33,7 +38,7 @@ pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path
     Ok(Json(dto::Logs { node, lines, entries: found.entries, matches: found.matches, cursor: found.cursor }).into_response())
 }
 
-pub async fn download(
+pub(crate) async fn download(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Path<(String, String)>,

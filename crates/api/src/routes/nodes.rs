@@ -64,7 +64,7 @@ fn node_tag(topology: &Topology, node: &Node) -> String {
     etag(&(&node.id, topology.is_primary(node), tag(&topology.cluster)))
 }
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let host = host(&s).await;
     let found = nodes::list(&s.app, &cluster).await?;
@@ -74,7 +74,7 @@ pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path
 
 type Named = Path<(String, String)>;
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, node)): Named) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, node)): Named) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let topology = topology(&s, &cluster).await?;
     let tag = node_tag(&topology, nodes::find(&topology, &node)?);
@@ -82,7 +82,7 @@ pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path
     Ok(with_etag(&tag, Json(views::node(view, &host(&s).await))))
 }
 
-pub async fn add(
+pub(crate) async fn add(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -121,7 +121,7 @@ pub async fn add(
     accepted(&s, &operation, Some(("node", node.as_str()))).await
 }
 
-pub async fn move_to(
+pub(crate) async fn move_to(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Named,
@@ -162,7 +162,7 @@ async fn seen(s: &Shared, c: &Caller, id: &str, node: &str, headers: &HeaderMap)
     Ok((cluster, topology))
 }
 
-pub async fn remove(
+pub(crate) async fn remove(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Named,
@@ -203,7 +203,7 @@ pub async fn remove(
     Ok(warned(accepted(&s, &operation, None).await?, warnings))
 }
 
-pub async fn promote(
+pub(crate) async fn promote(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Named,
@@ -291,7 +291,7 @@ fn forced(topology: &Topology, node: &Node, loss: &Loss) -> Result<Would<'static
         .number("seconds_unseen", unseen))
 }
 
-pub async fn reboot(
+pub(crate) async fn reboot(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Named,
@@ -311,7 +311,7 @@ pub async fn reboot(
     accepted(&s, &nodes::reboot(&s.app, &c.actor, &cluster, &node).await?, None).await
 }
 
-pub async fn metrics(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, node)): Named) -> Answer {
+pub(crate) async fn metrics(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, node)): Named) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let seen = nodes::show(&s.app, &cluster, &node).await?;
     let u = nodes::usage(&s.app, &cluster, &node).await?;

@@ -58,7 +58,7 @@ fn tag(row: &NotifierRow) -> String {
     etag(&(&row.id, &row.events, row.enabled, row.revision))
 }
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let all = notifiers::list(&s.app, &c.project.id).await?;
     Ok(part(&q, all.into_iter().map(view).collect(), |n: &dto::Notifier| &n.id)?.into_response())
 }
@@ -102,7 +102,7 @@ fn channel(b: &dto::AddNotifier) -> Result<Channel> {
     }
 }
 
-pub async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddNotifier>) -> Answer {
+pub(crate) async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddNotifier>) -> Answer {
     let events = b.events.as_deref().map(Events::parse).transpose()?.unwrap_or_default();
     let new = NewNotifier { channel: channel(&b)?, name: b.name, secret: b.secret.or(b.password).map(Secret::new), events };
     let row = notifiers::add(&s.app, &c.project.id, new).await?;
@@ -118,12 +118,12 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<NotifierRow> {
     Ok(row)
 }
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let row = get(&s, &c, &id).await?;
     Ok(with_etag(&tag(&row), Json(view(notifiers::view(&s.app, row).await?))))
 }
 
-pub async fn set(
+pub(crate) async fn set(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -142,7 +142,7 @@ pub async fn set(
     Ok(with_etag(&tag(&row), Json(view(notifiers::view(&s.app, row).await?))))
 }
 
-pub async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let row = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&row)])?;
     notifiers::remove(&s.app, &row).await?;
@@ -150,7 +150,7 @@ pub async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Pa
 }
 
 /// A refused notification is a result of the test, not an error.
-pub async fn test(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn test(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let row = get(&s, &c, &id).await?;
     let (ok, said) = match notifiers::test(&s.app, &row).await {
         Ok(said) => (true, said),

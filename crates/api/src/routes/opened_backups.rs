@@ -22,7 +22,7 @@ use mainstay_control::requests::restores::{
 };
 use mainstay_model::{Error, contents::ExportFormat};
 
-pub async fn open(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::OpenBackup>) -> Answer {
+pub(crate) async fn open(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::OpenBackup>) -> Answer {
     let dto::OpenBackup { backup, until, from_cluster, storage, table, database } = b;
     if table.is_none() && database.is_some() {
         return Err(Error::invalid("database", "choose a table of this database, or give neither").into());
@@ -35,12 +35,12 @@ pub async fn open(State(s): State<Shared>, Extension(c): Extension<Caller>, Body
     Ok(warned(accepted(&s, &operation, None).await?, inexact))
 }
 
-pub async fn contents(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn contents(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let opened = open::opened(&s.app, &c.project.id, &id, q.get("database")).await?;
     Ok(Json(opened.contents(&s.app).await?).into_response())
 }
 
-pub async fn query(
+pub(crate) async fn query(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -51,7 +51,7 @@ pub async fn query(
     Ok(Json(dto::QueryResult { text: opened.query(&s.app, b.query).await? }).into_response())
 }
 
-pub async fn file(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn file(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let name = q.get("name").ok_or_else(|| Error::invalid("name", "choose a table"))?;
     let format = q.word("as")?.unwrap_or(ExportFormat::Csv);
     let opened = open::opened(&s.app, &c.project.id, &id, q.get("database")).await?;

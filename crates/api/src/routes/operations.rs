@@ -56,7 +56,7 @@ fn shown(view: View) -> Answer {
     Ok(with_etag(&tag(&view), Json(views::operation(view))))
 }
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let cluster_key = match q.get("cluster") {
         Some(name) => Some(find(&s, &c, name).await?.id.to_string()),
         None => None,
@@ -73,11 +73,11 @@ pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Q
     Ok(Json(dto::List { items: found.items.into_iter().map(views::operation).collect(), next: found.next }).into_response())
 }
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     shown(get(&s, &c, &id).await?)
 }
 
-pub async fn events(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn events(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let view = get(&s, &c, &id).await?;
     let stream = until_over(s.app.runner.watch(&view.id)).take_until(s.shutdown.clone().cancelled_owned());
     let stream = stream.map(move |view| redact_operation(&c.actor, view));
@@ -103,22 +103,27 @@ async fn chosen(s: &Shared, c: &Caller, id: &str, headers: &HeaderMap) -> Answer
     Ok(view.id)
 }
 
-pub async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
     shown(s.app.runner.cancel(&id, &c.actor.name).await?)
 }
 
-pub async fn retry(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn retry(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
     shown(s.app.runner.retry(&id, &c.actor.name).await?)
 }
 
-pub async fn skip(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn skip(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
     shown(s.app.runner.skip(&id, &c.actor.name).await?)
 }
 
-pub async fn abandon(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn abandon(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
     shown(s.app.runner.abandon(&id, &c.actor.name).await?)
 }

@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::response::IntoResponse;
 use mainstay_control::state::clusters::plans;
 
-pub async fn list(State(s): State<Shared>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, q: Query) -> Answer {
     let plans::Offered { plans, warning } = plans::offered(&s.app).await?;
     Ok(warned(part(&q, plans, |p| &p.name)?.into_response(), warning))
 }

@@ -38,13 +38,13 @@ async fn view(s: &Shared, project: Project) -> Result<dto::Project> {
     Ok(views::project(project, mark.is_some()))
 }
 
-pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateProject>) -> Answer {
+pub(crate) async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateProject>) -> Answer {
     let project = projects::create(&s.app, &c.actor, &b.name).await?;
     c.on("project", project.id.as_str(), project.name.as_str());
     Ok((StatusCode::CREATED, Json(view(&s, project).await?)).into_response())
 }
 
-pub async fn list(State(s): State<Shared>, Extension(v): Extension<Visitor>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(v): Extension<Visitor>, q: Query) -> Answer {
     let actor = v.known()?;
     let mut items = Vec::new();
     for project in projects::list(&s.app).await? {
@@ -61,19 +61,19 @@ pub(crate) async fn seen(s: &Shared, c: &Caller, id: &str) -> Result<Project> {
     Ok(project)
 }
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let project = seen(&s, &c, &id).await?;
     Ok(with_etag(&etag(&project), Json(view(&s, project).await?)))
 }
 
-pub async fn recovery_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer<Response> {
+pub(crate) async fn recovery_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer<Response> {
     let project = seen(&s, &c, &id).await?;
     let key = projects::recovery_key(&s.app, &project.id).await?;
     mark_exported(&s, &project.id).await?;
     Ok(Json(dto::RecoveryKey { project: project.name.to_string(), key: key.reveal().into() }).into_response())
 }
 
-pub async fn export_kit(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer<Response> {
+pub(crate) async fn export_kit(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer<Response> {
     let project = seen(&s, &c, &id).await?;
     let made = recovery_kit::make(&s.app, &project).await?;
     state::restores::recovery_keys::note_kit_exported(&s.app, &project.id, made.made_at).await?;
@@ -81,7 +81,7 @@ pub async fn export_kit(State(s): State<Shared>, Extension(c): Extension<Caller>
     Ok(Json(kit::of(&project, made)).into_response())
 }
 
-pub async fn keys(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn keys(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let project = seen(&s, &c, &id).await?;
     let view = requests::restores::recovery_keys::view(&s.app, &project.id).await?;
     let shown = dto::RecoveryKeys {
@@ -98,7 +98,7 @@ fn made(project: &Project, name: &str, (key, operation): (Secret, OperationId)) 
         .into_response()
 }
 
-pub async fn add_key(
+pub(crate) async fn add_key(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -108,14 +108,18 @@ pub async fn add_key(
     Ok(made(&project, &b.name, requests::restores::recovery_keys::add(&s.app, &c.actor, &project, &b.name).await?))
 }
 
-pub async fn rotate_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn rotate_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let project = seen(&s, &c, &id).await?;
     let rotated = requests::restores::recovery_keys::rotate(&s.app, &c.actor, &project).await?;
     mark_exported(&s, &project.id).await?;
     Ok(made(&project, state::restores::recovery_keys::FIRST, rotated))
 }
 
-pub async fn remove_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, name)): Path<(String, String)>) -> Answer {
+pub(crate) async fn remove_key(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path((id, name)): Path<(String, String)>,
+) -> Answer {
     let project = seen(&s, &c, &id).await?;
     accepted(&s, &requests::restores::recovery_keys::remove(&s.app, &c.actor, &project, &name).await?, None).await
 }

@@ -60,7 +60,7 @@ async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Account> {
     Ok(account)
 }
 
-pub async fn list(State(s): State<Shared>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, q: Query) -> Answer {
     let mut items = vec![];
     for account in accounts::all(&s.app).await? {
         items.push(view(&s, account).await?);
@@ -68,7 +68,7 @@ pub async fn list(State(s): State<Shared>, q: Query) -> Answer {
     Ok(part(&q, items, |provider| &provider.id)?.into_response())
 }
 
-pub async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddProvider>) -> Answer {
+pub(crate) async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddProvider>) -> Answer {
     let dto::AddProvider { name, kind, token, access_key, secret_key, endpoint, image, ssh_public_keys, max_machines } = b;
     let wish = Wish { token, access_key, secret_key, image, ssh_keys: Some(ssh_public_keys), max_machines };
     let account = provider_accounts::add(&s.app, &name, &kind, endpoint.as_deref(), wish).await?;
@@ -77,7 +77,7 @@ pub async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(
     Ok(warned((StatusCode::CREATED, Json(view(&s, account).await?)).into_response(), [warning]))
 }
 
-pub async fn change(
+pub(crate) async fn change(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -88,7 +88,7 @@ pub async fn change(
     Ok(Json(view(&s, provider_accounts::change(&s.app, find(&s, &c, &id).await?, wish).await?).await?).into_response())
 }
 
-pub async fn remove(
+pub(crate) async fn remove(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -98,7 +98,7 @@ pub async fn remove(
     Ok(warned(StatusCode::NO_CONTENT.into_response(), left))
 }
 
-pub async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let call = |(name, found): (&str, Result<String>)| dto::ProviderCall {
         name: name.into(),
         ok: found.is_ok(),
@@ -108,13 +108,13 @@ pub async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Pat
     Ok(Json(dto::ProviderCheck { ok: calls.iter().all(|call| call.ok), calls }).into_response())
 }
 
-pub async fn regions(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn regions(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let mut all = accounts::open(&s.app, &find(&s, &c, &id).await?.id).await?.regions().await?;
     all.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(part(&q, all, |region| &region.name)?.into_response())
 }
 
-pub async fn plans(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn plans(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let (_, all) = provider_accounts::plans(&s.app, &find(&s, &c, &id).await?.id, q.get("region").unwrap_or_default()).await?;
     Ok(part(&q, all, |plan| &plan.name)?.into_response())
 }
@@ -129,7 +129,7 @@ fn machine(MachineView { row, found, provider, host, status, reason }: MachineVi
     Some(dto::Machine { id, name, provider, region, plan, price, status, status_reason: reason, remote_id, address, host })
 }
 
-pub async fn list_machines(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list_machines(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let accounts = match q.get("provider") {
         Some(id) => vec![find(&s, &c, id).await?],
         None => accounts::all(&s.app).await?,
@@ -139,7 +139,7 @@ pub async fn list_machines(State(s): State<Shared>, Extension(c): Extension<Call
     Ok(warned(answer, failures.iter().map(|e| format!("the list may be incomplete: {e}"))))
 }
 
-pub async fn destroy(
+pub(crate) async fn destroy(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

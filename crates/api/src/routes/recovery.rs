@@ -46,19 +46,19 @@ async fn as_of(s: &Shared, from: From, time: Option<String>) -> Result<From> {
     }
 }
 
-pub async fn deletions(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::LookForDeletions>) -> Answer {
+pub(crate) async fn deletions(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::LookForDeletions>) -> Answer {
     let found = recovery::incidents(&s.app, &from(&s, &c, b.storage, b.place).await?).await?;
     let items = found.into_iter().map(|incident| dto::StorageDeletion { as_of: incident.as_of, detail: incident.detail }).collect();
     Ok(Json(dto::StorageDeletions { items }).into_response())
 }
 
-pub async fn look(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::LookForBackups>) -> Answer {
+pub(crate) async fn look(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::LookForBackups>) -> Answer {
     let from = as_of(&s, from(&s, &c, b.storage, b.place).await?, b.as_of).await?;
     let found = recovery::list(&s.app, &from, &recovery_key(&b.key)?).await?;
     Ok(Json(dto::WhatIsThere { items: found.into_iter().map(views::found).collect() }).into_response())
 }
 
-pub async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::Recover>) -> Answer {
+pub(crate) async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::Recover>) -> Answer {
     let request = Request {
         use_installed: b.use_installed,
         from: as_of(&s, from(&s, &c, b.storage, b.place).await?, b.as_of).await?,
@@ -96,28 +96,28 @@ pub async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q
     accepted(&s, &operation, Some(("restore", restore.id.as_str()))).await
 }
 
-pub async fn copies(State(s): State<Shared>) -> Answer {
+pub(crate) async fn copies(State(s): State<Shared>) -> Answer {
     let items = self_backup::list(&s.app).await?.into_iter().map(copy).collect();
     let key_saved_at = state::backups::control_plane_key::saved_at(&s.app).await?;
     Ok(Json(dto::ControlPlaneBackups { items, key_saved_at }).into_response())
 }
 
-pub async fn copy_now(State(s): State<Shared>) -> Answer {
+pub(crate) async fn copy_now(State(s): State<Shared>) -> Answer {
     s.app.signals.control_plane_changed.notify_one();
     copies(State(s)).await
 }
 
-pub async fn export_kit(State(s): State<Shared>) -> Answer {
+pub(crate) async fn export_kit(State(s): State<Shared>) -> Answer {
     let (project, made) = control_plane_kit::make(&s.app).await?;
     Ok(Json(kit::of_control_plane(&project, made)).into_response())
 }
 
-pub async fn confirm_kit(State(s): State<Shared>, Body(b): Body<dto::ConfirmControlPlaneKit>) -> Answer {
+pub(crate) async fn confirm_kit(State(s): State<Shared>, Body(b): Body<dto::ConfirmControlPlaneKit>) -> Answer {
     control_plane_kit::confirm_saved(&s.app, &recovery_key(&b.key)?).await?;
     copies(State(s)).await
 }
 
-pub async fn rotate_key(State(s): State<Shared>, Extension(c): Extension<Caller>) -> Answer {
+pub(crate) async fn rotate_key(State(s): State<Shared>, Extension(c): Extension<Caller>) -> Answer {
     accepted(&s, &control_plane_kit::rotate_key(&s.app, &c.actor).await?, None).await
 }
 

@@ -44,7 +44,7 @@ fn would_resize(cluster: &Cluster, planned: Planned) -> Would<'static> {
     }
 }
 
-pub async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -> Answer {
+pub(crate) async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -> Answer {
     let (s, cluster) = (&on.shared, on.cluster().await?);
     let planned = planned(s, &cluster, size).await?;
     if on.is_dry_run() {
@@ -61,7 +61,7 @@ fn may_change(c: &Caller, cluster: &Cluster, is_resize: bool) -> Answer<()> {
     if is_resize || has_resize { c.require(Role::Admin) } else { Ok(()) }
 }
 
-pub async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> Answer {
+pub(crate) async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> Answer {
     let (s, cluster) = (&on.shared, on.cluster().await?);
     may_change(&on.caller, &cluster, b.size.is_some())?;
     let window = read_window(&b.window, b.time_zone.as_deref())?;
@@ -83,7 +83,7 @@ pub async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> Answer 
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     may_change(&c, &cluster, false)?;
     resize::cancel_maintenance(&s.app, &cluster).await?;

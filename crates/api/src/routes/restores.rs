@@ -76,12 +76,12 @@ fn request(b: dto::RestoreRequest) -> RestoreRequest {
     }
 }
 
-pub async fn plan(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::RestoreRequest>) -> Answer {
+pub(crate) async fn plan(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::RestoreRequest>) -> Answer {
     let planned = restores::plan(&s.app, &c.project.id, &request(b)).await?;
     Ok(Json(views::plan(planned)).into_response())
 }
 
-pub async fn run(
+pub(crate) async fn run(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     q: Query,
@@ -116,7 +116,12 @@ pub async fn run(
     accepted(&s, &operation, Some(("restore", restore.id.as_str()))).await
 }
 
-pub async fn extract(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::ExtractRequest>) -> Answer {
+pub(crate) async fn extract(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+    Body(b): Body<dto::ExtractRequest>,
+) -> Answer {
     let dto::ExtractRequest { backup, until, from_cluster, storage, name, database, to, rename, replace, confirm } = b;
     let source = RestoreRequest { backup, until, from_cluster, to: Some(to), storage, confirm, ..RestoreRequest::default() };
     let request = ExtractRequest { source, database, name, rename, replace };
@@ -148,7 +153,7 @@ async fn would_extract(s: &Shared, source: &RestoreRequest, planned: Extraction)
         .await
 }
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let target = match q.get("cluster") {
         Some(name) => Some(find(&s, &c, name).await?.id),
         None => None,
@@ -167,12 +172,12 @@ fn tag(r: &Restore) -> String {
     etag(&(&r.id, r.status, &r.previous_label))
 }
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let restore = get(&s, &c, &id).await?;
     Ok(with_etag(&tag(&restore), Json(views::restore(restore))))
 }
 
-pub async fn undo(
+pub(crate) async fn undo(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

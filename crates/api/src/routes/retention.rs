@@ -41,7 +41,7 @@ fn policy_tag(p: &BackupPolicy) -> String {
     etag(&(p.manual_keep_last, p.manual_limit, p.min_keep, p.from))
 }
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let policy = retention::policy(&s.app, &cluster.id).await?;
     Ok(with_etag(&policy_tag(&policy), Json(seen(&cluster, &policy))))
@@ -72,7 +72,7 @@ fn how_many(preview: &Preview) -> String {
     format!("{} will be deleted, including {good} of {} good ones{copies}", count(preview.deletes.len(), "backup"), preview.of)
 }
 
-pub async fn set(
+pub(crate) async fn set(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -98,7 +98,7 @@ pub async fn set(
     Ok(with_etag(&policy_tag(&policy), Json(seen(&cluster, &policy))))
 }
 
-pub async fn apply(
+pub(crate) async fn apply(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -122,7 +122,7 @@ async fn deleted(s: &Shared, c: &Caller, id: &str) -> Result<Cluster> {
     Ok(cluster)
 }
 
-pub async fn undelete(
+pub(crate) async fn undelete(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

@@ -89,7 +89,7 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Schedule> {
     Ok(schedule)
 }
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let owner = match (q.get("cluster"), q.get("group")) {
         (Some(_), Some(_)) => return Err(Error::invalid("group", "cluster and group cannot be combined").into()),
         (Some(name), None) => Some(Owner::from(&find(&s, &c, name).await?)),
@@ -99,12 +99,12 @@ pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Q
     Ok(page(schedules::list(&s.app, &c.project.id, owner.as_ref(), &q.paging()?).await?, view).into_response())
 }
 
-pub async fn of_cluster(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn of_cluster(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let owner = Owner::from(&find(&s, &c, &id).await?);
     Ok(page(schedules::list(&s.app, &c.project.id, Some(&owner), &q.paging()?).await?, view).into_response())
 }
 
-pub async fn of_group(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn of_group(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let owner = Owner::from(&groups::get(&s, &c, &id).await?);
     Ok(page(schedules::list(&s.app, &c.project.id, Some(&owner), &q.paging()?).await?, view).into_response())
 }
@@ -133,7 +133,7 @@ pub(crate) fn wish(b: dto::SetSchedule) -> Result<SetSchedule> {
     Ok(SetSchedule { name, days, times, time_zone, retention, retention_days, keep_last, storages, copy_retention, overlap })
 }
 
-pub async fn set(
+pub(crate) async fn set(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -143,7 +143,7 @@ pub async fn set(
     Ok(shown(schedules::set(&s.app, &cluster, wish(b)?).await?))
 }
 
-pub async fn set_of_group(
+pub(crate) async fn set_of_group(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -153,7 +153,7 @@ pub async fn set_of_group(
     Ok(shown(schedules::set(&s.app, &group, wish(b)?).await?))
 }
 
-pub async fn preview(
+pub(crate) async fn preview(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -163,7 +163,7 @@ pub async fn preview(
     previewed(&s, Owner::from(&find(&s, &c, &id).await?), &q, b).await
 }
 
-pub async fn preview_of_group(
+pub(crate) async fn preview_of_group(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -192,23 +192,23 @@ async fn previewed(s: &Shared, owner: Owner, q: &Query, b: dto::SetSchedule) -> 
     Ok(Json(preview).into_response())
 }
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let schedule = get(&s, &c, &id).await?;
     Ok(shown(schedules::view(&s.app, schedule).await?))
 }
 
-pub async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let schedule = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&schedule)])?;
     schedules::remove(&s.app, &schedule).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub async fn pause(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn pause(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     switched(&s, &c, &id, &headers, false).await
 }
 
-pub async fn resume(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn resume(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     switched(&s, &c, &id, &headers, true).await
 }
 

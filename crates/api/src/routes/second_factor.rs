@@ -19,7 +19,7 @@ use mainstay_control::requests::people::{
     second_factors::{self, Enrolment, Policy},
 };
 
-pub async fn show(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
     let status = second_factors::status(&s.app, v.person()?.user_id()).await?;
     let view = dto::SecondFactor {
         enabled: status.enabled,
@@ -30,14 +30,18 @@ pub async fn show(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> 
     Ok(Json(view).into_response())
 }
 
-pub async fn set_up(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::ChangeSecondFactor>) -> Answer {
+pub(crate) async fn set_up(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::ChangeSecondFactor>) -> Answer {
     let person = v.person()?;
     me::on(&v, person);
     let enrolment = me::counting(&s, &v, second_factors::set_up(&s.app, &person.user, &b.password, b.code.as_deref())).await?;
     Ok(setup_view(&enrolment))
 }
 
-pub async fn set_up_at_sign_in(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::SetUpAtSignIn>) -> Answer {
+pub(crate) async fn set_up_at_sign_in(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    Body(b): Body<dto::SetUpAtSignIn>,
+) -> Answer {
     if let Ok(user) = people::find(&s.app, &b.user).await {
         v.on("user", user.id.as_str(), &user.name);
     }
@@ -45,31 +49,31 @@ pub async fn set_up_at_sign_in(State(s): State<Shared>, Extension(v): Extension<
     Ok(setup_view(&enrolment))
 }
 
-pub async fn confirm(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::ConfirmSecondFactor>) -> Answer {
+pub(crate) async fn confirm(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::ConfirmSecondFactor>) -> Answer {
     let person = v.person()?;
     me::on(&v, person);
     let ended = me::counting(&s, &v, second_factors::confirm(&s.app, person, &b.code)).await?;
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 
-pub async fn disable(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::ChangeSecondFactor>) -> Answer {
+pub(crate) async fn disable(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::ChangeSecondFactor>) -> Answer {
     let person = v.person()?;
     me::on(&v, person);
     me::counting(&s, &v, second_factors::disable(&s.app, person.user_id(), &b.password, b.code.as_deref())).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub async fn reset(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn reset(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let user = users::found(&s, &c, &id).await?;
     let ended = second_factors::reset(&s.app, &user.id).await?;
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 
-pub async fn policy(State(s): State<Shared>) -> Answer {
+pub(crate) async fn policy(State(s): State<Shared>) -> Answer {
     Ok(policy_view(second_factors::policy(&s.app).await?))
 }
 
-pub async fn set_policy(State(s): State<Shared>, Body(b): Body<dto::SetSecondFactorPolicy>) -> Answer {
+pub(crate) async fn set_policy(State(s): State<Shared>, Body(b): Body<dto::SetSecondFactorPolicy>) -> Answer {
     Ok(policy_view(second_factors::require(&s.app, b.required).await?))
 }
 

@@ -49,7 +49,12 @@ fn agent(headers: &HeaderMap) -> &str {
     headers.get(header::USER_AGENT).and_then(|v| v.to_str().ok()).unwrap_or_default()
 }
 
-pub async fn sign_in(State(s): State<Shared>, Extension(v): Extension<Visitor>, headers: HeaderMap, Body(b): Body<dto::SignIn>) -> Answer {
+pub(crate) async fn sign_in(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    headers: HeaderMap,
+    Body(b): Body<dto::SignIn>,
+) -> Answer {
     if let Ok(user) = people::find(&s.app, &b.user).await {
         v.on("user", user.id.as_str(), &user.name);
     }
@@ -71,21 +76,21 @@ async fn entered(s: &Shared, v: &Visitor, status: StatusCode, (user, session, se
     Ok((status, [(header::SET_COOKIE, cookie)], Json(me::view(s, &actor, v.peer).await?)).into_response())
 }
 
-pub async fn sign_out(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
+pub(crate) async fn sign_out(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
     let person = v.person()?;
     v.on("user", person.user_id().as_str(), &person.user.name);
     people::end(&s.app, person.user_id(), person.session_id()).await?;
     Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookies::ended(s.secure))]).into_response())
 }
 
-pub async fn look(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::LookAtLink>) -> Answer {
+pub(crate) async fn look(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::LookAtLink>) -> Answer {
     let looked = counting(&s, &v, &v.peer.to_string(), people::link_info(&s.app, &b.token)).await?;
     let host = s.app.description().await.map_or_else(|_| "this machine".into(), |d| d.host_name);
     let (kind, project, role, email, known) = (looked.kind, looked.project, looked.role, looked.email, looked.known);
     Ok(Json(dto::LinkShown { kind, host, project, role, email, known }).into_response())
 }
 
-pub async fn accept(
+pub(crate) async fn accept(
     State(s): State<Shared>,
     Extension(v): Extension<Visitor>,
     headers: HeaderMap,

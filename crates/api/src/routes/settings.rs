@@ -28,7 +28,7 @@ use mainstay_model::{
 };
 use std::net::IpAddr;
 
-pub async fn set_pooling(on: OnCluster, Body(b): Body<dto::SetPooling>) -> Answer {
+pub(crate) async fn set_pooling(on: OnCluster, Body(b): Body<dto::SetPooling>) -> Answer {
     let check = async |cluster: &Cluster| pooling::check(&on.shared.app, cluster, b.mode, b.size).await.map(drop);
     let act = async |cluster: &Cluster| pooling::set(&on.shared.app, &on.caller.actor, cluster, b.mode, b.size).await;
     let summary = match b.mode {
@@ -38,7 +38,7 @@ pub async fn set_pooling(on: OnCluster, Body(b): Body<dto::SetPooling>) -> Answe
     on.run::<set_pooling::SetPooling, _, _>(summary, check, act).await
 }
 
-pub async fn show_settings(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show_settings(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let view = settings::view(&s.app, &cluster).await?;
     let shown = dto::Settings {
@@ -53,7 +53,7 @@ pub async fn show_settings(State(s): State<Shared>, Extension(c): Extension<Call
     Ok(with_etag(&tag(&cluster), Json(shown)))
 }
 
-pub async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettings>) -> Answer {
+pub(crate) async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettings>) -> Answer {
     let change = settings::Change { settings: b.settings, recommended: b.recommended };
     let set = change.settings.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
     let (s, cluster) = (&on.shared, on.cluster().await?);
@@ -75,7 +75,7 @@ pub async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettings>) ->
     Ok(warned(answer, assumed.into_iter().chain(warnings)))
 }
 
-pub async fn show_allow_list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show_allow_list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let open = allow_list::is_open(&cluster.allow_list);
     Ok(with_etag(&tag(&cluster), Json(dto::AllowList { allow_list: cluster.allow_list, open })))
@@ -83,7 +83,7 @@ pub async fn show_allow_list(State(s): State<Shared>, Extension(c): Extension<Ca
 
 const LOCKED_OUT: &str = "your own IP address is not on this list: you can no longer connect to the cluster from here";
 
-pub async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowList>) -> Answer {
+pub(crate) async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowList>) -> Answer {
     if b.allow_list.len() > MAX_ENTRIES {
         return Err(Error::invalid("allow_list", format!("at most {MAX_ENTRIES} entries are allowed, not {}", b.allow_list.len())).into());
     }

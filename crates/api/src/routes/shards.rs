@@ -15,7 +15,7 @@ use mainstay_control::{
 };
 use mainstay_model::{cluster::Cluster, text::count};
 
-pub async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer {
+pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer {
     let (s, cluster) = (&on.shared, on.cluster().await?);
     let planned = shard_count::plan(&s.app, &cluster, b.shards).await?;
     if on.is_dry_run() {

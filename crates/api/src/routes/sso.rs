@@ -27,7 +27,7 @@ use mainstay_model::{
     user::User,
 };
 
-pub async fn show(State(s): State<Shared>, headers: HeaderMap) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, headers: HeaderMap) -> Answer {
     let mut view = dto::Sso { redirect_uri: redirect_uri(&s, &headers), provider: None, required: false, mappings: vec![] };
     if let Some(settings) = sso_settings::get(&s.app).await? {
         for mapping in settings.mappings {
@@ -54,18 +54,18 @@ async fn mapping_view(s: &Shared, mapping: GroupMapping) -> Result<dto::SsoMappi
     Ok(dto::SsoMapping { group: mapping.group, project: Some(project.name.to_string()), role: Some(role), administrator: false })
 }
 
-pub async fn set(State(s): State<Shared>, headers: HeaderMap, Body(b): Body<dto::SetSso>) -> Answer {
+pub(crate) async fn set(State(s): State<Shared>, headers: HeaderMap, Body(b): Body<dto::SetSso>) -> Answer {
     let dto::SetSso { name, issuer, client_id, client_secret, scopes, groups_claim, ca } = b;
     sso_settings::set_provider(&s.app, ProviderChange { name, issuer, client_id, client_secret, scopes, groups_claim, ca }).await?;
     show(State(s), headers).await
 }
 
-pub async fn remove(State(s): State<Shared>, Body(b): Body<dto::Confirm>) -> Answer {
+pub(crate) async fn remove(State(s): State<Shared>, Body(b): Body<dto::Confirm>) -> Answer {
     sso_settings::remove(&s.app, b.confirm.as_deref()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub async fn require(State(s): State<Shared>, headers: HeaderMap, Body(b): Body<dto::RequireSso>) -> Answer {
+pub(crate) async fn require(State(s): State<Shared>, headers: HeaderMap, Body(b): Body<dto::RequireSso>) -> Answer {
     sso_settings::set_required(&s.app, b.required).await?;
     show(State(s), headers).await
 }
@@ -79,7 +79,12 @@ async fn mapped_project(s: &Shared, c: &Caller, mapping: &dto::MapGroup) -> Resu
     }
 }
 
-pub async fn map(State(s): State<Shared>, Extension(c): Extension<Caller>, headers: HeaderMap, Body(b): Body<dto::MapGroup>) -> Answer {
+pub(crate) async fn map(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    headers: HeaderMap,
+    Body(b): Body<dto::MapGroup>,
+) -> Answer {
     let grant = match mapped_project(&s, &c, &b).await? {
         Some(project) => GroupGrant::Member { project, role: b.role.ok_or_else(|| Error::invalid("role", "this field is required"))? },
         None => GroupGrant::Administrator,
@@ -88,13 +93,18 @@ pub async fn map(State(s): State<Shared>, Extension(c): Extension<Caller>, heade
     show(State(s), headers).await
 }
 
-pub async fn unmap(State(s): State<Shared>, Extension(c): Extension<Caller>, headers: HeaderMap, Body(b): Body<dto::MapGroup>) -> Answer {
+pub(crate) async fn unmap(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    headers: HeaderMap,
+    Body(b): Body<dto::MapGroup>,
+) -> Answer {
     let project = mapped_project(&s, &c, &b).await?;
     sso_settings::unmap_group(&s.app, &b.group, project.as_ref()).await?;
     show(State(s), headers).await
 }
 
-pub async fn accounts(State(s): State<Shared>, q: Query) -> Answer {
+pub(crate) async fn accounts(State(s): State<Shared>, q: Query) -> Answer {
     let accounts = sso_accounts::list(&s.app).await?;
     let view = |(user, account): (User, LinkedAccount)| dto::SsoAccount {
         access_until: account.confirmed_until().filter(|until| s.app.now() < *until && user.disabled_at.is_none()),

@@ -36,13 +36,18 @@ fn limit(rate: &Rate<IpAddr>, v: &Visitor) -> Answer<()> {
     }
 }
 
-pub async fn offer(State(s): State<Shared>) -> Answer {
+pub(crate) async fn offer(State(s): State<Shared>) -> Answer {
     let settings = sso_settings::get(&s.app).await?;
     let required = settings.as_ref().is_some_and(|settings| settings.required);
     Ok(Json(dto::SsoOffer { name: settings.map(|settings| settings.name), required }).into_response())
 }
 
-pub async fn start(State(s): State<Shared>, Extension(v): Extension<Visitor>, headers: HeaderMap, Body(b): Body<dto::StartSso>) -> Answer {
+pub(crate) async fn start(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    headers: HeaderMap,
+    Body(b): Body<dto::StartSso>,
+) -> Answer {
     limit(&s.sso_requests, &v)?;
     let purpose = match &b.invitation {
         Some(token) => sso_sign_in::join_purpose(&s.app, token).await?,
@@ -51,12 +56,17 @@ pub async fn start(State(s): State<Shared>, Extension(v): Extension<Visitor>, he
     send_to_provider(&s, &headers, b.next.as_deref().unwrap_or("/"), purpose).await
 }
 
-pub async fn show_link(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
+pub(crate) async fn show_link(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
     let linked = sso_accounts::is_linked(&s.app, v.person()?.user_id()).await?;
     Ok(Json(dto::SsoLink { linked }).into_response())
 }
 
-pub async fn link(State(s): State<Shared>, Extension(v): Extension<Visitor>, headers: HeaderMap, Body(b): Body<dto::LinkSso>) -> Answer {
+pub(crate) async fn link(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    headers: HeaderMap,
+    Body(b): Body<dto::LinkSso>,
+) -> Answer {
     let person = v.person()?;
     v.on("user", person.user_id().as_str(), &person.user.name);
     limit(&s.tries, &v)?;
@@ -71,7 +81,7 @@ async fn send_to_provider(s: &Shared, headers: &HeaderMap, next: &str, purpose: 
     Ok(([(header::SET_COOKIE, cookie)], Json(dto::SsoRedirect { location })).into_response())
 }
 
-pub async fn finish(
+pub(crate) async fn finish(
     State(s): State<Shared>,
     Extension(v): Extension<Visitor>,
     headers: HeaderMap,

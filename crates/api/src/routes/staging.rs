@@ -41,7 +41,7 @@ use mainstay_model::{
     copy::{CopyScope, parse_lifetime},
 };
 
-pub async fn copy(
+pub(crate) async fn copy(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -147,7 +147,7 @@ pub(super) fn check_masked(copy: &Cluster) -> Result<()> {
     alive(copy)
 }
 
-pub async fn refresh(on: OnCluster) -> Answer {
+pub(crate) async fn refresh(on: OnCluster) -> Answer {
     let app = &on.shared.app;
     let cluster = on.cluster().await?;
     let source = test_copies::source(app, &cluster).await?;

@@ -27,7 +27,7 @@ use mainstay_drivers::storage::{BorgPlace, PASSWORD, PathStyle, Place, S3Place, 
 use mainstay_model::{Error, Result, Secret, backup::Check, error::shown, host, limits::Limits};
 use mainstay_store::storages::StorageRow;
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let rows = state::storages::list(&s.app, &c.project.id).await?;
     Ok(part(&q, rows.iter().map(views::storage).collect(), |r: &dto::Storage| &r.id)?.into_response())
 }
@@ -138,7 +138,7 @@ pub(crate) async fn chosen(s: &Shared, c: &Caller, b: dto::AddStorage) -> Result
     Ok(new)
 }
 
-pub async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddStorage>) -> Answer {
+pub(crate) async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddStorage>) -> Answer {
     let (row, _) = requests::storages::add(&s.app, &c.project.id, chosen(&s, &c, b).await?).await?;
     c.on("storage", row.id.as_str(), row.name.as_str());
     Ok((StatusCode::CREATED, with_etag(&tag(&row), Json(views::storage(&row)))).into_response())
@@ -150,7 +150,7 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<StorageRow> {
     Ok(row)
 }
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let row = get(&s, &c, &id).await?;
     let requests = |count| (row.kind == "s3").then_some(count);
     let traffic = state::storages::traffic::last_day(&s.app, &row.id).await?.map(|(since, sum)| dto::StorageTraffic {
@@ -164,7 +164,7 @@ pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path
     Ok(with_etag(&tag(&row), Json(dto::Storage { traffic, ..views::storage(&row) })))
 }
 
-pub async fn set(
+pub(crate) async fn set(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -193,7 +193,7 @@ pub async fn set(
     Ok(with_etag(&tag(&row), Json(views::storage(&row))))
 }
 
-pub async fn rekey(
+pub(crate) async fn rekey(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -209,7 +209,7 @@ pub async fn rekey(
     accepted(&s, &requests::storages::rekey(&s.app, &c.actor, &row).await?, None).await
 }
 
-pub async fn repair(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn repair(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let row = get(&s, &c, &id).await?;
     if q.is_true("dry_run") {
         let does = format!("all backups and WAL archives in storage {} will be read, and damaged ones repaired where possible", row.name);
@@ -223,7 +223,7 @@ pub async fn repair(State(s): State<Shared>, Extension(c): Extension<Caller>, Pa
     accepted(&s, &requests::storages::repair(&s.app, &c.actor, &row).await?, None).await
 }
 
-pub async fn undelete(
+pub(crate) async fn undelete(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -240,14 +240,14 @@ pub async fn undelete(
     accepted(&s, &deleted::undelete(&s.app, &c.actor, &row, b.as_of.as_deref()).await?, None).await
 }
 
-pub async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let row = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&row)])?;
     requests::storages::remove(&s.app, &row).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let row = get(&s, &c, &id).await?;
     let report = requests::storages::check(&s.app, &row).await?;
     let shown = dto::StorageCheck {

@@ -24,7 +24,7 @@ const MESSAGE: usize = 4 * STATEMENT_BYTES;
 
 type Upgrade = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
 
-pub async fn open(
+pub(crate) async fn open(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Extension(v): Extension<Visitor>,

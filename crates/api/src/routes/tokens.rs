@@ -36,14 +36,14 @@ fn sees(c: &Caller, row: &TokenRow) -> bool {
     c.actor.administrator || (!row.is_administrator && row.project.as_ref() == Some(&c.project.id))
 }
 
-pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let rows = tokens::list(&s.app).await?;
     let projects = projects::list(&s.app).await?;
     let items = rows.into_iter().filter(|r| sees(&c, r)).map(|row| views::token(row, &projects)).collect();
     Ok(part(&q, items, |t: &dto::Token| &t.id)?.into_response())
 }
 
-pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateToken>) -> Answer {
+pub(crate) async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateToken>) -> Answer {
     let project = match &b.project {
         Some(name) => auth::seen(&s.app, &c.actor, name).await.map_err(|e| e.with_field("project"))?,
         None => c.project.clone(),
@@ -73,7 +73,7 @@ pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Bo
     Ok((StatusCode::CREATED, Json(created)).into_response())
 }
 
-pub async fn revoke(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn revoke(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     // The text is not repeated: it may be a token instead of an ID.
     let missing = || Error::new(Kind::NotFound, ErrorCode::NotFound, "there is no API token with this ID; `token list` shows all tokens");
     let id = TokenId::parse(&id).ok_or_else(missing)?;

@@ -29,7 +29,7 @@ use mainstay_control::{
 };
 use mainstay_model::{Result, cluster::Cluster, schedule::Window};
 
-pub async fn upgrade(
+pub(crate) async fn upgrade(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -90,12 +90,12 @@ async fn would_upgrade(s: &Shared, cluster: &Cluster, planned: Planned, rehearse
     would.warning(planned.warnings).planned(s).await
 }
 
-pub async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     upgrades::cancel(&s.app, &find(&s, &c, &id).await?).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub async fn undo(
+pub(crate) async fn undo(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

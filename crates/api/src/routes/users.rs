@@ -38,7 +38,7 @@ async fn view(s: &Shared, user: User) -> Result<dto::User> {
     })
 }
 
-pub async fn list(State(s): State<Shared>, q: Query) -> Answer {
+pub(crate) async fn list(State(s): State<Shared>, q: Query) -> Answer {
     let mut items = Vec::new();
     for user in people::list(&s.app).await? {
         items.push(view(&s, user).await?);
@@ -52,12 +52,12 @@ pub(super) async fn found(s: &Shared, c: &Caller, id: &str) -> Result<User> {
     Ok(user)
 }
 
-pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let user = found(&s, &c, &id).await?;
     Ok(Json(view(&s, user).await?).into_response())
 }
 
-pub async fn patch(
+pub(crate) async fn patch(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -69,7 +69,7 @@ pub async fn patch(
     Ok(Json(view(&s, user).await?).into_response())
 }
 
-pub async fn delete(
+pub(crate) async fn delete(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -91,13 +91,18 @@ pub(crate) fn made(s: &Shared, headers: &HeaderMap, id: Option<&str>, secret: &S
     dto::LinkMade { id: id.map(Into::into), path, url, expires_at }
 }
 
-pub async fn password_link(State(s): State<Shared>, Extension(c): Extension<Caller>, headers: HeaderMap, Path(id): Path<String>) -> Answer {
+pub(crate) async fn password_link(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    headers: HeaderMap,
+    Path(id): Path<String>,
+) -> Answer {
     let user = found(&s, &c, &id).await?;
     let (link, secret) = people::password_link(&s.app, &c.actor, &user).await?;
     Ok((StatusCode::CREATED, Json(made(&s, &headers, Some(link.id.as_str()), &secret, Some(link.expires_at)))).into_response())
 }
 
-pub async fn first_link(State(s): State<Shared>, headers: HeaderMap) -> Answer {
+pub(crate) async fn first_link(State(s): State<Shared>, headers: HeaderMap) -> Answer {
     let taken = || {
         Error::conflict(
             ErrorCode::UsersExist,

@@ -11,7 +11,7 @@ use mainstay_api_types as dto;
 use mainstay_control::requests::monitoring::inspect;
 use mainstay_model::{Error, browse::PageRequest, row_selection::RowSelection};
 
-pub async fn sessions(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn sessions(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let (sessions, warnings) = inspect::sessions(&s.app, &cluster, c.is_viewer()).await?;
     let (prepared_transactions, left_out) = inspect::prepared_transactions(&s.app, &cluster).await?;
@@ -20,11 +20,11 @@ pub async fn sessions(State(s): State<Shared>, Extension(c): Extension<Caller>, 
 
 type Session = Path<(String, String, String)>;
 
-pub async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, path: Session) -> Answer {
+pub(crate) async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, path: Session) -> Answer {
     end(&s, &c, path, false).await
 }
 
-pub async fn terminate(State(s): State<Shared>, Extension(c): Extension<Caller>, path: Session) -> Answer {
+pub(crate) async fn terminate(State(s): State<Shared>, Extension(c): Extension<Caller>, path: Session) -> Answer {
     end(&s, &c, path, true).await
 }
 
@@ -35,7 +35,7 @@ async fn end(s: &Shared, c: &Caller, Path((id, node, session)): Session, termina
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub async fn top_queries(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn top_queries(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let (cluster, now) = (find(&s, &c, &id).await?, s.app.now());
     let until = q.time("until", now)?.map_or(now, |until| until.min(now));
     let since = q.time("since", now)?.unwrap_or(until.plus_seconds(-3600));
@@ -44,7 +44,7 @@ pub async fn top_queries(State(s): State<Shared>, Extension(c): Extension<Caller
     Ok(Json(dto::TopQueries { queries: found.queries, since, until, needs_setting: found.needs_setting, warnings }).into_response())
 }
 
-pub async fn largest(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn largest(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     Ok(Json(inspect::largest(&s.app, &find(&s, &c, &id).await?, c.is_viewer()).await?).into_response())
 }
 
@@ -57,11 +57,11 @@ fn page(q: &Query, name: &str) -> PageRequest {
     }
 }
 
-pub async fn items(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn items(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     Ok(Json(inspect::items(&s.app, &find(&s, &c, &id).await?, page(&q, q.get("pattern").unwrap_or_default())).await?).into_response())
 }
 
-pub async fn rows(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn rows(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let name = q.get("name").ok_or_else(|| Error::invalid("name", "choose a table or key"))?;
     let selection = RowSelection::parse(q.get("filter").unwrap_or_default(), q.get("sort").unwrap_or_default())?;

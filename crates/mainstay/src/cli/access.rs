@@ -12,7 +12,7 @@ use mainstay_api_types::{AllowList, AllowListEntry, Credentials, SetAllowList, r
 use mainstay_model::{AllowEntry, allow_list};
 use std::net::IpAddr;
 
-pub async fn credentials(s: &Session, name: &str) -> Outcome {
+pub(crate) async fn credentials(s: &Session, name: &str) -> Outcome {
     show_credentials(s, &s.get(routes::show_credentials(name)).await?)?;
     Ok(Exit::Done)
 }
@@ -26,7 +26,7 @@ pub fn show_credentials(s: &Session, found: &Credentials) -> Outcome<()> {
 }
 
 /// As it is, whatever the output form: it goes into a file.
-pub async fn ca_certificate(s: &Session) -> Outcome {
+pub(crate) async fn ca_certificate(s: &Session) -> Outcome {
     let (mut stream, ..) = s.heard(s.client.download(&routes::show_ca_certificate()).await)?;
     let mut pem = Vec::new();
     while let Some(chunk) = stream.next().await {
@@ -36,7 +36,7 @@ pub async fn ca_certificate(s: &Session) -> Outcome {
     Ok(Exit::Done)
 }
 
-pub async fn allow(s: &Session, a: Allow) -> Outcome {
+pub(crate) async fn allow(s: &Session, a: Allow) -> Outcome {
     let Some(list) = changed(s, &a).await? else {
         s.show(&s.get(routes::show_allow_list(&a.name)).await?)?;
         return Ok(Exit::Done);

@@ -26,7 +26,7 @@ struct Report {
     with_idle: bool,
 }
 
-pub async fn run(s: &Session, a: Activity) -> Outcome {
+pub(crate) async fn run(s: &Session, a: Activity) -> Outcome {
     let period = input::period(a.period)?;
     let found = s.get(routes::list_db_sessions(&a.cluster)).await?;
     if let Some((id, verb)) = a.cancel.map(|id| (id, "cancel")).or(a.terminate.map(|id| (id, "terminate"))) {

@@ -28,7 +28,7 @@ pub fn is_meant(common: &Common) -> bool {
     !is_named && member::has_joined(&dir(common)) && !dir(common).join("server.json").exists()
 }
 
-pub async fn run(common: &Common) -> Outcome {
+pub(crate) async fn run(common: &Common) -> Outcome {
     let agent = mainstay_rpc::Agent::on_socket(data_dir::socket(&data_dir::resolve(&dir(common))?, "agent.sock")?)?;
     let report = tokio::time::timeout(TIMEOUT, agent.look(&LocalStatus {})).await.ok().and_then(Result::ok).ok_or_else(|| {
         let why = "the agent of this host does not answer; start it with `mainstay agent run`, or run this as the user that runs it";

@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_api_types::{Alert, PatchThresholds, Threshold, routes};
 
-pub async fn run(s: &Session, verb: AlertVerb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: AlertVerb) -> Outcome {
     match verb {
         AlertVerb::List { of, state } => list(s, of.name().as_deref(), state).await?,
         AlertVerb::Show(a) => s.show(&s.get(routes::show_alert(&a.alert)).await?)?,

@@ -9,7 +9,7 @@ use crate::{
 use mainstay_api_types::{Assertion, Assertions, SetAssertions, TriedAssertions, TryAssertions, routes};
 use mainstay_model::assertion::CHECK;
 
-pub async fn run(s: &Session, a: Wanted) -> Outcome {
+pub(crate) async fn run(s: &Session, a: Wanted) -> Outcome {
     if a.try_now {
         return try_now(s, &a).await;
     }

@@ -12,7 +12,7 @@ use mainstay_api_types::{AttachCluster, RestoreSteps, routes};
 use mainstay_model::backup::RestoreStep;
 use std::io::IsTerminal;
 
-pub async fn attach(s: &Session, a: Attach) -> Outcome {
+pub(crate) async fn attach(s: &Session, a: Attach) -> Outcome {
     let body = AttachCluster {
         name: a.name.clone(),
         engine: a.engine,
@@ -28,7 +28,7 @@ pub async fn attach(s: &Session, a: Attach) -> Outcome {
 }
 
 /// A person at a terminal gets one step at a time.
-pub async fn steps(s: &Session, backup: &str) -> Outcome<()> {
+pub(crate) async fn steps(s: &Session, backup: &str) -> Outcome<()> {
     let all = s.get(routes::show_restore_steps(backup)).await?;
     if s.format() == Format::Json || !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
         return s.show(&all);

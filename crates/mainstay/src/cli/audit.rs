@@ -11,7 +11,7 @@ use futures::StreamExt;
 use mainstay_api_types::{AuditEntry, AuditVerified, routes};
 use std::path::Path;
 
-pub async fn run(s: &Session, verb: AuditVerb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: AuditVerb) -> Outcome {
     match verb {
         AuditVerb::List(filters) => s.show(&s.list(routes::list_audit().with_query(&query(&timed(filters)?))).await?)?,
         AuditVerb::Export { file, format, filters } => export(s, &file, &format, &timed(filters)?).await?,

@@ -15,7 +15,7 @@ use mainstay_model::{
 };
 use serde::de::DeserializeOwned;
 
-pub async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Create(a) => create(s, a).await,
         Verb::List { of, status, kind } => list(s, of.name(), &[("status", status), ("kind", kind)]).await,

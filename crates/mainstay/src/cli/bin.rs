@@ -34,7 +34,7 @@ impl Row for Deleted {
     }
 }
 
-pub async fn undelete(s: &Session, a: Undelete) -> Outcome {
+pub(crate) async fn undelete(s: &Session, a: Undelete) -> Outcome {
     let ask = routes::undelete_cluster(&a.name, &UndeleteCluster { r#as: a.as_name.clone() });
     let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
     let cluster = get(s, done.cluster.as_str()).await?;
@@ -51,7 +51,7 @@ pub async fn undelete(s: &Session, a: Undelete) -> Outcome {
 }
 
 /// Names are the living's: a deleted one is shown by its id.
-pub async fn purge(s: &Session, name: &str) -> Outcome {
+pub(crate) async fn purge(s: &Session, name: &str) -> Outcome {
     let all = s.list(routes::list_clusters().with_query(&[("deleted", "true")])).await?;
     let mut named = all.into_iter().filter(|c| c.deleted_at.is_some() && (c.id == name || c.name == name));
     let typed = named.next().map_or_else(|| name.to_string(), |c| c.name);
@@ -64,7 +64,7 @@ pub async fn purge(s: &Session, name: &str) -> Outcome {
     Ok(Exit::Done)
 }
 
-pub async fn policy(s: &Session, a: BackupPolicy) -> Outcome {
+pub(crate) async fn policy(s: &Session, a: BackupPolicy) -> Outcome {
     let today = s.get(routes::show_backup_policy(&a.name)).await?;
     if a.apply {
         return apply(s, &a.name, &today.cluster).await;

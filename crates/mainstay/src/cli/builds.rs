@@ -18,7 +18,7 @@ const PART: u64 = 512 << 10;
 /// How many differences a row shows.
 const SHOWN: usize = 3;
 
-pub async fn list(s: &Session) -> Outcome<()> {
+pub(crate) async fn list(s: &Session) -> Outcome<()> {
     let all = s.list(routes::list_engine_builds()).await?;
     s.show(&all)?;
     if s.format() != Format::Json {
@@ -35,7 +35,7 @@ pub fn warn<'a>(builds: impl IntoIterator<Item = &'a EngineBuild>) {
     }
 }
 
-pub async fn update(s: &Session, engine: Option<String>) -> Outcome<()> {
+pub(crate) async fn update(s: &Session, engine: Option<String>) -> Outcome<()> {
     let Some(done) = s.result(routes::update_engines(&UpdateEngines { engine })).await? else { return Ok(()) };
     s.show(&done)?;
     if !done.removed.is_empty() {
@@ -65,7 +65,7 @@ pub fn specs(engines: &[Vec<String>], with: &With, known: &[EngineBuild]) -> Vec
     specs.into_iter().filter_map(|spec| if to_all || takes_extensions(&spec) { with.version(Some(spec)) } else { Some(spec) }).collect()
 }
 
-pub async fn install(s: &Session, a: Install) -> Outcome<()> {
+pub(crate) async fn install(s: &Session, a: Install) -> Outcome<()> {
     let engines = match &a.from {
         None => specs(&a.engines, &a.with, &Vec::from_iter(s.list(routes::list_engine_builds()).await?.iter().map(BuildOnHosts::build))),
         Some(file) => {
@@ -119,7 +119,7 @@ async fn upload(s: &Session, file: &Path) -> Outcome<Option<Vec<EngineBuild>>> {
     }
 }
 
-pub async fn verify(s: &Session, engines: Vec<String>) -> Outcome {
+pub(crate) async fn verify(s: &Session, engines: Vec<String>) -> Outcome {
     let all = s.list(routes::list_engine_builds()).await?;
     let installed: Vec<EngineBuild> = all.iter().filter(|build| !build.hosts.is_empty()).map(BuildOnHosts::build).collect();
     let mut ids: Vec<String> = if engines.is_empty() { installed.iter().map(|build| build.id.clone()).collect() } else { vec![] };
@@ -146,7 +146,7 @@ pub async fn verify(s: &Session, engines: Vec<String>) -> Outcome {
     }
 }
 
-pub async fn remove(s: &Session, engine: &str) -> Outcome<()> {
+pub(crate) async fn remove(s: &Session, engine: &str) -> Outcome<()> {
     match s.perform(routes::remove_engine(engine)).await? {
         Some(done) if s.format() == Format::Json => s.show(&done),
         Some(_) => crate::output::write(&format!("{} is removed", clean(engine))),

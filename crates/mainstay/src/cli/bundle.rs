@@ -24,7 +24,7 @@ use tempfile::TempDir;
 
 const BAR_INTERVAL: Duration = Duration::from_millis(100);
 
-pub async fn bundle(common: &Common, a: Bundle) -> Outcome {
+pub(crate) async fn bundle(common: &Common, a: Bundle) -> Outcome {
     let catalogue = up::catalogue(&a.source)?;
     let (builds, file) = (choose(&catalogue, &a.engines, &a.with, &a.arch)?, std::path::absolute(&a.file).map_err(Error::from)?);
     if file.is_dir() {
@@ -48,7 +48,7 @@ pub async fn bundle(common: &Common, a: Bundle) -> Outcome {
     show(common, &builds)
 }
 
-pub async fn unpack(common: &Common, a: &Install, dir: &Path) -> Outcome {
+pub(crate) async fn unpack(common: &Common, a: &Install, dir: &Path) -> Outcome {
     let catalogue = up::catalogue(&Source::of_environment().map_err(Failure::usage)?)?;
     let (builds, dir) = (choose(&catalogue, &a.engines, &a.with, ARCH)?, std::path::absolute(dir).map_err(Error::from)?);
     let [build] = builds.as_slice() else { return Err(Failure::usage("--into takes one engine")) };

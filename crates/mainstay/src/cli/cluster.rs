@@ -17,7 +17,7 @@ use mainstay_api_types::{
 use mainstay_model::{Kind, alert::AlertKind, cluster::Mode, role::Role};
 use serde::Serialize;
 
-pub async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Create(a) => create(s, *a).await,
         Verb::Attach(a) => super::attached::attach(s, a).await,
@@ -72,7 +72,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
     }
 }
 
-pub async fn get(s: &Session, name: &str) -> Outcome<Cluster> {
+pub(crate) async fn get(s: &Session, name: &str) -> Outcome<Cluster> {
     s.get(routes::show_cluster(name)).await
 }
 

@@ -24,7 +24,7 @@ use tokio::{
     signal::unix::{Signal, SignalKind, signal},
 };
 
-pub async fn run(s: &Session, a: Connect) -> Outcome {
+pub(crate) async fn run(s: &Session, a: Connect) -> Outcome {
     if s.is_dry_run() {
         return Err(Failure::usage("--dry-run cannot be used with a console"));
     }

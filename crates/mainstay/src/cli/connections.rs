@@ -9,7 +9,7 @@ use crate::{
 };
 use mainstay_api_types::{ClusterTls, ConnectionEntry, ConnectionLog, ConnectionOutcome, PlainTextClient, SetTls, routes};
 
-pub async fn tls(s: &Session, a: Tls) -> Outcome {
+pub(crate) async fn tls(s: &Session, a: Tls) -> Outcome {
     let name = &a.named.name;
     if let Some(mode) = a.mode {
         let ask = routes::set_tls(name, &SetTls { require_tls: mode == TlsMode::Require });
@@ -30,7 +30,7 @@ pub async fn tls(s: &Session, a: Tls) -> Outcome {
     Ok(Exit::Done)
 }
 
-pub async fn log(s: &Session, a: Connections) -> Outcome {
+pub(crate) async fn log(s: &Session, a: Connections) -> Outcome {
     let query = [("address", a.address), ("refused", a.refused.then(|| "true".into())), ("lines", a.lines.map(|lines| lines.to_string()))];
     let log = s.get(routes::show_connection_log(&a.named.name).with_query(&input::pairs(&query))).await?;
     s.show(&log)?;

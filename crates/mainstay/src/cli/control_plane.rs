@@ -15,7 +15,7 @@ use std::{path::PathBuf, time::Duration};
 /// Between two looks whether it was made.
 const TICK: Duration = Duration::from_millis(300);
 
-pub async fn run(s: &Session, now: bool) -> Outcome {
+pub(crate) async fn run(s: &Session, now: bool) -> Outcome {
     let found = if now { made(s).await? } else { Some(s.get(routes::list_control_plane_backups()).await?) };
     let Some(ControlPlaneBackups { items, key_saved_at }) = found else { return Ok(Exit::Done) };
     s.show(&items)?;
@@ -51,7 +51,7 @@ struct KitWritten {
     storages: Vec<String>,
 }
 
-pub async fn save_kit(s: &Session, file: PathBuf, rotates_key: bool) -> Outcome {
+pub(crate) async fn save_kit(s: &Session, file: PathBuf, rotates_key: bool) -> Outcome {
     refuse_existing(&file)?;
     let would = format!("write the control-plane kit to {}", file.display());
     let mut rotation = None;

@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_api_types::{ChangeCoordination, Cluster, Coordination, FailoverTimeline, HostFailover, routes};
 
-pub async fn run(s: &Session, verb: CoordinationVerb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: CoordinationVerb) -> Outcome {
     let shown: Option<Coordination> = match verb {
         CoordinationVerb::Show => Some(s.get(routes::show_coordination()).await?),
         CoordinationVerb::Set { lease } => {

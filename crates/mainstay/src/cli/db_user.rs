@@ -9,7 +9,7 @@ use crate::{
 use mainstay_api_types::{Confirm, CreateDatabase, CreateDbUser, Database, DbUser, PatchDbUser, ReplicationSlot, RotateDbUser, routes};
 use mainstay_model::{Time, amount::write_duration};
 
-pub async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
+pub(crate) async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
     let shown = match verb {
         DatabaseVerb::List(of) => of.cluster,
         DatabaseVerb::Create(OneDatabase { cluster, database }) => {
@@ -33,7 +33,7 @@ pub async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
     s.show(&s.list(routes::list_databases(&shown)).await?).map(|()| Exit::Done)
 }
 
-pub async fn user(s: &Session, verb: UserVerb) -> Outcome {
+pub(crate) async fn user(s: &Session, verb: UserVerb) -> Outcome {
     match verb {
         UserVerb::Create(a) => create(s, a).await?,
         UserVerb::Set(a) => set(s, a).await?,
@@ -125,7 +125,7 @@ async fn rotate(s: &Session, Rotate { one, overlap }: Rotate) -> Outcome<()> {
     Ok(())
 }
 
-pub async fn slots(s: &Session, a: Slots) -> Outcome {
+pub(crate) async fn slots(s: &Session, a: Slots) -> Outcome {
     if let Some(slot) = a.delete {
         let ask = routes::delete_slot(&a.cluster, &slot, &Confirm { confirm: Some(slot.clone()) });
         s.confirm(&ask, &slot).await?;

@@ -9,7 +9,7 @@ use crate::{
 use mainstay_api_types::{Disk, DiskUse, DiskUseKind, FreeDiskSpace, FreedDiskSpace, ReleasedReserve, routes};
 use mainstay_model::text::count;
 
-pub async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::List => list(s).await?,
         Verb::Free(a) => free(s, a).await?,

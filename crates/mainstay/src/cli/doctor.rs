@@ -12,7 +12,7 @@ use mainstay_model::{project, text::count};
 /// How many objects a row of the table names.
 const NAMES_SHOWN: usize = 3;
 
-pub async fn run(s: &Session, verb: Option<Verb>) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: Option<Verb>) -> Outcome {
     match verb {
         None => report(s).await,
         Some(Verb::Accept { finding, reason }) => {

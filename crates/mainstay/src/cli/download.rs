@@ -28,7 +28,7 @@ struct Downloaded {
     encrypted: bool,
 }
 
-pub async fn run(s: &Session, a: Download) -> Outcome {
+pub(crate) async fn run(s: &Session, a: Download) -> Outcome {
     refuse_existing(s, &a.file)?;
     let backup = super::backup::resolve(s, a.backup).await?;
     if s.common.dry_run {

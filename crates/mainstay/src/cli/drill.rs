@@ -8,7 +8,7 @@ use crate::{
 use mainstay_api_types::{DrillRun, routes};
 use mainstay_model::{assertion::CHECK, backup::Check, drill::DrillResult};
 
-pub async fn list(s: &Session, name: &str) -> Outcome {
+pub(crate) async fn list(s: &Session, name: &str) -> Outcome {
     s.show(&s.list(routes::list_drills(name)).await?)?;
     Ok(Exit::Done)
 }

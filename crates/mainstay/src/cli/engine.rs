@@ -13,7 +13,7 @@ use mainstay_model::{
     engine::{Parameter, ParameterKind},
 };
 
-pub async fn run(s: &Session, verb: EngineVerb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: EngineVerb) -> Outcome {
     match verb {
         EngineVerb::Install(a) => builds::install(s, a).await?,
         EngineVerb::Update { engine } => builds::update(s, engine).await?,

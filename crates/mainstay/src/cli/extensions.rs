@@ -9,7 +9,7 @@ use crate::{
 use mainstay_api_types::{CreateExtension, routes};
 use mainstay_model::engine::Extension;
 
-pub async fn run(s: &Session, a: Extensions) -> Outcome {
+pub(crate) async fn run(s: &Session, a: Extensions) -> Outcome {
     let query = Vec::from_iter(a.database.as_deref().map(|database| ("database", database)));
     let list = || routes::list_extensions(&a.name).with_query(&query);
     let ask = match (&a.create, &a.remove) {

@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-pub async fn run(s: &Session, a: Extract) -> Outcome<()> {
+pub(crate) async fn run(s: &Session, a: Extract) -> Outcome<()> {
     let Extract { backup, table, keys, database, to, file, rename, replace, until, from_cluster, storage } = a;
     input::check_source(backup.as_deref(), until.as_deref(), from_cluster.as_deref())?;
     let until = input::moment("--until", until)?;

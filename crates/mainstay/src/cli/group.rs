@@ -13,7 +13,7 @@ use mainstay_model::{Error, group::GroupBackupStatus};
 /// What a group backup's id begins with; no name of a group looks like one.
 const BACKUP: &str = "gb_";
 
-pub async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Create { name, members } => create(s, CreateGroup { name, members: members.concat() }).await?,
         Verb::Set(a) => set(s, a).await?,

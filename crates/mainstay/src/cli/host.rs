@@ -14,7 +14,7 @@ use mainstay_api_types::{
 };
 use mainstay_model::text::count;
 
-pub async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::List => s.show(&s.list(routes::list_hosts()).await?)?,
         Verb::Show(one) => s.show(&s.get(routes::show_host(&one.host)).await?)?,

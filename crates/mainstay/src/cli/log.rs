@@ -9,7 +9,7 @@ use crate::{
 use mainstay_api_types::{PointInTime, SetPointInTime, routes};
 use mainstay_model::text::count;
 
-pub async fn set(s: &Session, a: Pitr) -> Outcome {
+pub(crate) async fn set(s: &Session, a: Pitr) -> Outcome {
     let (state, name) = a.wanted().map_err(Failure::usage)?;
     if state == PitrState::Show {
         return show(s, name).await;

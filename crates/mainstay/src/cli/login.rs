@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Whatever the server says.
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 
-pub async fn login(s: &Session, args: sign_in::Login) -> Outcome {
+pub(crate) async fn login(s: &Session, args: sign_in::Login) -> Outcome {
     let environment = Environment::read();
     let file = logins_file(s, &environment)?;
     let ca = context::resolve(&s.common, &environment)?.server_ca;
@@ -45,7 +45,7 @@ pub async fn login(s: &Session, args: sign_in::Login) -> Outcome {
     Ok(Exit::Done)
 }
 
-pub async fn logout(s: &Session) -> Outcome {
+pub(crate) async fn logout(s: &Session) -> Outcome {
     let file = logins_file(s, &Environment::read())?;
     let server = s.client.server();
     let stored = logins::read(&file)?;

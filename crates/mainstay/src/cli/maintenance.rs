@@ -25,7 +25,7 @@ struct Overview {
     end_of_life: Option<String>,
 }
 
-pub async fn run(s: &Session, a: Maintenance) -> Outcome {
+pub(crate) async fn run(s: &Session, a: Maintenance) -> Outcome {
     let cluster = match a.given() {
         None => s.get(routes::show_cluster(&a.cluster)).await?,
         Some(change) => {

@@ -9,7 +9,7 @@ use crate::{
 use mainstay_api_types::{AddMember, Invitation, Invite, LinkMade, Member, SetRole, routes};
 use mainstay_model::{role::Role, user::key};
 
-pub async fn run(s: &Session, verb: MemberVerb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: MemberVerb) -> Outcome {
     match verb {
         MemberVerb::List => s.show(&s.list(routes::list_members(project(s))).await?)?,
         MemberVerb::Invite { email, role, expires } => invite(s, email, &role, expires).await?,

@@ -19,7 +19,7 @@ pub struct History {
     node: NodeCurves,
 }
 
-pub async fn of(s: &Session, a: &One, query: &[(&str, &str)]) -> Outcome<History> {
+pub(crate) async fn of(s: &Session, a: &One, query: &[(&str, &str)]) -> Outcome<History> {
     let Curves { step_seconds, times, nodes, .. } = s.get(routes::show_curves(&a.cluster).with_query(query)).await?;
     let node = nodes.into_iter().find(|n| n.name == a.node || n.id == a.node).ok_or_else(|| Error::not_found("node", &a.node))?;
     Ok(History { step_seconds, times, node })

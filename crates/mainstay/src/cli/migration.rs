@@ -23,7 +23,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 /// As Base64 it has to fit into a request.
 const PART: u64 = 512 << 10;
 
-pub async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Check(a) => check(s, a).await,
         Verb::Start(a) => start(s, a).await,

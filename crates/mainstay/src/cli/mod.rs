@@ -69,7 +69,7 @@ use crate::{args::Command, exit::Outcome, session::Session};
 use mainstay_model::Error;
 
 /// Runs a verb that talks to a server.
-pub async fn run(s: &Session, command: Command) -> Outcome {
+pub(crate) async fn run(s: &Session, command: Command) -> Outcome {
     match command {
         Command::Status => status::run(s).await,
         Command::Doctor(a) => doctor::run(s, a.verb).await,

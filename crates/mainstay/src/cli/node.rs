@@ -14,7 +14,7 @@ use mainstay_api_types::{
 };
 use mainstay_model::{ClusterId, NodeId};
 
-pub async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::List(a) => s.show(&s.list(routes::list_nodes(&a.cluster)).await?)?,
         Verb::Add { of, host, shard, mut size, machines } => {

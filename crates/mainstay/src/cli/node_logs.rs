@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
-pub async fn run(s: &Session, a: Args) -> Outcome {
+pub(crate) async fn run(s: &Session, a: Args) -> Outcome {
     let one = &a.one;
     let filter = [("grep", a.grep), ("severity", a.severity), ("slow", a.slow.then(|| "true".into()))];
     let filter = [&filter[..], &input::period(a.period)?].concat();

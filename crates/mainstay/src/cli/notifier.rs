@@ -12,7 +12,7 @@ use mainstay_model::Secret;
 use serde::Serialize;
 use std::path::PathBuf;
 
-pub async fn run(s: &Session, verb: NotifierVerb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: NotifierVerb) -> Outcome {
     match verb {
         NotifierVerb::Add(a) => add(s, a).await?,
         NotifierVerb::List => s.show(&s.list(routes::list_notifiers()).await?)?,

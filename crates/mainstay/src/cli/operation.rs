@@ -10,7 +10,7 @@ use crate::{
 use mainstay_api_types::{Operation, OperationStatus, request::Request, routes};
 use mainstay_model::text::operation_title;
 
-pub async fn run(s: &Session, verb: OperationVerb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: OperationVerb) -> Outcome {
     match verb {
         OperationVerb::List => s.show(&s.list(routes::list_operations()).await?)?,
         OperationVerb::Show(a) => s.show(&s.get(routes::show_operation(&a.operation)).await?)?,

@@ -9,7 +9,7 @@ use crate::{
 use mainstay_api_types::{SizePlan, routes};
 use mainstay_model::amount::about;
 
-pub async fn run(s: &Session, verb: PlanVerb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: PlanVerb) -> Outcome {
     match verb {
         PlanVerb::List => s.show(&s.list(routes::list_plans()).await?)?,
     }

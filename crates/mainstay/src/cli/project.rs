@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_api_types::{CreateProject, Project, routes};
 
-pub async fn run(s: &Session, verb: ProjectVerb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: ProjectVerb) -> Outcome {
     match verb {
         ProjectVerb::List => s.show(&s.list(routes::list_projects()).await?)?,
         ProjectVerb::Show { name } => s.show(&s.get(routes::show_project(&name)).await?)?,

@@ -12,7 +12,7 @@ use mainstay_api_types::{
     RemoveProvider, routes,
 };
 
-pub async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Add { name, kind, endpoint, settings } => add(s, name, kind, endpoint, settings).await?,
         Verb::List => s.show(&s.list(routes::list_providers()).await?)?,

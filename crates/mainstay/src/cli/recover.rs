@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 const READ_ONLY: &str = "the storage is read-only and takes no backups; before its old versions expire, replace its access key and \
                          run: mainstay storage undelete STORAGE";
 
-pub async fn run(common: Common, a: Recover) -> Outcome {
+pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
     let key = kit::read(&a.key)?;
     if a.cluster.is_some() && control_plane_key::is_key(&key.key) {
         return Err(Failure::usage(recover_advice::FOR_CLUSTERS));

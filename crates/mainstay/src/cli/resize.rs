@@ -9,7 +9,7 @@ use crate::{
 };
 use mainstay_api_types::{NodeSize, PlanMaintenance, SizePlan, routes};
 
-pub async fn resize(s: &Session, a: Resize) -> Outcome {
+pub(crate) async fn resize(s: &Session, a: Resize) -> Outcome {
     match (a.size.given(), a.when.cancel) {
         (None, false) => Err(Failure::usage("choose a size with --plan, or with --cpus, --memory and --disk")),
         (Some(_), true) => Err(Failure::usage("--cancel takes no size")),
@@ -18,7 +18,7 @@ pub async fn resize(s: &Session, a: Resize) -> Outcome {
 }
 
 /// Without a size it is a restart.
-pub async fn run(s: &Session, name: &str, size: Option<NodeSize>, when: When) -> Outcome {
+pub(crate) async fn run(s: &Session, name: &str, size: Option<NodeSize>, when: When) -> Outcome {
     let is_done = match (when.window, size) {
         _ if when.cancel => {
             let ask = routes::cancel_maintenance(name);

@@ -12,7 +12,7 @@ use mainstay_api_types::{Confirm, Restore, RestorePlan, RestoreRequest, routes};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
-pub async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Plan(a) => s.show(&plan(s, &request(s, a)?).await?)?,
         Verb::Run(a) => restore(s, request(s, a)?).await?,

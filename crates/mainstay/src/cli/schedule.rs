@@ -16,7 +16,7 @@ use mainstay_model::{
 
 const DEFAULT: &str = "default";
 
-pub async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Set(a) => set(s, a).await?,
         Verb::Show(a) => {

@@ -13,7 +13,7 @@ use mainstay_model::{Error, ErrorCode, text::count};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::io::stdin;
 
-pub async fn run(s: &Session, verb: SecondFactorVerb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: SecondFactorVerb) -> Outcome {
     match verb {
         SecondFactorVerb::Show => s.show(&s.get(routes::show_second_factor()).await?)?,
         SecondFactorVerb::Enable => enable(s).await?,

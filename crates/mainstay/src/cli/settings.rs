@@ -12,7 +12,7 @@ use mainstay_model::engine::{Parameter, RecommendedSetting};
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 
-pub async fn run(s: &Session, a: Wanted) -> Outcome {
+pub(crate) async fn run(s: &Session, a: Wanted) -> Outcome {
     let mut changes: BTreeMap<_, _> = a.set.into_iter().map(|(k, v)| (k, Some(v))).collect();
     for name in a.reset.concat() {
         if changes.insert(name.clone(), None).is_some() {

@@ -9,7 +9,7 @@ use crate::{
 };
 use mainstay_api_types::{SetShards, Shard, routes};
 
-pub async fn run(s: &Session, a: Shards) -> Outcome {
+pub(crate) async fn run(s: &Session, a: Shards) -> Outcome {
     let mut cluster = cluster::get(s, &a.name).await?;
     if let Some(shards) = a.set {
         let converts = cluster.shards.is_empty();

@@ -10,7 +10,7 @@ use crate::{
 use mainstay_api_types::{Confirm, MapGroup, RequireSso, SetSso, Sso, SsoAccount, SsoMapping, request::Request, routes};
 use mainstay_model::{Role, project};
 
-pub async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Set(options) => change(s, routes::set_sso(&read_options(options)?), "save the identity provider").await?,
         Verb::Show => s.show(&s.get(routes::show_sso()).await?)?,

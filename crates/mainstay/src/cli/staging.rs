@@ -11,7 +11,7 @@ use crate::{
 use mainstay_api_types::{ClusterCopy, CopyCluster, PatchCluster, routes};
 use mainstay_model::restore::DeltaBytes;
 
-pub async fn copy(s: &Session, a: Copy) -> Outcome {
+pub(crate) async fn copy(s: &Session, a: Copy) -> Outcome {
     let body = CopyCluster {
         name: a.new.clone(),
         latest: a.latest,
@@ -30,7 +30,7 @@ pub async fn copy(s: &Session, a: Copy) -> Outcome {
     Ok(Exit::Done)
 }
 
-pub async fn refresh(s: &Session, a: Refresh) -> Outcome {
+pub(crate) async fn refresh(s: &Session, a: Refresh) -> Outcome {
     let found = cluster::get(s, &a.name).await?;
     if let Some(every) = a.every {
         let body = PatchCluster { refresh: Some(every), ..PatchCluster::default() };
@@ -57,7 +57,7 @@ pub async fn refresh(s: &Session, a: Refresh) -> Outcome {
     Ok(Exit::Done)
 }
 
-pub async fn expire(s: &Session, a: Expire) -> Outcome {
+pub(crate) async fn expire(s: &Session, a: Expire) -> Outcome {
     let body = PatchCluster { expires: Some(a.expires), ..PatchCluster::default() };
     if let Some(changed) = s.at_once(routes::patch_cluster(&a.name, &body), &format!("change when {} expires", a.name)).await? {
         s.show(&changed)?;

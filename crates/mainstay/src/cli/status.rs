@@ -22,7 +22,7 @@ struct Overview {
     old_gateways: Vec<String>,
 }
 
-pub async fn run(s: &Session) -> Outcome {
+pub(crate) async fn run(s: &Session) -> Outcome {
     let (clusters, alerts) =
         (s.list(routes::list_clusters()).await?, s.list(routes::list_alerts().with_query(&[("state", "open")])).await?);
     let mut operations = vec![];

@@ -15,7 +15,7 @@ use mainstay_model::{
 };
 use std::path::PathBuf;
 
-pub async fn run(s: &Session, verb: StorageVerb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: StorageVerb) -> Outcome {
     match verb {
         StorageVerb::Add(a) => add(s, body(a.name, a.place)?).await?,
         StorageVerb::List => s.show(&s.list(routes::list_storages()).await?)?,

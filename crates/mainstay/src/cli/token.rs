@@ -10,7 +10,7 @@ use crate::{
 use mainstay_api_types::{CopyLimits, CreateToken, Token, TokenCreated, routes};
 use mainstay_model::role::Role;
 
-pub async fn run(s: &Session, verb: TokenVerb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: TokenVerb) -> Outcome {
     match verb {
         TokenVerb::Create { name, role, expires, limits } => {
             create(s, name, role.as_deref().and_then(Role::parse), expires.flatten(), *limits).await?

@@ -13,7 +13,7 @@ use mainstay_api_types::{
     routes,
 };
 
-pub async fn run(s: &Session, a: UpgradeArgs) -> Outcome {
+pub(crate) async fn run(s: &Session, a: UpgradeArgs) -> Outcome {
     let found = cluster::get(s, &a.name).await?;
     let confirm = Some(found.name.clone());
     if a.cancel {

@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_api_types::{Confirm, LinkMade, Me, PatchUser, ProjectRole, User, request::Request, routes};
 
-pub async fn run(s: &Session, verb: UserVerb) -> Outcome {
+pub(crate) async fn run(s: &Session, verb: UserVerb) -> Outcome {
     match verb {
         UserVerb::List => s.show(&s.list(routes::list_users()).await?)?,
         UserVerb::Show(a) => s.show(&s.get(routes::show_user(&a.user)).await?)?,

@@ -38,7 +38,7 @@ struct Measured {
     faults: Vec<String>,
 }
 
-pub async fn run(a: Demo) -> Outcome {
+pub(crate) async fn run(a: Demo) -> Outcome {
     let place = Place::choose(a.data_dir.clone())?;
     let played = tokio::select! {
         played = play(&place, &a) => played,

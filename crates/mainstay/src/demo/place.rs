@@ -120,7 +120,7 @@ impl Place {
 }
 
 /// Ctrl-C, a polite kill, or the terminal going away.
-pub async fn told_to_stop() {
+pub(crate) async fn told_to_stop() {
     let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
     let mut signals: Vec<_> = kinds.into_iter().filter_map(|k| signal(k).ok()).collect();
     let waits = signals.iter_mut().map(|s| Box::pin(s.recv()));

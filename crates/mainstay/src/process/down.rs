@@ -10,7 +10,7 @@ use std::{path::Path, time::Duration};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-pub async fn run(data_dir: &Path, engines: bool, hands_over: bool) -> Result<()> {
+pub(crate) async fn run(data_dir: &Path, engines: bool, hands_over: bool) -> Result<()> {
     let data_dir = data_dir::resolve(data_dir)?;
     let orphans = orphans::find(&data_dir);
     let is_there = data_dir.join("agent").exists();
@@ -95,7 +95,7 @@ pub struct Stopped {
 
 /// Engines first, all at once; the gateway last, so that clients see their database end and not
 /// only their connection.
-pub async fn stop_engines(data_dir: &Path) -> Result<Stopped> {
+pub(crate) async fn stop_engines(data_dir: &Path) -> Result<Stopped> {
     let _lock = data_dir::Lock::take(data_dir)?;
     let runtime = up::open_runtime(data_dir)?;
     let all = runtime.list().await?;

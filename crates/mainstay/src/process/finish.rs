@@ -77,7 +77,7 @@ fn started(data_dir: &Path) -> Result<Started> {
     serde_json::from_slice(&std::fs::read(file(data_dir))?).map_err(Error::internal)
 }
 
-pub async fn run(data_dir: &Path) -> Result<()> {
+pub(crate) async fn run(data_dir: &Path) -> Result<()> {
     let data_dir = data_dir.canonicalize()?;
     let Some(_lock) = data_dir::Lock::take_meanwhile(&data_dir)? else { return Ok(()) };
     let started = started(&data_dir)?;
@@ -128,7 +128,7 @@ impl Tries {
 }
 
 /// The gateway's part: starts the process if clients wait and Mainstay does not run. A draining gateway leaves that to the serving one.
-pub async fn watch(data_dir: PathBuf, socket: PathBuf) {
+pub(crate) async fn watch(data_dir: PathBuf, socket: PathBuf) {
     let client = Client::new(&socket);
     let is_serving = || mainstay_gateway::serving_pid(&socket) == Some(std::process::id().cast_signed());
     let mut tries = Tries::default();

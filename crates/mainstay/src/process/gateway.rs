@@ -18,7 +18,7 @@ pub fn socket(data_dir: &Path) -> Result<PathBuf> {
     }
 }
 
-pub async fn run(data_dir: &Path) -> Result<()> {
+pub(crate) async fn run(data_dir: &Path) -> Result<()> {
     let socket = socket(data_dir)?;
     outlive_hangups()?;
     let watching = tokio::spawn(finish::watch(data_dir.into(), socket.clone()));

@@ -6,7 +6,7 @@ use std::{net::SocketAddr, path::Path};
 use tokio::net::TcpListener;
 
 /// A new address is stored and told to all hosts, so only one that has worked may be missing.
-pub async fn check_host_address(config: &Config, may_be_missing: bool) -> Result<()> {
+pub(crate) async fn check_host_address(config: &Config, may_be_missing: bool) -> Result<()> {
     let Some(address) = config.host_address else { return Ok(()) };
     let local = config.host_listen_address.unwrap_or(fleet::reachable("host_address", address)?);
     let local = fleet::reachable("host_listen_address", local)?;
@@ -18,7 +18,7 @@ pub async fn check_host_address(config: &Config, may_be_missing: bool) -> Result
 }
 
 /// At the first start, a missing address is taken for a mistake.
-pub async fn for_api(address: SocketAddr, data_dir: &Path) -> Result<TcpListener> {
+pub(crate) async fn for_api(address: SocketAddr, data_dir: &Path) -> Result<TcpListener> {
     let comes_later = late_address::is_missing(address.ip()) && data_disk::has_installation(data_dir);
     let bound = if comes_later { late_address::listen(address) } else { TcpListener::bind(address).await };
     bound.map_err(|e| {

@@ -43,7 +43,7 @@ pub fn has_joined(data_dir: &Path) -> bool {
     file(data_dir).exists()
 }
 
-pub async fn join(asked: Join, data_dir: &Path) -> Result<()> {
+pub(crate) async fn join(asked: Join, data_dir: &Path) -> Result<()> {
     let token = JoinToken::parse(&asked.token)?;
     let server = resolve(&asked.server).await?;
     let data_dir = data_dir::prepare(data_dir)?;

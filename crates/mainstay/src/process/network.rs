@@ -83,7 +83,7 @@ impl Network for Hosts {
     }
 }
 
-pub async fn listen(address: IpAddr, way_out: &str) -> Result<TcpListener> {
+pub(crate) async fn listen(address: IpAddr, way_out: &str) -> Result<TcpListener> {
     let address = SocketAddr::new(address, AGENT_PORT);
     TcpListener::bind(address).await.map_err(|e| {
         let by = mainstay_gateway::holder_of(address).map(|(pid, name)| format!(", in use by {name} (process {pid})")).unwrap_or_default();
@@ -92,7 +92,7 @@ pub async fn listen(address: IpAddr, way_out: &str) -> Result<TcpListener> {
 }
 
 /// Serves each caller with the performer that `admit` has for it, and for at most the time that it says.
-pub async fn serve<F>(listener: TcpListener, data_dir: &Path, admit: F) -> Result<()>
+pub(crate) async fn serve<F>(listener: TcpListener, data_dir: &Path, admit: F) -> Result<()>
 where
     F: Fn(&Peer, IpAddr) -> Option<(Arc<dyn Performer>, Option<Duration>)> + Clone + Send + 'static,
 {
@@ -123,7 +123,7 @@ where
 }
 
 /// Opens the first host's port, as soon as it has an address. Where that fails, the nodes on this host are still looked after.
-pub async fn open(app: Arc<App>, agent: Arc<mainstay_agent::Agent>, data_dir: PathBuf, shutdown: CancellationToken) -> Result<()> {
+pub(crate) async fn open(app: Arc<App>, agent: Arc<mainstay_agent::Agent>, data_dir: PathBuf, shutdown: CancellationToken) -> Result<()> {
     let mut first = hosts::first(&app).await?;
     if first.address.is_some() {
         open_at(first, app, agent, data_dir, shutdown);

@@ -12,7 +12,7 @@ pub fn find(data_dir: &Path) -> Vec<Orphan> {
 }
 
 /// Must run before anything is started or restored in the data directory. A gateway without databases is just stopped.
-pub async fn refuse(data_dir: &Path) -> Result<()> {
+pub(crate) async fn refuse(data_dir: &Path) -> Result<()> {
     let found = find(data_dir);
     if found.iter().all(|o| !is_engine(o)) {
         return stop(found).await;
@@ -26,7 +26,7 @@ pub async fn refuse(data_dir: &Path) -> Result<()> {
     Err(Error::conflict(ErrorCode::DatabasesStillRunning, why))
 }
 
-pub async fn stop(found: Vec<Orphan>) -> Result<()> {
+pub(crate) async fn stop(found: Vec<Orphan>) -> Result<()> {
     if found.is_empty() {
         return Ok(());
     }

@@ -51,11 +51,11 @@ fn open_storages() -> Result<Opened> {
     Ok(Opened { storages: OpenStorages::new().with_borg(borg), _scratch: scratch })
 }
 
-pub async fn look(spec: &StorageSpec, key: &Secret) -> Result<Vec<FoundRepository>> {
+pub(crate) async fn look(spec: &StorageSpec, key: &Secret) -> Result<Vec<FoundRepository>> {
     recovery::survey(&open_storages()?.storages, spec, key, up::now()).await
 }
 
-pub async fn incidents(spec: &StorageSpec) -> Result<Vec<Incident>> {
+pub(crate) async fn incidents(spec: &StorageSpec) -> Result<Vec<Incident>> {
     Ok(deletions::incidents(OpenStorages::new().deletions(spec, None).await?.unwrap_or_default()))
 }
 
@@ -70,7 +70,12 @@ pub struct Rebuilt {
 }
 
 /// The backup that [`rebuild`] would use and its warning, or why it would refuse. Nothing is written.
-pub async fn plan_rebuild(spec: &StorageSpec, key: &Secret, backup: Option<&str>, dir: &Path) -> Result<(FoundBackup, Option<String>)> {
+pub(crate) async fn plan_rebuild(
+    spec: &StorageSpec,
+    key: &Secret,
+    backup: Option<&str>,
+    dir: &Path,
+) -> Result<(FoundBackup, Option<String>)> {
     refuse_unencrypted(spec)?;
     let found = look(spec, key).await?;
     let chosen = choose(&found, key, backup)?.1.clone();
@@ -86,7 +91,7 @@ fn refuse_unencrypted(spec: &StorageSpec) -> Result<()> {
 }
 
 /// Brings the control plane back into a data directory that has none.
-pub async fn rebuild(spec: &StorageSpec, key: &Secret, backup: Option<&str>, dir: &Path) -> Result<Rebuilt> {
+pub(crate) async fn rebuild(spec: &StorageSpec, key: &Secret, backup: Option<&str>, dir: &Path) -> Result<Rebuilt> {
     refuse_unencrypted(spec)?;
     let opened = open_storages()?;
     let storages = &opened.storages;
@@ -268,7 +273,7 @@ impl Sink for Files {
 
 /// Refuses where the engine of a cluster is not installed here, as `up` would find it, and cannot be installed; where it is not known
 /// which one that is, where there is none at all.
-pub async fn refuse_missing_engine(wanted: Option<(&str, &str)>, config: &up::Config) -> Result<()> {
+pub(crate) async fn refuse_missing_engine(wanted: Option<(&str, &str)>, config: &up::Config) -> Result<()> {
     let uploaded = Installs::cache_in(&config.data_dir.join("engines")).entries();
     let builds: Vec<_> = config.catalogue.builds.iter().chain(&uploaded).filter(|build| build.arch == ARCH).collect();
     let scratch = tempfile::Builder::new().prefix("mainstay-engines-").tempdir()?;
@@ -299,7 +304,7 @@ pub async fn refuse_missing_engine(wanted: Option<(&str, &str)>, config: &up::Co
 }
 
 /// Ends the gateway of a data directory that has no database.
-pub async fn end_idle_gateway(dir: &Path) -> Result<()> {
+pub(crate) async fn end_idle_gateway(dir: &Path) -> Result<()> {
     if !dir.join("agent").exists() {
         return Ok(());
     }

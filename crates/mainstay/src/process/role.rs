@@ -22,7 +22,7 @@ const LEADS_FOR: u64 = 8_000;
 const STALE_AFTER: u64 = 12_000;
 
 /// Serves until a signal. Engines and the gateway go on after it.
-pub async fn run(config: up::Config) -> Result<()> {
+pub(crate) async fn run(config: up::Config) -> Result<()> {
     outlive_hangups()?;
     let (program, shutdown) = (std::env::current_exe()?, shutdown_on_signals()?);
     let Some(waited) = shutdown.run_until_cancelled(data_disk::wait(&config.data_dir)).await else { return Ok(()) };

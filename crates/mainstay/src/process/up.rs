@@ -138,7 +138,7 @@ pub struct Ready<'a> {
 }
 
 /// Serves until `shutdown`; says once where.
-pub async fn serve(config: Config, shutdown: CancellationToken, ready: impl FnOnce(Ready<'_>) + Send) -> Result<()> {
+pub(crate) async fn serve(config: Config, shutdown: CancellationToken, ready: impl FnOnce(Ready<'_>) + Send) -> Result<()> {
     serve_as(config, None, shutdown, ready).await
 }
 
