@@ -28,7 +28,8 @@ def compile_rust() -> list[tuple[str, str, Path]]:
         raise RunError("the tests do not compile; the errors are above. To repeat: scripts/test.sh --no-run")
     programs = []
     for message in map(json.loads, build.stdout.splitlines()):
-        if message.get("executable") and message["profile"]["test"]:
+        # A macro's own test program starts only under Cargo, so it is linted here and its tests are in `tests`.
+        if message.get("executable") and message["profile"]["test"] and message["target"]["kind"] != ["proc-macro"]:
             package, target = Path(message["manifest_path"]).parent, message["target"]
             programs.append((f"{package.name}/{target['name'] if target['kind'] == ['test'] else 'unit'}", message["executable"], package))
     return sorted(programs)

@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, path::Path};
 /// Everything a crate may name, including what the arrows lead to in more than one step.
 fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
     BTreeMap::from([
-        ("checksums", &[] as &[_]),
+        ("async-trait", &[] as &[_]),
+        ("checksums", &[]),
         ("model", &[]),
         ("drivers", &["model"]),
         ("engines/support", &["drivers", "model"]),
