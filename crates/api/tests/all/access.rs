@@ -104,7 +104,7 @@ async fn every_route_by_every_role() {
 /// What each role may not, said once more by hand: a slip in the table must not pass for its test.
 #[test]
 fn the_table_says_what_was_agreed() {
-    let need = |id: &str| mainstay_api::endpoints().into_iter().find(|e| e.id == id).unwrap_or_else(|| panic!("{id}")).need;
+    let endpoints = mainstay_api::endpoints();
     let agreed = [
         (
             Need::Role(Role::Viewer),
@@ -161,7 +161,7 @@ fn the_table_says_what_was_agreed() {
     ];
     for (expected, ids) in agreed {
         for id in ids.split_whitespace() {
-            assert_eq!(need(id), expected, "{id}");
+            assert_eq!(endpoints.iter().find(|e| e.id == id).map(|e| e.need), Some(expected), "{id}");
         }
     }
 }

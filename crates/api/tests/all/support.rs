@@ -28,6 +28,11 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
+/// Without the system's certificates, which take longer to read than a request.
+pub fn http() -> reqwest::Client {
+    reqwest::Client::builder().tls_certs_only([]).build().unwrap()
+}
+
 /// Knows one engine, has no nodes, and refuses every effect: what is tested here comes before it.
 struct Yes;
 
@@ -266,7 +271,7 @@ impl Served {
     /// `path` below `/api/v1`.
     pub async fn send(&self, method: &str, path: &str, token: Option<&str>, body: Option<Value>, headers: &[(&str, &str)]) -> Response {
         let method: Method = method.parse().unwrap();
-        let mut request = reqwest::Client::new().request(method, format!("{}/api/v1{path}", self.url));
+        let mut request = http().request(method, format!("{}/api/v1{path}", self.url));
         if let Some(token) = token {
             request = request.bearer_auth(token);
         }
