@@ -45,7 +45,9 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--only", default="", metavar="NAMES", help="areas of --full or parts of --soak, separated by commas")
     parser.add_argument("--rounds", type=positive, default=1, metavar="N", help="run everything N times; every round must pass")
     parser.add_argument("--seed", type=positive, metavar="N", help="seed of generated inputs [default: 1, and a random one in soak]")
-    parser.add_argument("--jobs", type=positive, default=CORES, metavar="N", help="tests at once [default: the number of cores]")
+    parser.add_argument(
+        "--jobs", type=positive, metavar="N", help="tests at once [default: the number of cores, and one more in make test]"
+    )
     parser.add_argument("--verbose", "-v", action="store_true", help="print the output of tests that pass too")
     parser.add_argument("--list", action="store_true", help="print tier and name of the tests instead of running them")
     parser.add_argument("--no-run", action="store_true", help="only compile, lint, and check that every test has a tier")
@@ -105,7 +107,9 @@ def run_group(group: Group, seed: int, args: argparse.Namespace) -> list[Result]
     with tempfile.TemporaryDirectory(dir=execute.temporary_root()) as cache:
         timeout = SOAK_TIMEOUT if group.tier == "soak" else TIMEOUT
         run = partial(execute.run_test, env=environment(group.tier, seed, cache), logs=LOGS, timeout=timeout)
-        for result in execute.run_all(group.tests, args.jobs, run):
+        # The tests of `make test` are light and often wait, so one more keeps the cores busy.
+        jobs = args.jobs or (CORES + 1 if group.tier == "test" else CORES)
+        for result in execute.run_all(group.tests, jobs, run):
             results.append(result)
             if not execute.interrupted.is_set():
                 show(report.progress(result, len(results), len(group.tests), args.verbose or group.verbose or group.tier == "bench"))
