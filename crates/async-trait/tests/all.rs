@@ -18,7 +18,7 @@ fn finish<T>(future: impl Future<Output = T>) -> T {
 }
 
 #[async_trait]
-trait Shelf: Send + Sync {
+trait Text: Send + Sync {
     async fn holders(self: Arc<Self>, _: Arc<()>, unused: (Arc<()>, u8), watched: &Arc<()>) -> usize;
 
     async fn collect(&mut self, words: &[&str], last: Option<&str>, keep: Box<dyn Fn(&str) -> bool + Send + '_>) -> &str;
@@ -39,7 +39,7 @@ struct Words {
 }
 
 #[async_trait]
-impl Shelf for Words {
+impl Text for Words {
     async fn holders(self: Arc<Self>, _: Arc<()>, (_, _number): (Arc<()>, u8), watched: &Arc<()>) -> usize {
         Arc::strong_count(watched)
     }
@@ -53,8 +53,8 @@ impl Shelf for Words {
 #[test]
 fn unused_arguments_live_until_the_future_ends() {
     let held = Arc::new(());
-    let shelf: Arc<dyn Shelf> = Arc::new(Words { text: String::new(), _held: held.clone() });
-    let future = shelf.holders(held.clone(), (held.clone(), 0), &held);
+    let words: Arc<dyn Text> = Arc::new(Words { text: String::new(), _held: held.clone() });
+    let future = words.holders(held.clone(), (held.clone(), 0), &held);
     assert_eq!(Arc::strong_count(&held), 4);
     assert_eq!(finish(future), 4);
     assert_eq!(Arc::strong_count(&held), 1);
