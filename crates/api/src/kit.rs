@@ -149,6 +149,7 @@ mod tests {
                 edition: 1,
                 followed_by: None,
                 last_check: None,
+                offsite: None,
             };
             let spec = StorageSpec {
                 id: row.id.clone(),

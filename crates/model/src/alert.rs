@@ -121,6 +121,16 @@ pub enum AlertKind {
     FirewallOutdated,
     /// A rented machine has no nodes.
     MachineUnused,
+    /// The restore point that would survive the loss of this machine is missing or too old.
+    OffsiteBehind,
+    /// The latest rehearsal of a disaster recovery failed.
+    RehearsalFailed,
+    /// The object lock of a backup could not be set or extended.
+    ObjectLockFailed,
+    /// Another control plane has replaced this one, which therefore changes nothing.
+    ControlPlaneReplaced,
+    /// Another machine runs with the identity of a host.
+    HostCloned,
 }
 
 impl AlertKind {
@@ -181,6 +191,11 @@ impl AlertKind {
             AlertKind::ProviderUnreachable => "provider_unreachable",
             AlertKind::FirewallOutdated => "firewall_outdated",
             AlertKind::MachineUnused => "machine_unused",
+            AlertKind::OffsiteBehind => "offsite_behind",
+            AlertKind::RehearsalFailed => "rehearsal_failed",
+            AlertKind::ObjectLockFailed => "object_lock_failed",
+            AlertKind::ControlPlaneReplaced => "control_plane_replaced",
+            AlertKind::HostCloned => "host_cloned",
         }
     }
 

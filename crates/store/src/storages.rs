@@ -30,6 +30,9 @@ pub struct StorageRow {
     pub followed_by: Option<StorageId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_check: Option<LastCheck>,
+    /// Whether the storage survives the loss of this machine, if its owner said so. Otherwise its kind decides.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offsite: Option<bool>,
 }
 
 fn first() -> u32 {

@@ -31,6 +31,7 @@ pub(crate) fn row(project: &ProjectId, name: &str, place: &Place, region: Option
         edition: 1,
         followed_by: None,
         last_check: None,
+        offsite: None,
     })
 }
 

@@ -190,6 +190,7 @@ pub fn storage(project: &ProjectId, name: &str) -> StorageRow {
         edition: 1,
         followed_by: None,
         last_check: None,
+        offsite: None,
     }
 }
 

@@ -49,6 +49,11 @@ const kinds: Record<string, string> = {
   notifier_unwell: 'Notification channel unhealthy',
   control_plane_late: 'Mainstay’s own backup overdue',
   control_plane_key_unsaved: 'Control-plane kit not saved',
+  offsite_behind: 'Off-site restore point behind',
+  rehearsal_failed: 'Recovery rehearsal failed',
+  object_lock_failed: 'Object lock failed',
+  control_plane_replaced: 'Control plane replaced',
+  host_cloned: 'Host cloned',
 };
 
 export function alertKind(kind: string): string {

@@ -28,3 +28,8 @@ pub fn as_of(row: &StorageRow) -> Option<Time> {
 pub fn takes_backups(row: &StorageRow) -> bool {
     row.followed_by.is_none() && as_of(row).is_none()
 }
+
+/// Whether the storage survives the loss of this machine: S3, SFTP and remote Borg do, unless the owner says otherwise.
+pub fn is_offsite(row: &StorageRow) -> bool {
+    row.offsite.unwrap_or_else(|| place_of(row).is_ok_and(|place| address(&place).is_some()))
+}

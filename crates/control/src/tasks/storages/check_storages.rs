@@ -45,6 +45,7 @@ mod tests {
             edition: 1,
             followed_by: None,
             last_check: at.map(|at| LastCheck { at: Time(at), ok: true, rows: vec![] }),
+            offsite: None,
         };
         let now = Time(DAY_MICROS * 3);
         assert!(due(&row(None), now) && due(&row(Some(DAY_MICROS * 2)), now));
