@@ -55,7 +55,8 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
                 "client",
             ],
         ),
-        ("testkit", &["model", "builds", "drivers", "operations", "store", "control", "agent", "rpc", "gateway"]),
+        ("testkit", &["model", "builds", "drivers"]),
+        ("world", &["model", "drivers", "operations", "store", "control", "agent", "rpc", "testkit"]),
     ])
 }
 
@@ -84,7 +85,7 @@ fn breaches(name: &str, manifest: &str, may: &[&str]) -> Vec<String> {
         let Some(rest) = line.strip_prefix("mainstay-") else { continue };
         let dependency: String = rest.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '-').collect();
         let normal = section == "[dependencies]";
-        if normal && dependency == "testkit" {
+        if normal && dependency == "testkit" && name != "world" {
             faults.push(format!("crates/{name}: testkit is a dev-dependency only"));
         } else if normal && !may.contains(&dependency.as_str()) {
             faults.push(format!("crates/{name}: may not depend on {dependency}"));

@@ -12,7 +12,11 @@ struct Rule {
 const RULES: &[Rule] = &[
     Rule { word: "sqlx::query", home: &["store", "operations"], why: "only the store and the journal speak SQL" },
     Rule { word: "StatusCode", home: &["api", "client", "engines/src/http.rs"], why: "only the API speaks HTTP statuses" },
-    Rule { word: "std::env::", home: &["mainstay", "testkit", "api/build.rs"], why: "only the binary reads arguments and environment" },
+    Rule {
+        word: "std::env::",
+        home: &["mainstay", "testkit", "world", "api/build.rs"],
+        why: "only the binary reads arguments and environment",
+    },
     Rule {
         word: "Command::new(",
         home: &[

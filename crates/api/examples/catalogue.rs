@@ -65,8 +65,8 @@ async fn open(url: &str, dir: &std::path::Path, clock: &Arc<Hand>) -> Result<Arc
         options: Options { default_storage: dir.join("storage"), ..Options::default() },
         runner_options: RunnerOptions::default(),
         notifiers: Arc::new(mainstay_testkit::FakeNotifiers::default()),
-        providers: Arc::new(mainstay_testkit::world::FakeCloud::default()),
-        ssh: Arc::new(mainstay_testkit::world::FakeCloud::default()),
+        providers: Arc::new(mainstay_world::FakeCloud::default()),
+        ssh: Arc::new(mainstay_world::FakeCloud::default()),
     };
     App::open(parts).await
 }

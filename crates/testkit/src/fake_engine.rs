@@ -46,9 +46,9 @@ use mainstay_model::{
     engine::{EngineCategory, Parameter},
     node::{EngineState, NodeRole, Observed},
 };
-pub(crate) use members::GROUP;
+pub use members::GROUP;
 #[cfg(feature = "world")]
-pub(crate) use members::MEMBER;
+pub use members::MEMBER;
 use parking_lot::Mutex;
 use shelves::settings_file;
 use std::{
@@ -58,7 +58,7 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use database::{read_db, read_log};
+pub use database::{read_db, read_log};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Style {
@@ -81,7 +81,7 @@ pub struct FakeEngine {
 const VERSIONS: [&str; 2] = ["3.1.4", "4.0.1"];
 const PROGRAM: &str = "/fake/bin";
 /// What keeps a process from taking writes.
-pub(crate) const PAUSES: [&str; 3] = ["paused", HELD, REFUSES];
+pub const PAUSES: [&str; 3] = ["paused", HELD, REFUSES];
 /// In a process's memory while it lets no client in.
 const REFUSES: &str = "refuses clients";
 /// While it is there, only an isolated start is right.

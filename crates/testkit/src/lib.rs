@@ -23,8 +23,6 @@ mod run;
 pub mod servers;
 pub mod tripwire;
 pub mod wait;
-#[cfg(feature = "world")]
-pub mod world;
 
 pub use disk::Disk;
 pub use fake_endpoint::FakeEndpoint;
@@ -38,8 +36,6 @@ pub use faults::Faults;
 pub use ports::reserve_port;
 pub use run::{assert_fast, missing, next_seed, not_applicable, skipped, soaks};
 pub use wait::{eventually, saw, until, until_within};
-#[cfg(feature = "world")]
-pub use world::World;
 
 use std::sync::atomic::{AtomicI64, Ordering};
 

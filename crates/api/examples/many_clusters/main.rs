@@ -191,8 +191,8 @@ async fn open(dir: &std::path::Path) -> Result<Arc<App>> {
         options: Options { default_storage: dir.join("storage"), ..Options::default() },
         runner_options: RunnerOptions::default(),
         notifiers: Arc::new(mainstay_testkit::FakeNotifiers::default()),
-        providers: Arc::new(mainstay_testkit::world::FakeCloud::default()),
-        ssh: Arc::new(mainstay_testkit::world::FakeCloud::default()),
+        providers: Arc::new(mainstay_world::FakeCloud::default()),
+        ssh: Arc::new(mainstay_world::FakeCloud::default()),
     })
     .await
 }

@@ -204,8 +204,8 @@ async fn over(performer: Arc<dyn Performer>, world: Option<FakeWorld>) -> Served
         options,
         runner_options: RunnerOptions::default(),
         notifiers: Arc::new(mainstay_testkit::FakeNotifiers::default()),
-        providers: Arc::new(mainstay_testkit::world::FakeCloud::default()),
-        ssh: Arc::new(mainstay_testkit::world::FakeCloud::default()),
+        providers: Arc::new(mainstay_world::FakeCloud::default()),
+        ssh: Arc::new(mainstay_world::FakeCloud::default()),
     };
     let app = App::open(parts).await.unwrap();
     let admin = tokens::ensure_administrator(&app, None).await.unwrap().unwrap().reveal().to_string();

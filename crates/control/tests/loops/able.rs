@@ -12,10 +12,7 @@ use mainstay_control::{
 };
 use mainstay_model::{Kind, OperationId, Result, cluster::Cluster};
 use mainstay_operations::{Filter, Status};
-use mainstay_testkit::{
-    World,
-    world::{cluster, ended, somebody},
-};
+use mainstay_world::{World, cluster, ended, somebody};
 
 const VERBS: [&str; 14] = [
     "pitr off",

@@ -21,10 +21,7 @@ use mainstay_model::{
     backup::{Backup, BackupStatus, Deleting, Proof},
 };
 use mainstay_operations::{Lock, Operation};
-use mainstay_testkit::{
-    World,
-    world::{Desk, cluster, project, somebody},
-};
+use mainstay_world::{Desk, World, cluster, project, somebody};
 
 #[derive(Clone)]
 pub struct BackUp(pub Shop);

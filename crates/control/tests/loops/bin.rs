@@ -12,10 +12,7 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, cluster::Cluster};
 use mainstay_operations::Operation;
-use mainstay_testkit::{
-    World,
-    world::{Ack, Desk, cluster, project, somebody},
-};
+use mainstay_world::{Ack, Desk, World, cluster, project, somebody};
 
 /// The cluster `shop`, with its final backup in the bin.
 async fn throw_away(shop: Shop, world: &World, desk: &Desk) -> Result<()> {

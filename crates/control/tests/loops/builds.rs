@@ -9,11 +9,8 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result};
 use mainstay_operations::Operation;
-use mainstay_testkit::{
-    World,
-    builds::{Item, bundle, package},
-    world::{Desk, project, somebody},
-};
+use mainstay_testkit::builds::{Item, bundle, package};
+use mainstay_world::{Desk, World, project, somebody};
 
 async fn upload(app: &App) -> Result<()> {
     builds::store_upload(app, "a", 0, bundle(&package(&[Item::File("bin/tool", b"program")]))).await?;

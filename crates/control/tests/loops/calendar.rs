@@ -17,10 +17,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Clock, Filter, Status};
 use mainstay_store as store;
-use mainstay_testkit::{
-    World,
-    world::{Desk, somebody},
-};
+use mainstay_world::{Desk, World, somebody};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -98,7 +95,7 @@ impl Stand {
     /// By hand, then made to be a schedule's.
     pub async fn scheduled(&mut self, rules: &Retention) -> Backup {
         let (backup, id) = backups::create(self.app(), &somebody(), &self.shop, NewBackup::default()).await.unwrap();
-        let _ = mainstay_testkit::world::ended(&self.app().runner, &id).await.unwrap();
+        let _ = mainstay_world::ended(&self.app().runner, &id).await.unwrap();
         let mut tx = self.app().store.begin_write().await.unwrap();
         let mut row = store::backups::get(&mut tx, &backup.id).await.unwrap();
         (row.kind, row.retention) = (BackupKind::Scheduled, Some(rules.clone()));
@@ -117,7 +114,7 @@ impl Stand {
 
     pub async fn drill(&self, backup: &Backup, end: Status) {
         let id = backups::drill(self.app(), &somebody(), backup).await.unwrap();
-        assert_eq!(mainstay_testkit::world::ended(&self.app().runner, &id).await.unwrap().status, end);
+        assert_eq!(mainstay_world::ended(&self.app().runner, &id).await.unwrap().status, end);
     }
 
     /// What the watchdog says now.

@@ -3,7 +3,7 @@
 use mainstay_control::state::clusters::topology::{Topology, census};
 use mainstay_model::{Secret, credentials::Accounts};
 use mainstay_store as store;
-use mainstay_testkit::world::World;
+use mainstay_world::World;
 use std::sync::Arc;
 
 #[tokio::test]

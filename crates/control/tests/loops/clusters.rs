@@ -18,11 +18,8 @@ use mainstay_control::{
 };
 use mainstay_model::{AllowEntry, OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
-use mainstay_testkit::{
-    World,
-    fake_engine::attached::ATTACHED,
-    world::{Desk, cluster, project, somebody, wish},
-};
+use mainstay_testkit::fake_engine::attached::ATTACHED;
+use mainstay_world::{Desk, World, cluster, project, somebody, wish};
 
 pub struct Attach;
 

@@ -6,10 +6,7 @@ use mainstay_control::{App, ops::clusters::reindex, requests::clusters, tasks};
 use mainstay_model::{OperationId, Result, alert::AlertKind, cluster::ClusterStatus};
 use mainstay_operations::Operation;
 use mainstay_store as store;
-use mainstay_testkit::{
-    World,
-    world::{Desk, cluster, somebody},
-};
+use mainstay_world::{Desk, World, cluster, somebody};
 
 const CHANGED: &str = "engine.collation_changed";
 

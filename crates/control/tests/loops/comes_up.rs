@@ -10,10 +10,7 @@ use mainstay_control::{
 };
 use mainstay_model::{Error, OperationId, backup::BackupStatus, cluster::Cluster, node::EngineState};
 use mainstay_operations::{Faults, Operation, Point, RunnerOptions, Status, Verdict, When};
-use mainstay_testkit::{
-    World,
-    world::{Desk, ended, hasty, patient, somebody, topology},
-};
+use mainstay_world::{Desk, World, ended, hasty, patient, somebody, topology};
 use std::sync::Arc;
 
 /// The process dies in this step of an operation of this kind.

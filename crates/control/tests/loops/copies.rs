@@ -22,10 +22,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Operation, Status, View};
 use mainstay_store as store;
-use mainstay_testkit::{
-    World,
-    world::{Desk, ended, project, somebody},
-};
+use mainstay_world::{Desk, World, ended, project, somebody};
 
 pub(crate) async fn add_second(desk: &Desk, region: Option<&str>) -> Result<()> {
     let place = Place::Local { path: "/srv/second".into() };
@@ -263,7 +260,7 @@ async fn no_backup_is_made_by_a_clock_that_is_behind_the_newest() {
 async fn what_is_superseded_in_a_storage_is_not_made_good_for() {
     let s = Stand::new().await;
     let backup = partial(&s.world, &s.desk, Shop { engine: "memo", replicas: 0 }).await.unwrap();
-    let cluster = mainstay_testkit::world::cluster(s.app(), "shop").await.unwrap();
+    let cluster = mainstay_world::cluster(s.app(), "shop").await.unwrap();
     into_both(&s.desk, &cluster).await.unwrap();
     age(&s, &backup, 11).await;
     assert_eq!(task(&s, &backup).await, (0, false));

@@ -9,10 +9,7 @@ use mainstay_control::requests::{
     restores::{self, RestoreRequest, recycle_bin},
 };
 use mainstay_model::cluster::Cluster;
-use mainstay_testkit::{
-    World,
-    world::{Desk, cluster, somebody},
-};
+use mainstay_world::{Desk, World, cluster, somebody};
 use std::sync::{Arc, atomic::Ordering};
 
 const HOUR: i64 = 3600;

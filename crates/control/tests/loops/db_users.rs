@@ -16,10 +16,7 @@ use mainstay_model::{
     db_user::{DbAccess, DbUser},
 };
 use mainstay_operations::Operation;
-use mainstay_testkit::{
-    World,
-    world::{Desk, cluster, somebody, topology},
-};
+use mainstay_world::{Desk, World, cluster, somebody, topology};
 
 const NAME: &str = "reports";
 

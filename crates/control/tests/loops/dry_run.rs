@@ -8,7 +8,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{HostId, MachineId, ProviderId, Secret, fleet::SshLogin, provider::Account};
 use mainstay_store::dry_run::until_effect;
-use mainstay_testkit::World;
+use mainstay_world::World;
 use std::sync::Arc;
 
 fn provider(app: &App) -> Arc<dyn Provider> {

@@ -17,10 +17,7 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, contents::ExportFormat};
 use mainstay_operations::{Operation, Status};
-use mainstay_testkit::{
-    World,
-    world::{Desk, ended, project, somebody, topology},
-};
+use mainstay_world::{Desk, World, ended, project, somebody, topology};
 
 const COPY: &str = "copy-of-a";
 

@@ -14,10 +14,7 @@ use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{NodeId, alert::AlertKind, cluster::Cluster};
 use mainstay_operations::{Operation, RunnerOptions};
 use mainstay_store::{self as store, Paging, audit::AuditFilter};
-use mainstay_testkit::{
-    World,
-    world::{Desk, cluster, hasty, somebody},
-};
+use mainstay_world::{Desk, World, cluster, hasty, somebody};
 use std::sync::Arc;
 
 struct Stand {

@@ -11,10 +11,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result, backup::BackupKind, group::GroupBackupStatus};
 use mainstay_operations::Operation;
 use mainstay_store::Paging;
-use mainstay_testkit::{
-    World,
-    world::{Ack, Desk, project, somebody, topology},
-};
+use mainstay_world::{Ack, Desk, World, project, somebody, topology};
 
 const MEMBERS: [(&str, &str); 2] = [("shop", "memo"), ("store", "ledger")];
 

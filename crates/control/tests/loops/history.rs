@@ -12,7 +12,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, OptionalExtension};
 use mainstay_operations::Status;
 use mainstay_store as store;
-use mainstay_testkit::world::somebody;
+use mainstay_world::somebody;
 
 async fn rows(s: &Stand, table: &str) -> i64 {
     sqlx::query_scalar(sqlx::AssertSqlSafe(format!("SELECT count(*) FROM {table}"))).fetch_one(s.app().store.pool()).await.unwrap()

@@ -13,10 +13,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Clock;
 use mainstay_store as store;
-use mainstay_testkit::{
-    World,
-    world::{Desk, project, somebody},
-};
+use mainstay_world::{Desk, World, project, somebody};
 use std::sync::{
     Arc,
     atomic::{AtomicI64, Ordering},

@@ -22,10 +22,7 @@ use mainstay_model::{Error, OperationId, Result, Time, backup::BackupKind};
 use mainstay_operations::Operation;
 use mainstay_rpc::verbs::DeleteSnapshots;
 use mainstay_store as store;
-use mainstay_testkit::{
-    World,
-    world::{Ack, Desk, cluster, project, somebody, topology, wish},
-};
+use mainstay_world::{Ack, Desk, World, cluster, project, somebody, topology, wish};
 use std::{
     sync::{Arc, Mutex},
     time::Duration,

@@ -35,10 +35,7 @@ use mainstay_control::{
 };
 use mainstay_model::{AllowEntry, Error, ErrorCode, NodeId, OperationId, Result, Secret, cluster::SocketAddress};
 use mainstay_operations::{Operation, Status};
-use mainstay_testkit::{
-    World,
-    world::{Desk, cluster, ended, project, somebody, wish},
-};
+use mainstay_world::{Desk, World, cluster, ended, project, somebody, wish};
 
 async fn open(world: &World, app: &App) -> Result<()> {
     world.allow_hosts(app).await?;

@@ -31,10 +31,8 @@ use mainstay_model::{
 };
 use mainstay_operations::{Faults, Point, Retry, RunnerOptions, Status, Verdict, View};
 use mainstay_store::Paging;
-use mainstay_testkit::{
-    FakeWorld, World,
-    world::{Desk, ended, hasty, project, somebody, topology},
-};
+use mainstay_testkit::FakeWorld;
+use mainstay_world::{Desk, World, ended, hasty, project, somebody, topology};
 use std::sync::Arc;
 
 /// A pair with a row and a backup.
@@ -137,7 +135,7 @@ async fn a_backup_within_an_operation_goes_to_the_first_storage_that_answers() {
     scheduled_into_both(&s).await;
     let newest = async || s.world.backups().await.unwrap().into_iter().rfind(|b| b.kind == BackupKind::Promotion && b.is_good()).unwrap();
     let promote = async |to: &str| {
-        let shop = mainstay_testkit::world::cluster(s.app(), "shop").await.unwrap();
+        let shop = mainstay_world::cluster(s.app(), "shop").await.unwrap();
         let id = nodes::promote(s.app(), &somebody(), &shop, to, false, Some(to)).await.unwrap();
         assert_eq!(s.end(&id).await.status, Status::Succeeded);
     };

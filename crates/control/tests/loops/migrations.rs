@@ -13,11 +13,8 @@ use mainstay_model::{
     migration::{MigrationMethod, SourceTls},
 };
 use mainstay_operations::{Operation, Status};
-use mainstay_testkit::{
-    World,
-    fake_engine::migration::{MOVED, READ_ONLY},
-    world::{Desk, cluster, ended, project, somebody},
-};
+use mainstay_testkit::fake_engine::migration::{MOVED, READ_ONLY};
+use mainstay_world::{Desk, World, cluster, ended, project, somebody};
 use std::path::{Path, PathBuf};
 
 /// From a running source.

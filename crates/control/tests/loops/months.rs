@@ -24,7 +24,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Status;
 use mainstay_store as store;
-use mainstay_testkit::world::{project, somebody};
+use mainstay_world::{project, somebody};
 
 #[tokio::test]
 async fn four_months_of_backups() {
@@ -193,7 +193,7 @@ async fn by_hand_the_newest_completed_count() {
         }
         let new = NewBackup { by_policy: true, retention_days: Some(7), ..NewBackup::default() };
         let (_, id) = requests::backups::create(s.app(), &somebody(), &s.shop, new).await.unwrap();
-        let _ = mainstay_testkit::world::ended(&s.app().runner, &id).await.unwrap();
+        let _ = mainstay_world::ended(&s.app().runner, &id).await.unwrap();
         s.clock.pass(60);
     }
     s.world.outside.faults.clear();

@@ -19,10 +19,7 @@ use mainstay_control::{
 };
 use mainstay_model::{NodeId, OperationId, Result, backup::BackupKind};
 use mainstay_operations::{Lock, Operation};
-use mainstay_testkit::{
-    World,
-    world::{Ack, Desk, cluster, somebody, topology},
-};
+use mainstay_world::{Ack, Desk, World, cluster, somebody, topology};
 
 #[derive(Clone)]
 pub struct Add(pub Shop);

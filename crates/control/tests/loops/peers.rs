@@ -16,11 +16,8 @@ use mainstay_control::{
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{Error, ErrorCode, NodeId, OperationId, Result, backup::BackupKind, cluster::Cluster, node::NodeRole};
 use mainstay_operations::{RunnerOptions, Status, View};
-use mainstay_testkit::{
-    World,
-    fake_engine::voters::VOTES,
-    world::{Ack, Desk, cluster, ended, hasty, patient, somebody, topology},
-};
+use mainstay_testkit::fake_engine::voters::VOTES;
+use mainstay_world::{Ack, Desk, World, cluster, ended, hasty, patient, somebody, topology};
 use std::sync::{Arc, atomic::Ordering};
 
 /// The same story with nodes that all take writes.

@@ -13,7 +13,7 @@ use mainstay_model::{
     retention::Retention,
 };
 use mainstay_operations::Status;
-use mainstay_testkit::world::somebody;
+use mainstay_world::somebody;
 
 #[tokio::test]
 async fn a_failed_drill_is_told_replaced_at_once_and_freezes_until_one_passes() {

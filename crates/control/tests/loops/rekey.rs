@@ -23,10 +23,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Operation;
 use mainstay_store::{self as store, storages::StorageRow};
-use mainstay_testkit::{
-    World,
-    world::{Desk, cluster, project, somebody},
-};
+use mainstay_world::{Desk, World, cluster, project, somebody};
 
 async fn named(app: &App, name: &str) -> Result<StorageRow> {
     state::storages::resolve(app, &project(app).await?.id, name).await

@@ -15,10 +15,7 @@ use mainstay_control::{
 use mainstay_model::{Kind, OperationId, Result, backup::BackupStatus};
 use mainstay_operations::{Operation, Status};
 use mainstay_store::storages::StorageRow;
-use mainstay_testkit::{
-    World,
-    world::{Desk, project, somebody},
-};
+use mainstay_world::{Desk, World, project, somebody};
 
 async fn local(app: &App) -> Result<StorageRow> {
     state::storages::resolve(app, &project(app).await?.id, "local").await

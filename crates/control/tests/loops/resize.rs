@@ -9,10 +9,7 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
-use mainstay_testkit::{
-    World,
-    world::{Desk, cluster, somebody, topology},
-};
+use mainstay_world::{Desk, World, cluster, somebody, topology};
 
 const MEMORY_BYTES: u64 = 512 << 20;
 

@@ -22,10 +22,7 @@ use mainstay_control::{
 use mainstay_model::{NodeId, OperationId, Result, backup::BackupKind, cluster::Wanted, restore::Restore};
 use mainstay_operations::Operation;
 use mainstay_store::{Paging, restores::RestoreFilter};
-use mainstay_testkit::{
-    World,
-    world::{Ack, Desk, project, somebody, topology},
-};
+use mainstay_world::{Ack, Desk, World, project, somebody, topology};
 
 async fn request(app: &App, request: RestoreRequest) -> Result<OperationId> {
     let project = project(app).await?.id;

@@ -3,7 +3,7 @@
 use crate::{LEDGERS, nodes::Rewind, scene::Story};
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{Error, ErrorCode};
-use mainstay_testkit::{World, world::topology};
+use mainstay_world::{World, topology};
 
 #[tokio::test]
 async fn a_failed_rewind_ends_in_a_copy_or_leaves_the_node_fenced() {

@@ -10,7 +10,7 @@ use mainstay_control::{
 };
 use mainstay_drivers::storage::{BorgPlace, Place};
 use mainstay_model::Secret;
-use mainstay_testkit::world::project;
+use mainstay_world::project;
 
 #[tokio::test]
 async fn what_a_storage_missed_is_completed_where_there_is_room_for_it() {

@@ -12,10 +12,7 @@ use mainstay_operations::{
     Runner, RunnerOptions, Status,
     harness::{self, Booted, Report, Scenario, Stage},
 };
-use mainstay_testkit::{
-    World,
-    world::{Ack, Desk, Saved, somebody},
-};
+use mainstay_world::{Ack, Desk, Saved, World, somebody};
 use std::{
     collections::BTreeSet,
     sync::{

@@ -19,10 +19,7 @@ use mainstay_drivers::storage::RepositoryKeys;
 use mainstay_model::{AllowEntry, OperationId, Result, Secret};
 use mainstay_operations::Operation;
 use mainstay_rpc::verbs::CheckKey;
-use mainstay_testkit::{
-    World,
-    world::{Desk, cluster, project, somebody, topology},
-};
+use mainstay_world::{Desk, World, cluster, project, somebody, topology};
 use std::sync::{Arc, Mutex};
 
 #[derive(Clone)]

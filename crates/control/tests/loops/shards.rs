@@ -20,10 +20,7 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
-use mainstay_testkit::{
-    World,
-    world::{Ack, Desk, cluster, project, somebody, topology, wish},
-};
+use mainstay_world::{Ack, Desk, World, cluster, project, somebody, topology, wish};
 use std::sync::atomic::Ordering;
 
 /// An error unless the cluster has so many shards, and of the story's own rows exactly these.

@@ -28,10 +28,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Filter, Lock, Operation};
 use mainstay_store as store;
-use mainstay_testkit::{
-    World,
-    world::{Desk, cluster, ended, project, somebody},
-};
+use mainstay_world::{Desk, World, cluster, ended, project, somebody};
 use std::sync::Arc;
 
 async fn add_second(desk: &Desk) -> Result<()> {

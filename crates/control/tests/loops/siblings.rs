@@ -4,7 +4,7 @@ use crate::copies::{Stand, add_second, into_both};
 use mainstay_control::{requests, state};
 use mainstay_model::backup::{Backup, BackupStatus};
 use mainstay_operations::Status;
-use mainstay_testkit::world::somebody;
+use mainstay_world::somebody;
 
 fn bad(backup: &Backup) -> Vec<&str> {
     backup.copies.iter().filter(|c| !c.is_good()).map(|c| c.storage_name.as_str()).collect()

@@ -22,10 +22,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Faults, Filter, Point, Status, Verdict, View, When};
 use mainstay_store::{Paging, restores::RestoreFilter};
-use mainstay_testkit::{
-    World,
-    world::{Ack, Desk, hasty, project, somebody, topology, wish},
-};
+use mainstay_world::{Ack, Desk, World, hasty, project, somebody, topology, wish};
 use std::{
     collections::BTreeMap,
     sync::{

@@ -22,10 +22,7 @@ use mainstay_control::{
 use mainstay_model::{ClusterId, OperationId, Result, backup::BackupKind, cluster::Cluster};
 use mainstay_operations::Operation;
 use mainstay_store as store;
-use mainstay_testkit::{
-    World,
-    world::{Ack, Desk, cluster, somebody},
-};
+use mainstay_world::{Ack, Desk, World, cluster, somebody};
 
 async fn copy(desk: &Desk, shop: &Cluster, name: &str, script: &str) -> Result<Cluster> {
     let new = NewCopy { name: name.into(), script: Some(script.into()), refresh: Some("daily".into()), ..NewCopy::default() };

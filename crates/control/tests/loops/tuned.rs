@@ -13,10 +13,7 @@ use mainstay_drivers::runtime::{InstanceId, Runtime, StopMode};
 use mainstay_model::{Error, OperationId, Result, alert::AlertKind, cluster::Cluster, engine::PRELOAD, node::Node};
 use mainstay_operations::{Operation, Status};
 use mainstay_store as store;
-use mainstay_testkit::{
-    World,
-    world::{Desk, cluster, ended, somebody, topology},
-};
+use mainstay_world::{Desk, World, cluster, ended, somebody, topology};
 
 /// An extension that the server loads at its start, created or removed again.
 #[derive(Clone)]

@@ -7,10 +7,7 @@ use mainstay_control::{
 };
 use mainstay_model::{OperationId, backup::BackupStatus, cluster::Cluster, limits::Limits};
 use mainstay_operations::{RunnerOptions, Status};
-use mainstay_testkit::{
-    World,
-    world::{Desk, hasty, project, somebody},
-};
+use mainstay_world::{Desk, World, hasty, project, somebody};
 use std::time::Duration;
 
 const MANY: usize = 6;
@@ -95,7 +92,7 @@ async fn they_wait_in_order_and_hold_up_nobody() {
     desk.deploy("other", "memo", 0).await.unwrap();
     // One in the middle is given up: those behind it move up.
     desk.app.runner.cancel(&all[2], "somebody").await.unwrap();
-    let view = mainstay_testkit::world::ended(&desk.app.runner, &all[2]).await.unwrap();
+    let view = mainstay_world::ended(&desk.app.runner, &all[2]).await.unwrap();
     assert_eq!(view.status, Status::Cancelled);
     stand_in_order(&desk, &all[2..], 1).await;
     s.world.outside.faults.switch("storage.stalls.local", false);

@@ -11,10 +11,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, Result, Secret};
 use mainstay_operations::Operation;
 use mainstay_store::storages::StorageRow;
-use mainstay_testkit::{
-    World,
-    world::{Desk, project, somebody},
-};
+use mainstay_world::{Desk, World, project, somebody};
 
 async fn cloud(app: &App) -> Result<StorageRow> {
     state::storages::resolve(app, &project(app).await?.id, "cloud").await

@@ -19,10 +19,7 @@ use mainstay_control::{
 use mainstay_model::{Error, ErrorCode, OperationId, Result, backup::BackupKind};
 use mainstay_operations::{Operation, Status};
 use mainstay_store as store;
-use mainstay_testkit::{
-    World,
-    world::{Ack, Desk, cluster, ended, somebody},
-};
+use mainstay_world::{Ack, Desk, World, cluster, ended, somebody};
 
 pub const OLD: &str = "3.1.4";
 const NEW: &str = "4.0.1";

@@ -20,7 +20,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Filter;
 use mainstay_store as store;
-use mainstay_testkit::world::{cluster, somebody};
+use mainstay_world::{cluster, somebody};
 
 /// It opens an hour after the clock's first time.
 const WINDOW: &str = "thu 04:00-06:00";

@@ -21,7 +21,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Clock, Filter};
 use mainstay_store as store;
-use mainstay_testkit::{World, world::Desk};
+use mainstay_world::{Desk, World};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

@@ -14,7 +14,7 @@ use mainstay_model::{
     schedule::{RunStatus, ScheduleRun, Timing},
 };
 use mainstay_store::{self as store, Paging, alerts::AlertFilter};
-use mainstay_testkit::{World, world::somebody};
+use mainstay_world::{World, somebody};
 
 async fn all(app: &App, open: Option<bool>) -> Vec<Alert> {
     requests::monitoring::alerts::list(app, &AlertFilter { open, ..AlertFilter::default() }, &Paging::default()).await.unwrap().items

@@ -4,7 +4,7 @@ use super::*;
 use mainstay_control::requests::restores;
 use mainstay_model::alert::AlertKind;
 use mainstay_store as store;
-use mainstay_testkit::{World, world::somebody};
+use mainstay_world::{World, somebody};
 
 async fn execute(app: &App, statement: &'static str) {
     let mut tx = app.store.begin_write().await.unwrap();

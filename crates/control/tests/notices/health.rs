@@ -14,10 +14,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Clock, Status, SystemClock};
 use mainstay_store as store;
-use mainstay_testkit::{
-    World,
-    world::{ended, somebody, topology},
-};
+use mainstay_world::{World, ended, somebody, topology};
 use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The machine's clock, and so many seconds more.

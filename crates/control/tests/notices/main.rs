@@ -16,7 +16,7 @@ use mainstay_model::{
     notice::{Events, Notice, NoticeKind},
 };
 use mainstay_store::notifiers::NotifierRow;
-use mainstay_testkit::world::{Desk, project};
+use mainstay_world::{Desk, project};
 use std::{sync::Arc, time::Duration};
 
 /// A notifier that does what `does` says, see the fake.
@@ -31,7 +31,7 @@ async fn notifier(app: &App, name: &str, does: &str, events: &[&str]) -> Notifie
 }
 
 /// What the notifier was told of since, once all that is due was delivered.
-async fn told(world: &mainstay_testkit::World, desk: &Desk, name: &str) -> Vec<NoticeKind> {
+async fn told(world: &mainstay_world::World, desk: &Desk, name: &str) -> Vec<NoticeKind> {
     desk.deliver().await.unwrap();
     world.notifiers.sent(name).iter().map(|n| n.kind).collect()
 }

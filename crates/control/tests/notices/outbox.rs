@@ -8,7 +8,8 @@ use mainstay_control::{
 };
 use mainstay_model::{ErrorCode, Kind, backup::BackupStatus};
 use mainstay_store as store;
-use mainstay_testkit::{Mood, World, eventually, saw, world::somebody};
+use mainstay_testkit::{Mood, eventually, saw};
+use mainstay_world::{World, somebody};
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 

@@ -6,7 +6,7 @@ use mainstay_model::{
     Error, Result,
     notice::NoticeKind::{AlertCleared, AlertRaised},
 };
-use mainstay_testkit::World;
+use mainstay_world::World;
 use std::sync::atomic::Ordering;
 
 async fn panics() -> Result<()> {

@@ -16,10 +16,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Filter, View};
 use mainstay_store::{self as store, Paging};
-use mainstay_testkit::{
-    World,
-    world::{Desk, ended},
-};
+use mainstay_world::{Desk, World, ended};
 
 const RULES: Rules = Rules { interval_days: 7, quiet_seconds: 3600, again_seconds: 86_400 };
 const DAY: i64 = 86_400;

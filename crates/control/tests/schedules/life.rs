@@ -18,10 +18,7 @@ use mainstay_model::{
     schedule::{Overlap, Schedule, Timing},
 };
 use mainstay_store as store;
-use mainstay_testkit::{
-    World,
-    world::{Desk, ended, project, somebody, wish as cluster_wish},
-};
+use mainstay_world::{Desk, World, ended, project, somebody, wish as cluster_wish};
 use std::sync::{
     Arc,
     atomic::{AtomicI64, Ordering},

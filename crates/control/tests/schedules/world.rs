@@ -136,8 +136,8 @@ async fn open(url: &str, dir: &std::path::Path, clock: &Arc<Hand>) -> Arc<App> {
         options: Options { default_storage: dir.join("storage"), schedule_jitter_seconds: 0, ..Options::default() },
         runner_options: RunnerOptions::default(),
         notifiers: Arc::new(mainstay_testkit::FakeNotifiers::default()),
-        providers: Arc::new(mainstay_testkit::world::FakeCloud::default()),
-        ssh: Arc::new(mainstay_testkit::world::FakeCloud::default()),
+        providers: Arc::new(mainstay_world::FakeCloud::default()),
+        ssh: Arc::new(mainstay_world::FakeCloud::default()),
     };
     App::open(parts).await.unwrap()
 }

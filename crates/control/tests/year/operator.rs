@@ -17,10 +17,8 @@ use mainstay_model::{
     backup::BackupStatus,
 };
 use mainstay_store::{self as store, storages::StorageRow};
-use mainstay_testkit::{
-    now,
-    world::{cluster, ended, somebody},
-};
+use mainstay_testkit::now;
+use mainstay_world::{cluster, ended, somebody};
 use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 
 async fn open_alerts(scene: &Scene) -> Vec<Alert> {

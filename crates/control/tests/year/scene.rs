@@ -23,10 +23,8 @@ use mainstay_model::{BackupId, Secret, Time, backup::Backup, cluster::Cluster, n
 use mainstay_operations::{Clock, Filter, RunnerOptions, Status, View};
 use mainstay_storages::OpenStorages;
 use mainstay_store as store;
-use mainstay_testkit::{
-    World, now, set_now,
-    world::{Desk, cluster, hasty, project, somebody, wish},
-};
+use mainstay_testkit::{now, set_now};
+use mainstay_world::{Desk, World, cluster, hasty, project, somebody, wish};
 use std::{
     collections::BTreeSet,
     path::PathBuf,

@@ -36,7 +36,7 @@ pub struct Database {
     pub hash_slots: HashSlots,
 }
 
-pub(crate) fn read_db(data: &Path) -> Result<Database> {
+pub fn read_db(data: &Path) -> Result<Database> {
     let text = std::fs::read_to_string(data.join("db.json")).map_err(|e| Error::from(e).context("db.json"))?;
     serde_json::from_str(&text).map_err(Error::internal)
 }
@@ -47,7 +47,7 @@ pub(crate) fn write_db(data: &Path, db: &Database) -> Result<()> {
     Ok(std::fs::rename(fresh, data.join("db.json"))?)
 }
 
-pub(crate) fn read_log(data: &Path) -> Vec<String> {
+pub fn read_log(data: &Path) -> Vec<String> {
     std::fs::read_to_string(data.join("log")).unwrap_or_default().lines().map(String::from).collect()
 }
 

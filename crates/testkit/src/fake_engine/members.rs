@@ -19,10 +19,10 @@ use mainstay_model::{Error, ErrorCode, node::Position};
 use std::{collections::BTreeSet, path::Path};
 
 /// The group a process looks for, among its arguments.
-pub(crate) const GROUP: &str = "--group";
+pub const GROUP: &str = "--group";
 const FIRST: &str = "--first";
 /// In a process's memory while it belongs to its group.
-pub(crate) const MEMBER: &str = "member";
+pub const MEMBER: &str = "member";
 
 #[async_trait]
 impl MultiPrimary for FakeEngine {

@@ -19,7 +19,7 @@ use mainstay_model::{
 };
 
 /// The argument of a server in a sharded cluster, followed by the cluster's ID.
-pub(crate) const SHARD_OF: &str = "--shard-of";
+pub const SHARD_OF: &str = "--shard-of";
 
 pub fn slot_of(row: &str) -> u16 {
     (row.bytes().fold(0u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(2_654_435_761)) >> 18) as u16 % SLOT_COUNT

@@ -1,7 +1,6 @@
 //! What must be true of the world whenever no operation is under way, whatever happened before.
 
 use super::{Ack, World, snapshot::Rows};
-use crate::fake_runtime::Process;
 use mainstay_control::state::clusters::{
     routes::{self, Lead},
     topology::Topology,
@@ -16,6 +15,7 @@ use mainstay_model::{
     route::ClusterRoute,
 };
 use mainstay_store as store;
+use mainstay_testkit::fake_runtime::Process;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One world under scrutiny.

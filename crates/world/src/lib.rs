@@ -14,7 +14,6 @@ mod snapshot;
 pub use clients::{Ack, Clients};
 pub use cloud::FakeCloud;
 
-use crate::{FakeNotifiers, FakeWorld, fake_engine::read_log};
 use mainstay_agent::{Agent, Parts as AgentParts};
 use mainstay_control::{
     Actor, App, Options, Parts,
@@ -37,6 +36,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{Clock, Retry, Runner, RunnerOptions, Status, SystemClock, View};
 use mainstay_store::{Sealer, Store};
+use mainstay_testkit::{FakeNotifiers, FakeWorld, fake_engine::read_log};
 use parking_lot::Mutex;
 use std::{
     path::PathBuf,
@@ -63,7 +63,7 @@ pub struct World {
 }
 
 /// A world at one moment, the store included.
-pub struct Saved(crate::fake_world::Saved, cloud::Account);
+pub struct Saved(mainstay_testkit::fake_world::Saved, cloud::Account);
 
 /// A control plane that runs.
 pub struct Desk {
@@ -179,12 +179,12 @@ impl World {
             runtime: self.outside.runtime.clone(),
             storages: self.storages.lock().clone().unwrap_or_else(|| self.outside.storages.clone()),
             endpoint: self.outside.endpoint.clone(),
-            sealer: Arc::new(crate::FakeSealer),
+            sealer: Arc::new(mainstay_testkit::FakeSealer),
             sockets_root: self.outside.sockets_root(),
             engine_dirs: vec![],
             catalogue: Default::default(),
             engine_user: None,
-            clock: crate::now,
+            clock: mainstay_testkit::now,
             version: "0.0.0".into(),
         }
     }

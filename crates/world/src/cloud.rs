@@ -1,6 +1,5 @@
 //! A provider and its machines. A machine that joins gets the world's one agent.
 
-use crate::Faults;
 use async_trait::async_trait;
 use mainstay_control::{App, app::agents::Network, requests::hosts::join};
 use mainstay_drivers::{
@@ -14,6 +13,7 @@ use mainstay_model::{
     provider::{MachinePlan, ProviderRegion},
 };
 use mainstay_rpc::verbs::peers::Join;
+use mainstay_testkit::Faults;
 use parking_lot::Mutex;
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -231,10 +231,10 @@ impl Network for OneAgent {
     }
 
     fn sign(&self, _: &Host, _: &str) -> Result<(String, Time)> {
-        Ok((String::new(), crate::now().plus_days(90)))
+        Ok((String::new(), mainstay_testkit::now().plus_days(90)))
     }
 
     fn sign_node(&self, _: &[String]) -> Result<(Secret, Time)> {
-        Ok((Secret::new(""), crate::now().plus_days(90)))
+        Ok((Secret::new(""), mainstay_testkit::now().plus_days(90)))
     }
 }

@@ -1,14 +1,14 @@
 //! The clients of every cluster: before and after each effect they write one row through the
 //! endpoint, remember what was acknowledged, and look whether two nodes take writes at once.
 
-use crate::{
+use mainstay_drivers::runtime::InstanceId;
+use mainstay_model::{ClusterId, NodeId, Result, Time, route::Target};
+use mainstay_operations::{Faults, Point, Verdict, When};
+use mainstay_testkit::{
     FakeWorld,
     fake_engine::{GROUP, MEMBER, PAUSES, read_db, shards::SHARD_OF},
     fake_runtime::Process,
 };
-use mainstay_drivers::runtime::InstanceId;
-use mainstay_model::{ClusterId, NodeId, Result, Time, route::Target};
-use mainstay_operations::{Faults, Point, Verdict, When};
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -140,7 +140,7 @@ impl Clients {
         let row = format!("w{}", state.next);
         state.next += 1;
         let Ok(timeline) = self.write(processes, node, &row) else { return false };
-        state.acks.push(Ack { cluster: cluster.clone(), row, timeline, at: crate::now() });
+        state.acks.push(Ack { cluster: cluster.clone(), row, timeline, at: mainstay_testkit::now() });
         true
     }
 
