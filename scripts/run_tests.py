@@ -2,7 +2,7 @@
 """Sets up, compiles and runs tests. Without arguments it runs those of `make test`.
 
 examples:
-  scripts/test.sh mainstay/e2e::main_job::postgres    one test
+  scripts/test.sh mainstay/e2e::main_job::postgres    one test; only its suite is built
   scripts/test.sh gateway/ 'backups::*@mysql'         tests with one of these in their names
   scripts/test.sh --full --only sql,web               two areas of make test-full
   scripts/test.sh --soak takeovers::postgres          a test as make soak runs it
@@ -67,7 +67,8 @@ def choose(args: argparse.Namespace) -> list[Group]:
     groups = tiers.of(args.tier or "test", args.only.lower().replace(",", " ").split())
     call("scripts/setup.sh", "build")
     call("make", "--silent", "--no-print-directory", "web")
-    tiers.assign(suites.discover(tiers.engines))
+    selection = suites.targets(args.words)
+    tiers.assign(suites.discover(tiers.engines, selection), is_complete=selection == suites.EVERYTHING)
     if args.tier or not (args.words or args.list):
         return select(groups, args.words)
     selected = select(tiers.groups, args.words)

@@ -11,7 +11,7 @@ import unittest
 from pathlib import Path
 from unittest.mock import patch
 
-from runner import execute, outputs, report
+from runner import execute, outputs, report, suites
 from runner.model import Check, Result, RunError, Status, Test
 from runner.tiers import Tiers, name_from_path, select
 
@@ -122,6 +122,18 @@ class Assignment(unittest.TestCase):
             ("web/e2e/story.test.ts", "web/e2e::story"),
         ]:
             self.assertEqual(name_from_path(path), name)
+
+    def test_only_the_named_suites_are_built(self):
+        for words, wanted in [
+            (["mainstay/e2e::tls::one"], "-p mainstay --test e2e"),
+            (["control/unit::plan", "control/loops"], "-p mainstay -p mainstay-control --lib --test loops"),
+            (["crates/mainstay/src/output.rs"], "-p mainstay --bins"),
+            (["support/unit"], "-p mainstay -p mainstay-engine-support --lib"),
+            (["web/e2e::story"], "-p mainstay --test cli"),
+        ]:
+            self.assertEqual(" ".join(suites.targets(words)), wanted)
+        for words in [[], ["main_job"], ["gateway/"], ["control/lo"], ["mainstay/e2e::tls", "backups::*@mysql"]]:
+            self.assertEqual(suites.targets(words), suites.EVERYTHING)
 
     def test_a_whole_name_selects_one_test_once(self):
         for word, wanted in [("a::one", ["a::one"]), ("one", ["a::one", "a::one_mysql"]), ("hosts", ["a::hosts"])]:

@@ -5,6 +5,7 @@ import os
 import re
 import subprocess
 import sys
+import tomllib
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -13,14 +14,43 @@ from manual import plan
 
 from . import outputs
 from .model import ROOT, RunError, Test
+from .tiers import name_from_path
 
 # Each case of this suite is one test for each engine.
 CONFORMANCE = "engines/conformance"
+EVERYTHING = ["--workspace", "--lib", "--bins", "--tests", "--examples"]
+# These tests need only the program, which is built with its smallest suite.
+NOT_IN_RUST = ("web/", "manual::", "released::", "terraform::", "scripts/")
 
 
-def compile_rust() -> list[tuple[str, str, Path]]:
+def target_of(word: str) -> list[str] | None:
+    """Cargo's arguments for the one suite that has all tests with this word, or None if they may be in several."""
+    name = "mainstay/cli" if name_from_path(word).startswith(NOT_IN_RUST) else name_from_path(word)
+    crate, _, suite = name.split("::")[0].partition("/")
+    folders = [folder for folder in (ROOT / "crates" / crate, ROOT / "crates/engines" / crate) if (folder / "Cargo.toml").is_file()]
+    if not folders or not suite:
+        return None
+    folder = folders[0]
+    package = ["-p", tomllib.loads((folder / "Cargo.toml").read_text())["package"]["name"]]
+    if suite == "unit":
+        return [*package, "--lib" if (folder / "src/lib.rs").is_file() else "--bins"]
+    is_suite = (folder / "tests" / f"{suite}.rs").is_file() or (folder / "tests" / suite / "main.rs").is_file()
+    return [*package, "--test", suite] if is_suite else None
+
+
+def targets(words: list[str]) -> list[str]:
+    """What Cargo has to build for these words. The program's package is always named, as it decides the features of the dependencies."""
+    found = [target_of(word) for word in words]
+    if not found or None in found:
+        return EVERYTHING
+    packages = sorted({"mainstay", *(target[1] for target in found if target)})
+    kinds = sorted({tuple(target[2:]) for target in found if target})
+    return [*(flag for package in packages for flag in ("-p", package)), *(flag for kind in kinds for flag in kind)]
+
+
+def compile_rust(selection: list[str]) -> list[tuple[str, str, Path]]:
     """Suite, program and package of each test program. The linting compiler makes them: a warning fails the build."""
-    command = ["cargo", "test", "--locked", "--workspace", "--lib", "--bins", "--tests", "--examples", "--no-run"]
+    command = ["cargo", "test", "--locked", *selection, "--no-run"]
     # The compiler is faster with huge pages.
     env = {"MALLOC_CONF": "thp:always,metadata_thp:always", **os.environ, "RUSTC_WORKSPACE_WRAPPER": str(ROOT / "scripts" / "lint.sh")}
     build = subprocess.run([*command, "--message-format=json-render-diagnostics"], cwd=ROOT, env=env, check=False, stdout=subprocess.PIPE)
@@ -39,8 +69,8 @@ def list_program(program: str, *flags: str) -> list[str]:
     return re.findall(r"^(\S+): test$", subprocess.check_output([program, "--list", *flags], text=True), re.MULTILINE)
 
 
-def rust(engines: list[str]) -> Iterator[Test]:
-    for suite, program, package in compile_rust():
+def rust(engines: list[str], selection: list[str]) -> Iterator[Test]:
+    for suite, program, package in compile_rust(selection):
         ignored = list_program(program, "--ignored")
         for name in list_program(program):
             command = [program, "--exact", name, "--include-ignored", "--nocapture"]
@@ -90,11 +120,11 @@ def terraform() -> Iterator[Test]:
         yield Test(f"terraform::{file.stem}", [sys.executable, "-m", "unittest", "-v", file.stem], outputs.unittest, file.parent)
 
 
-def machine(compiled: list[Test]) -> Test:
-    limits = next(test.command[0] for test in compiled if test.suite == "runtimes/limits")
-    return Test("machine::all", ["make", "test-machine"], outputs.cases, env={"MAINSTAY_LIMITS_TEST": limits})
+def machine(compiled: list[Test]) -> Iterator[Test]:
+    if limits := next((test.command[0] for test in compiled if test.suite == "runtimes/limits"), None):
+        yield Test("machine::all", ["make", "test-machine"], outputs.cases, env={"MAINSTAY_LIMITS_TEST": limits})
 
 
-def discover(engines: list[str]) -> list[Test]:
-    compiled = list(rust(engines))
-    return [*web(), *scripts(), *manual(), *terraform(), machine(compiled), *compiled]
+def discover(engines: list[str], selection: list[str]) -> list[Test]:
+    compiled = list(rust(engines, selection))
+    return [*web(), *scripts(), *manual(), *terraform(), *machine(compiled), *compiled]

@@ -48,8 +48,9 @@ class Tiers:
             raise RunError(f"unknown: {', '.join(unknown)}; choose from: {', '.join(groups)}")
         return [groups[name] for name in names or groups]
 
-    def assign(self, tests: list[Test]) -> None:
-        patterns = self.alone + [pattern for group in self.groups for pattern in group.patterns]
+    def assign(self, tests: list[Test], is_complete: bool = True) -> None:
+        """A pattern without tests is a mistake only if these are all tests."""
+        patterns = self.alone + [pattern for group in self.groups for pattern in group.patterns] if is_complete else []
         faults = [f"{pattern} matches no test" for pattern in patterns if not any(fnmatchcase(test.name, pattern) for test in tests)]
         for test in tests:
             regular = [] if test.ignored else best(test, self.of("test") + self.of("full"))
