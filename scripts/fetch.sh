@@ -29,7 +29,8 @@ fetch() {
   cluster-clients) cluster_clients 8.2.1 6.2.0 ;;
   app-clients) app_clients ;;
   released) released 23d561c ;;
-  last-release) released 8d7ff56 ;;
+  third-release) released 8d7ff56 ;;
+  last-release) released f383125 ;;
   linters) python linter-requirements.txt ;;
   minio) conda minio-server=2025.01.20.14.49.07 ;;
   opentofu) conda opentofu=1.11.5 ;;

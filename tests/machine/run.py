@@ -34,7 +34,7 @@ from server import Server
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 # The commit of `last-release` in scripts/fetch.sh.
-LAST_RELEASE = "8d7ff56"
+LAST_RELEASE = "f383125"
 
 
 @dataclass(frozen=True)

@@ -109,8 +109,8 @@ fn the_newest_kit_recovers_and_an_alert_asks_for_it() {
 
 #[test]
 #[ignore = "soak"]
-fn an_earlier_key_recovers_only_what_the_last_release_stored() {
-    let Some(dir) = unpacked_dir("last-release") else { return };
+fn an_earlier_key_recovers_only_what_its_release_stored() {
+    let Some(dir) = unpacked_dir("third-release") else { return };
     let mut m = Mainstay::start_through(&[], dir.join("usr/lib/mainstay/mainstay").to_str().unwrap(), &[]);
     let kept = with_storage(&m);
     copied(&m);

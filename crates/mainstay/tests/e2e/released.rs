@@ -53,7 +53,7 @@ fn unfinished_operations_continue() {
 #[test]
 #[ignore = "soak"]
 fn the_gateway_stays_until_it_is_replaced_by_the_command() {
-    let Some(dir) = unpacked_dir("last-release") else { return };
+    let Some(dir) = unpacked_dir("third-release") else { return };
     let mut m = Mainstay::start_through(&[], dir.join("usr/lib/mainstay/mainstay").to_str().unwrap(), &[]);
     m.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
     m.psql("shop", "create table w(n bigint primary key)");
