@@ -124,6 +124,12 @@ fn survives_a_power_cut(engine: &'static str, (mut fleet, checked): (Fleet, Chec
 }
 
 #[test]
+fn postgres_survives_a_power_cut() {
+    let Some(begun) = begin("postgres", false) else { return };
+    survives_a_power_cut("postgres", begun);
+}
+
+#[test]
 fn mariadb_survives_a_power_cut() {
     begin("mariadb", true).into_iter().for_each(|begun| survives_a_power_cut("mariadb", begun));
 }
