@@ -134,6 +134,7 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
+    #[expect(clippy::too_many_lines, reason = "one line for each kind")]
     pub fn as_str(self) -> &'static str {
         match self {
             AlertKind::BackupOverdue => "backup_overdue",
