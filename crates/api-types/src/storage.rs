@@ -20,6 +20,10 @@ pub struct Storage {
     pub region: Option<String>,
     /// Path or URL of the storage, without secrets.
     pub location: String,
+    /// Whether the storage survives the loss of the machine that runs Mainstay.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub offsite: bool,
     /// When the backup storage was added.
     #[schema(value_type = String, format = DateTime)]
     pub created_at: Time,
@@ -73,6 +77,9 @@ pub struct AddStorage {
     /// Label for the location of the storage, such as `eu-west`, 1 to 64 characters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
+    /// Whether the storage survives the loss of the machine that runs Mainstay. Default: `true` for `s3`, `sftp`, and `borg` over SSH.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offsite: Option<bool>,
     /// For `local`: absolute path of a directory on this host. For `sftp`: directory on the server. For `snapshot`:
     /// directory in the file system of the databases. Default for `snapshot`: a directory in Mainstay's data directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -183,6 +190,9 @@ pub struct PatchStorage {
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub region: Option<Option<String>>,
+    /// Whether the storage survives the loss of the machine that runs Mainstay.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offsite: Option<bool>,
 }
 
 /// Which objects of a bucket to make current again.

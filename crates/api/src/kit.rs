@@ -52,6 +52,7 @@ fn storage(row: &StorageRow, spec: &StorageSpec) -> dto::AddStorage {
         name: row.name.to_string(),
         kind: row.kind.clone(),
         region: row.region.clone(),
+        offsite: row.offsite,
         bandwidth: row.limits.bandwidth,
         parallel: row.limits.parallel,
         ..Default::default()
@@ -149,7 +150,7 @@ mod tests {
                 edition: 1,
                 followed_by: None,
                 last_check: None,
-                offsite: None,
+                offsite: Some(false),
             };
             let spec = StorageSpec {
                 id: row.id.clone(),
@@ -162,6 +163,7 @@ mod tests {
             };
             let back = crate::new_storage(storage(&row, &spec)).unwrap();
             assert_eq!((back.place, back.secret, back.region.as_deref()), (place, secret, Some("here")));
+            assert_eq!(back.offsite, Some(false));
         }
     }
 }

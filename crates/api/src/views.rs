@@ -237,6 +237,7 @@ pub fn storage(row: &StorageRow) -> dto::Storage {
         kind: row.kind.clone(),
         region: row.region.clone(),
         location,
+        offsite: place::is_offsite(row),
         created_at: row.created_at,
         edition: row.edition,
         rekeyed: row.followed_by.is_some(),

@@ -31,6 +31,7 @@ var storageAttributes = inProject(attributes{
 	"ssh_key":       {types.StringType, sensitive, "Private key for the SSH server."},
 	"password":      {types.StringType, sensitive, "Password for the SFTP server."},
 	"region":        {types.StringType, 0, "Label for the location, such as eu-west."},
+	"offsite":       {types.BoolType, defaulted, "Whether the storage survives the loss of Mainstay's machine. By default its kind decides."},
 	"bandwidth":     {types.Int64Type, 0, "Limit for all transfers, in bytes per second."},
 	"parallel":      {types.Int32Type, 0, "Most backups that are written at the same time."},
 })
@@ -53,6 +54,7 @@ type storage struct {
 	S3Region  types.String `tfsdk:"s3_region"`
 	PathStyle types.String `tfsdk:"path_style"`
 	Region    types.String `tfsdk:"region"`
+	Offsite   types.Bool   `tfsdk:"offsite"`
 	Bandwidth types.Int64  `tfsdk:"bandwidth"`
 	Parallel  types.Int32  `tfsdk:"parallel"`
 }
@@ -85,6 +87,7 @@ func (t *storage) create(ctx context.Context, s session, key *string) error {
 		SshKey:       toString(t.SSHKey),
 		Password:     toString(t.Password),
 		Region:       toString(t.Region),
+		Offsite:      toBool(t.Offsite),
 		Bandwidth:    toInt64(t.Bandwidth),
 		Parallel:     toInt32(t.Parallel),
 	})
@@ -100,6 +103,7 @@ func (t *storage) read(ctx context.Context, s session) error {
 	t.Named = Named{types.StringValue(found.Id), types.StringValue(found.Name)}
 	t.Location = locationOf(found)
 	t.Region = types.StringPointerValue(found.Region)
+	t.Offsite = types.BoolValue(found.Offsite)
 	t.Bandwidth = types.Int64PointerValue(found.Bandwidth)
 	t.Parallel = types.Int32PointerValue(found.Parallel)
 	return nil
@@ -107,6 +111,7 @@ func (t *storage) read(ctx context.Context, s session) error {
 
 func (t *storage) update(ctx context.Context, s session, prior *storage) error {
 	body := api.PatchStorage{Region: toString(t.Region), Bandwidth: toInt64(t.Bandwidth), Parallel: toInt32(t.Parallel)}
+	body.Offsite = toBool(changed(t.Offsite, prior.Offsite))
 	if t.StorageLogin != prior.StorageLogin {
 		body.AccessKey = toString(t.AccessKey)
 		body.SecretKey = toString(t.SecretKey)

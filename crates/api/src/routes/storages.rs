@@ -32,6 +32,9 @@ pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller
     Ok(part(&q, rows.iter().map(views::storage).collect(), |r: &dto::Storage| &r.id)?.into_response())
 }
 
+/// The fields that every kind of storage has.
+const COMMON_FIELDS: &[&str] = &["name", "kind", "region", "offsite", "bandwidth", "parallel"];
+
 /// Converts the request. Fields of other kinds are refused, as they are mistakes.
 pub fn new_storage(b: dto::AddStorage) -> Result<NewStorage> {
     let takes: &[&str] = match b.kind.as_str() {
@@ -49,13 +52,13 @@ pub fn new_storage(b: dto::AddStorage) -> Result<NewStorage> {
     };
     let given = serde_json::to_value(&b).map_err(Error::internal)?;
     let fields = given.as_object().into_iter().flatten().map(|(name, _)| name.as_str());
-    if let Some(odd) = fields.filter(|f| !["name", "kind", "region", "bandwidth", "parallel"].contains(f)).find(|f| !takes.contains(f)) {
+    if let Some(odd) = fields.filter(|f| !COMMON_FIELDS.contains(f)).find(|f| !takes.contains(f)) {
         return Err(Error::invalid(odd, format!("a storage of kind {} has no {odd}; it has {}", b.kind, takes.join(", "))));
     }
     let region = region(b.region.clone())?;
     let secret = secret(s3_secret(b.secret_key.as_ref(), b.session_token.as_ref())?, b.ssh_key.clone(), b.password.clone())?;
     let limits = Limits { bandwidth: b.bandwidth, parallel: b.parallel };
-    Ok(NewStorage { place: place(&b)?, name: b.name, region, secret, limits })
+    Ok(NewStorage { place: place(&b)?, name: b.name, region, secret, limits, offsite: b.offsite })
 }
 
 fn s3_secret(key: Option<&Secret>, token: Option<&Secret>) -> Result<Option<Secret>> {
@@ -185,6 +188,9 @@ pub(crate) async fn set(
     let login = Login { access_key: b.access_key, secret: secret(secret_key, b.ssh_key, b.password)?, ca: b.ca, host_key };
     let is_login = login.access_key.is_some() || login.secret.is_some() || login.ca.is_some() || login.host_key.is_some();
     let mut row = if is_login { requests::storages::set_login(&s.app, &row, login).await? } else { row };
+    if let Some(offsite) = b.offsite {
+        row = requests::storages::set_offsite(&s.app, &row, offsite).await?;
+    }
     if let Some(region) = to_region {
         row = requests::storages::set_region(&s.app, &row, region).await?;
     }

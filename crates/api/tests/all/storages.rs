@@ -238,3 +238,21 @@ async fn a_rekeyed_storage_is_two() {
     let (status, code, _) = s.problem("POST", "/storages/local-edition-1/rekey", json!({})).await;
     assert_eq!((status, code.as_str()), (409, "storage_rekeyed"));
 }
+
+#[tokio::test]
+async fn the_kind_decides_whether_a_storage_is_offsite_unless_the_owner_does() {
+    let s = serve().await;
+    assert_eq!(s.get("/storages/local").await["offsite"], false);
+    assert_eq!(s.admin("POST", "/storages", bucket()).await.1["offsite"], true);
+    assert_eq!(s.admin("PATCH", "/storages/cloud", json!({ "offsite": false })).await.1["offsite"], false);
+    assert_eq!(s.admin("PATCH", "/storages/cloud", json!({ "parallel": 2 })).await.1["offsite"], false);
+    let mounted = json!({ "name": "nas", "kind": "local", "path": "/srv/nas", "offsite": true });
+    assert_eq!(s.admin("POST", "/storages", mounted).await.1["offsite"], true);
+    for (method, path, body) in [
+        ("PATCH", "/storages/local", json!({ "offsite": true })),
+        ("POST", "/storages", json!({ "name": "quick", "kind": "snapshot", "offsite": true })),
+    ] {
+        let (status, _, problem) = s.problem(method, path, body).await;
+        assert_eq!((status, problem["field"].as_str()), (422, Some("offsite")), "{problem}");
+    }
+}

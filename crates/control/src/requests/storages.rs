@@ -40,6 +40,8 @@ pub struct NewStorage {
     /// The password or secret key.
     pub secret: Option<Secret>,
     pub limits: Limits,
+    /// Whether the storage survives the loss of this machine. By default its kind decides.
+    pub offsite: Option<bool>,
 }
 
 pub(crate) async fn ensure_default(app: &App) -> Result<()> {
@@ -121,9 +123,11 @@ async fn add_for(app: &App, project: &ProjectId, new: NewStorage, wanted: Wanted
     let new = NewStorage { place: placed(app, new.place, &name), ..new };
     places::admit(&new.place, new.secret.as_ref())?;
     fits(&new.place, &new.limits)?;
+    may_be_offsite(&new.place, new.offsite)?;
     places::not_ourselves(&new.place, &app.options.own_addresses).await?;
     refuse_twice(app, project, &name, &new.place, wanted).await?;
-    let row = StorageRow { limits: new.limits, ..storages::row(project, name.as_str(), &new.place, new.region, app.now())? };
+    let row = storages::row(project, name.as_str(), &new.place, new.region, app.now())?;
+    let row = StorageRow { limits: new.limits, offsite: new.offsite, ..row };
     let secret = new.secret.clone();
     let storage = StorageSpec {
         id: row.id.clone(),
@@ -173,6 +177,13 @@ fn fits(place: &Place, limits: &Limits) -> Result<()> {
         }
         _ => Ok(()),
     }
+}
+
+fn may_be_offsite(place: &Place, offsite: Option<bool>) -> Result<()> {
+    if offsite == Some(true) && matches!(place, Place::Snapshot { .. }) {
+        return Err(Error::invalid("offsite", "a snapshot storage is on the disk of the databases, so it cannot be off-site"));
+    }
+    Ok(())
 }
 
 /// New credentials; `None` changes nothing. The server cannot be changed, so that secrets are never sent to another
@@ -247,6 +258,16 @@ fn refuse_unwell(place: &Place, report: &StorageReport, wanted: Wanted) -> Resul
 /// Sets or removes the region label.
 pub async fn set_region(app: &App, row: &StorageRow, region: Option<String>) -> Result<StorageRow> {
     change_row(app, row, |row| row.region = region).await
+}
+
+/// Records whether the storage survives the loss of this machine.
+pub async fn set_offsite(app: &App, row: &StorageRow, offsite: bool) -> Result<StorageRow> {
+    may_be_offsite(&place::place_of(row)?, Some(offsite))?;
+    if offsite && row.name.as_str() == DEFAULT {
+        let why = "the storage \"local\" is in Mainstay's data directory, so it cannot be off-site; add another storage";
+        return Err(Error::invalid("offsite", why));
+    }
+    change_row(app, row, |row| row.offsite = Some(offsite)).await
 }
 
 async fn change_row(app: &App, row: &StorageRow, change: impl FnOnce(&mut StorageRow)) -> Result<StorageRow> {

@@ -122,8 +122,14 @@ async fn start_processes(world: &World) -> Desk {
 async fn set_up(desk: &Desk, s3: &s3::Server) -> Cluster {
     let project = project(&desk.app).await.unwrap();
     let secret = || Some(Secret::new(s3::SECRET));
-    let cloud =
-        || NewStorage { name: STORAGES[S3].into(), place: s3.place.clone(), region: None, secret: secret(), limits: Default::default() };
+    let cloud = || NewStorage {
+        name: STORAGES[S3].into(),
+        place: s3.place.clone(),
+        region: None,
+        secret: secret(),
+        limits: Default::default(),
+        offsite: None,
+    };
     // With so little patience, the check can take a busy machine for a silent server.
     mainstay_testkit::eventually("the storage is added", async || storages::add(&desk.app, &project.id, cloud()).await.is_ok()).await;
     let channel = Channel::Webhook(Webhook { url: "ok".into(), ca: None, chat: None });

@@ -94,6 +94,13 @@ pub struct AddStorage {
     pub name: String,
     #[command(flatten)]
     pub place: Place,
+    /// Whether the storage survives the loss of this machine [default: yes for s3, sftp, and borg over SSH]
+    #[arg(long, value_name = "yes|no", value_parser = yes_or_no)]
+    pub offsite: Option<bool>,
+}
+
+fn yes_or_no(text: &str) -> Result<bool, &'static str> {
+    mainstay_model::amount::switch(text).ok_or("use yes or no")
 }
 
 /// Where backups go: a kind, and what its kind needs.
@@ -173,7 +180,7 @@ pub struct Place {
     pub parallel: Option<u32>,
 }
 
-/// Change the limits, region or credentials of a storage
+/// Change the limits, region, off-site status or credentials of a storage
 #[derive(Debug, Args)]
 #[command(after_help = "\
 New limits apply immediately, also to running backups. New credentials are tested before they are saved.
@@ -182,6 +189,7 @@ Examples:
   mainstay storage set cloud --bandwidth 20MB/s --parallel 2
   mainstay storage set cloud --bandwidth none
   mainstay storage set cloud --region eu-west
+  mainstay storage set cloud --offsite no
   mainstay storage set cloud --access-key AKIA… --secret-key-file ./new.key")]
 pub struct SetStorage {
     /// Storage name or ID
@@ -195,6 +203,9 @@ pub struct SetStorage {
     /// Label for the location of the storage, such as eu-west; "none" removes the label
     #[arg(long, value_name = "LABEL|none")]
     pub region: Option<String>,
+    /// Whether the storage survives the loss of this machine
+    #[arg(long, value_name = "yes|no", value_parser = yes_or_no)]
+    pub offsite: Option<bool>,
     /// For s3: new access key ID; needs --secret-key-file
     #[arg(long, value_name = "KEY", requires = "secret_key_file")]
     pub access_key: Option<String>,

@@ -1,7 +1,7 @@
 //! `mainstay storage …`
 
 use crate::{
-    args::nouns::{Place, SetStorage, StorageVerb},
+    args::nouns::{self, Place, SetStorage, StorageVerb},
     exit::{Exit, Failure, Outcome},
     input,
     output::{Row, Show, bytes, card, grid, local, note, or_dash, yes_no},
@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 pub(crate) async fn run(s: &Session, verb: StorageVerb) -> Outcome {
     match verb {
-        StorageVerb::Add(a) => add(s, body(a.name, a.place)?).await?,
+        StorageVerb::Add(a) => add(s, *a).await?,
         StorageVerb::List => s.show(&s.list(routes::list_storages()).await?)?,
         StorageVerb::Show(a) => s.show(&s.get(routes::show_storage(&a.storage)).await?)?,
         StorageVerb::Check(a) => return check(s, &a.storage).await,
@@ -36,6 +36,7 @@ pub fn body(name: String, place: Place) -> Result<AddStorage, Failure> {
         name,
         kind: place.kind.to_lowercase(),
         region: place.region,
+        offsite: None,
         path: place.path,
         endpoint: place.endpoint,
         bucket: place.bucket,
@@ -83,10 +84,12 @@ async fn set(s: &Session, a: SetStorage) -> Outcome<()> {
         ssh_key: input::optional(a.ssh_key_file)?.map(Secret::new),
         password: input::secret(a.password_file.as_deref())?,
         region: a.region.map(|label| Some(label).filter(|l| l != limits::NONE)),
+        offsite: a.offsite,
     };
     if serde_json::to_value(&body).is_ok_and(|b| b == serde_json::json!({})) {
         return Err(Failure::usage(
-            "nothing to change: use --bandwidth, --parallel, --region, or options with new credentials; see `mainstay storage set --help`",
+            "nothing to change: use --bandwidth, --parallel, --region, --offsite, or options with new credentials; see `mainstay storage set \
+             --help`",
         ));
     }
     let logs_in_otherwise = [&body.access_key, &body.ca, &body.host_key].iter().any(|v| v.is_some());
@@ -143,7 +146,8 @@ fn looked(last: Option<&LastCheck>) -> String {
     }
 }
 
-async fn add(s: &Session, body: AddStorage) -> Outcome<()> {
+async fn add(s: &Session, a: nouns::AddStorage) -> Outcome<()> {
+    let body = AddStorage { offsite: a.offsite, ..body(a.name, a.place)? };
     let would = format!("add storage {}", body.name);
     if let Some(storage) = s.at_once(routes::add_storage(&body), &would).await? {
         s.show(&storage)?;
@@ -154,9 +158,33 @@ async fn add(s: &Session, body: AddStorage) -> Outcome<()> {
                 "the directory did not exist and was created. Is the path right, and is the disk mounted? If not, remove this storage and add it again",
             );
         }
-        note(format!("next: mainstay backup create CLUSTER --storage {}", storage.name));
+        note_next_steps(s, &storage).await;
     }
     Ok(())
+}
+
+async fn note_next_steps(s: &Session, storage: &Storage) {
+    let name = &storage.name;
+    if !storage.offsite {
+        return note(format!("next: mainstay backup create CLUSTER --storage {name}"));
+    }
+    note(format!("existing recovery kits cannot reach {name}, so save them again: {}", kit_commands(s)));
+    // The storage was added, so a list that cannot be read must not fail the command.
+    if s.list(routes::list_clusters()).await.is_ok_and(|clusters| clusters.is_empty()) {
+        return note(format!("new clusters store their backups in {name} too"));
+    }
+    note(format!("existing clusters store nothing in {name} until you run the next command"));
+    note(format!("next: mainstay storage use {name}"));
+}
+
+/// The storages of the project `default` also hold Mainstay's own backups, which have a kit of their own.
+fn kit_commands(s: &Session) -> String {
+    let project = s.common.project.as_deref().unwrap_or("default");
+    let of_project = format!("`mainstay project recovery-key {project} --file recovery.kit --with-storages`");
+    match project {
+        "default" => format!("{of_project}, and as an administrator `mainstay backup control-plane --save-kit FILE`"),
+        _ => of_project,
+    }
 }
 
 async fn check(s: &Session, name: &str) -> Outcome {
@@ -210,10 +238,11 @@ async fn remove(s: &Session, name: &str) -> Outcome<()> {
 
 impl Row for Storage {
     const NONE: &'static str = "no backup storages";
-    const HEADER: &'static [&'static str] = &["name", "kind", "region", "location", "added", "last check"];
+    const HEADER: &'static [&'static str] = &["name", "kind", "region", "off-site", "location", "added", "last check"];
     fn cells(&self) -> Vec<String> {
         let region = self.region.clone().unwrap_or_else(|| "-".into());
-        vec![self.name.clone(), self.kind.clone(), region, self.location.clone(), local(self.created_at), checked(self.last_check.as_ref())]
+        let health = checked(self.last_check.as_ref());
+        vec![self.name.clone(), self.kind.clone(), region, yes_no(self.offsite), self.location.clone(), local(self.created_at), health]
     }
 }
 
@@ -225,6 +254,7 @@ impl Show for Storage {
             ("kind", self.kind.clone()),
             ("region", self.region.clone().unwrap_or_else(|| "-".into())),
             ("location", self.location.clone()),
+            ("off-site", yes_no(self.offsite)),
             ("new backups", takes_backups(self)),
             ("bandwidth", self.bandwidth.map_or("no limit".into(), amount::write_rate)),
             ("parallel backups", self.parallel.map_or("no limit".into(), |n| n.to_string())),

@@ -21,10 +21,23 @@ export interface Field {
   secret?: boolean;
   long?: boolean;
   number?: boolean;
+  yesOrNo?: boolean;
   options?: readonly { value: string; label: string }[];
 }
 
 const region: Field = { name: 'region', label: 'Region label', help: 'Location of the storage. Backups with copies in two regions need two different labels', placeholder: 'eu-central' };
+
+const offsite: Field = {
+  name: 'offsite',
+  label: 'Off-site',
+  help: 'Whether the storage survives the loss of the machine that runs Mainstay',
+  yesOrNo: true,
+  options: [
+    { value: '', label: 'Automatic: yes for S3, SFTP and Borg over SSH' },
+    { value: 'yes', label: 'Yes' },
+    { value: 'no', label: 'No' },
+  ],
+};
 
 /** Each kind with its own fields alone, those of `storage add`. */
 export const addable: readonly { kind: AddStorage['kind']; title: string; says: string; fields: readonly Field[] }[] = [
@@ -50,6 +63,7 @@ export const addable: readonly { kind: AddStorage['kind']; title: string; says: 
       },
       { name: 'ca', label: 'Certificates to trust', help: 'In PEM format. Trusted in addition to the system certificates', long: true },
       region,
+      offsite,
     ],
   },
   {
@@ -63,6 +77,7 @@ export const addable: readonly { kind: AddStorage['kind']; title: string; says: 
       { name: 'host_key', label: 'Host key', help: 'Public key of the server, as in known_hosts. A server with another key is refused', placeholder: 'ssh-ed25519 AAAA…', required: true, long: true },
       { name: 'ssh_key', label: 'Private key', help: 'OpenSSH, PEM. Stored encrypted', required: true, secret: true, long: true },
       region,
+      offsite,
     ],
   },
   {
@@ -73,12 +88,13 @@ export const addable: readonly { kind: AddStorage['kind']; title: string; says: 
       { name: 'host_key', label: 'Host key', help: 'For SSH only. Public key of the server, as in known_hosts', long: true },
       { name: 'ssh_key', label: 'Private key', help: 'For SSH only. Stored encrypted', secret: true, long: true },
       region,
+      offsite,
     ],
   },
   {
     kind: 'local',
     ...(kinds['local'] as { title: string; says: string }),
-    fields: [{ name: 'path', label: 'Directory', placeholder: '/mnt/backup', help: 'An absolute path. It is created if it does not exist: mount the disk first', required: true }, region],
+    fields: [{ name: 'path', label: 'Directory', placeholder: '/mnt/backup', help: 'An absolute path. It is created if it does not exist: mount the disk first', required: true }, region, offsite],
   },
 ];
 
@@ -104,7 +120,9 @@ export function filled(fields: readonly Field[], draft: Draft): Partial<AddStora
   for (const f of fields) {
     // A key ends with a line feed, and is none without it.
     const value = f.long ? (draft[f.name] ?? '').replace(/\r\n/g, '\n') : (draft[f.name]?.trim() ?? '');
-    if (value.trim() !== '') body[f.name] = f.number ? Number(value) : value;
+    if (value.trim() === '') continue;
+    if (f.yesOrNo) body[f.name] = value === 'yes';
+    else body[f.name] = f.number ? Number(value) : value;
   }
   return body;
 }
@@ -154,8 +172,11 @@ export const wayOut = (row: Check): string | undefined => (Object.hasOwn(ways, r
 /** The one that each project begins with, in Mainstay's own directory. */
 const OWN = 'local';
 
-/** In a directory of the machine that runs Mainstay: what takes the machine takes it too. */
-export const isHere = (s: Storage): boolean => s.kind === 'local' || s.kind === 'snapshot' || (s.kind === 'borg' && s.location.startsWith('/'));
+/** Whether the storage is lost together with the machine that runs Mainstay. */
+export const isHere = (s: Storage): boolean => !s.offsite;
+
+/** Snapshots are on the disk of the databases, and the storage `local` is in the data directory. */
+export const mayBeOffsite = (s: Storage): boolean => s.kind !== 'snapshot' && s.name !== OWN;
 
 /**
  * Its directory was made when the storage was added: a path with a typing error, or a disk that is not mounted, looks just like

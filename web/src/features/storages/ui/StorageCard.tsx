@@ -12,12 +12,12 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
 import { loginFields } from '../login';
-import { isHere, checkName, kindTitleOf, madeDirectory, storedIn, storedText, trafficText, wayOut, weaknesses } from '../model';
+import { isHere, checkName, kindTitleOf, madeDirectory, mayBeOffsite, storedIn, storedText, trafficText, wayOut, weaknesses } from '../model';
 import { lastCheckQuery, storedQuery, trafficQuery, useCheckStorage } from '../queries';
 import classes from './Storages.module.css';
 
 /** What is asked of a storage in a dialog of its own. */
-export type StorageAsk = 'use' | 'limits' | 'login' | 'rekey' | 'repair' | 'remove';
+export type StorageAsk = 'use' | 'limits' | 'offsite' | 'login' | 'rekey' | 'repair' | 'remove';
 
 const REKEYED = 'The encryption key was changed. New backups go to the storage that replaced this one; existing backups stay here until they expire.';
 
@@ -31,6 +31,7 @@ export function StorageCard({ project, storage: s, warn, onAsk }: { project: str
   const use: MenuItem = { label: 'Use for backups…', blocked, onClick: () => onAsk('use') };
   const ownerItems: MenuItem[] = [
     { label: 'Set limits…', onClick: () => onAsk('limits') },
+    ...(mayBeOffsite(s) ? [{ label: s.offsite ? 'Mark as not off-site…' : 'Mark as off-site…', onClick: () => onAsk('offsite') }] : []),
     ...(loginFields(s).length > 0 ? [{ label: 'Change credentials…', onClick: () => onAsk('login') }] : []),
     { label: 'Change encryption key…', blocked, onClick: () => onAsk('rekey') },
     { label: 'Remove…', danger: true, divided: true, onClick: () => onAsk('remove') },
@@ -43,6 +44,7 @@ export function StorageCard({ project, storage: s, warn, onAsk }: { project: str
             {s.name}{' '}
             <span className={classes.kind}>
               · {kindTitleOf(s.kind)}
+              {s.offsite ? ' · off-site' : ''}
               {s.region ? ` · ${s.region}` : ''}
             </span>
           </h2>

@@ -20,6 +20,7 @@ import { storagesQuery } from '../queries';
 import { AddStorageDialog } from './AddStorageDialog';
 import { LimitsDialog } from './LimitsDialog';
 import { LoginDialog } from './LoginDialog';
+import { OffsiteDialog } from './OffsiteDialog';
 import { RekeyDialog } from './RekeyDialog';
 import { RepairDialog } from './RepairDialog';
 import { RemoveStorageDialog } from './RemoveStorageDialog';
@@ -82,6 +83,7 @@ export function StoragesPage() {
       </Loaded>
       {adding ? <AddStorageDialog project={project} onClose={() => setAdding(false)} onAdded={added} /> : null}
       {asked?.what === 'limits' ? <LimitsDialog project={project} storage={asked.storage} onClose={close} /> : null}
+      {asked?.what === 'offsite' ? <OffsiteDialog project={project} storage={asked.storage} onClose={close} /> : null}
       {asked?.what === 'login' ? <LoginDialog project={project} storage={asked.storage} onClose={close} /> : null}
       {asked?.what === 'repair' ? <RepairDialog project={project} storage={asked.storage} onClose={close} /> : null}
       {asked?.what === 'rekey' ? <RekeyDialog project={project} storage={asked.storage} onClose={close} /> : null}
