@@ -37,6 +37,8 @@ pub struct Storage {
     pub bandwidth: Option<u64>,
     /// Maximum number of backups and copies written at the same time. `null` if there is no limit.
     pub parallel: Option<u32>,
+    /// How often in 31 days scrubs and automatic restore tests together may read the stored data. `null` if there is no limit.
+    pub read_budget: Option<u32>,
     /// Result of the last health check. `null` if there was none.
     pub last_check: Option<LastCheck>,
     /// If present, the storage is read-only and shows its bucket as it was at this time, until `POST /storages/{id}/undelete`.
@@ -46,6 +48,37 @@ pub struct Storage {
     /// Traffic of the last 24 hours. Only in the response of `GET /storages/{id}`, and absent if nothing was counted yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traffic: Option<StorageTraffic>,
+    /// Downloads of scrubs and automatic restore tests. Only in the response of `GET /storages/{id}`, for a storage that is off-site or has
+    /// a read budget.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reads: Option<StorageReads>,
+}
+
+/// What scrubs and automatic restore tests download from a backup storage. Bytes are estimated from the size of the stored data.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct StorageReads {
+    /// Bytes expected in an average period of 31 days, if the stored data keeps its size.
+    pub expected_bytes: u64,
+    /// Bytes of the scrubs and automatic restore tests of the last 31 days.
+    pub used_bytes: u64,
+    /// Number of scrubs in the last 31 days. Each reads the data of one cluster.
+    pub scrubs: u64,
+    /// Number of automatic restore tests in the last 31 days.
+    pub restore_tests: u64,
+    /// Scrubs that are due and wait for the read budget.
+    pub postponed_scrubs: Vec<PostponedRead>,
+    /// Restore tests that are due and wait for the read budget.
+    pub postponed_restore_tests: Vec<PostponedRead>,
+}
+
+/// A scrub or restore test that waits for the read budget of a backup storage.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct PostponedRead {
+    /// Name of the cluster.
+    pub cluster: String,
+    /// Earliest start. `null` if the read budget is 0.
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub until: Option<Time>,
 }
 
 /// Traffic between Mainstay and a backup storage, without protocol overhead.
@@ -64,6 +97,14 @@ pub struct StorageTraffic {
     pub read_requests: Option<u64>,
     /// Requests that delete objects. `null` for other kinds than `s3`.
     pub delete_requests: Option<u64>,
+    /// Bytes sent to the storage in the last 31 days.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub month_sent_bytes: u64,
+    /// Bytes received from the storage in the last 31 days, for any purpose.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub month_received_bytes: u64,
 }
 
 /// A new backup storage. Each kind has its own fields; fields of other kinds are refused.
@@ -145,6 +186,11 @@ pub struct AddStorage {
     /// Maximum number of backups and copies written at the same time, 1 to 1000. Further backups and copies wait. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parallel: Option<u32>,
+    /// How often in 31 days scrubs and automatic restore tests together may read the stored data, 0 to 31. `null` sets no limit. Default:
+    /// 1 for an off-site storage, otherwise no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
+    #[schema(value_type = Option<u32>)]
+    pub read_budget: Option<Option<u32>>,
 }
 
 /// Options of a backup storage to change. Options that are not given keep their value. New credentials are tested
@@ -160,6 +206,10 @@ pub struct PatchStorage {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
     #[schema(value_type = Option<u32>)]
     pub parallel: Option<Option<u32>>,
+    /// How often in 31 days scrubs and automatic restore tests together may read the stored data, 0 to 31. `null` removes the limit.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
+    #[schema(value_type = Option<u32>)]
+    pub read_budget: Option<Option<u32>>,
     /// For `s3`: new access key ID. Requires `secret_key`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access_key: Option<String>,

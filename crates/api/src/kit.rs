@@ -1,9 +1,12 @@
 //! Creates the document of a recovery kit.
 
 use mainstay_api_types as dto;
-use mainstay_control::requests::{backups, restores::recovery_kit};
+use mainstay_control::{
+    plan::storages::place,
+    requests::{backups, restores::recovery_kit},
+};
 use mainstay_drivers::storage::{PASSWORD, PathStyle, Place, S3Place, StorageSpec};
-use mainstay_model::{Secret, project::Project};
+use mainstay_model::{Secret, limits, project::Project};
 use mainstay_store::storages::StorageRow;
 
 pub fn of(project: &Project, kit: recovery_kit::Kit) -> dto::RecoveryKit {
@@ -48,6 +51,8 @@ fn read_me() -> Vec<String> {
 
 /// The storage in the format for adding it again.
 fn storage(row: &StorageRow, spec: &StorageSpec) -> dto::AddStorage {
+    // Earlier versions refuse a kit with fields that they do not know, so the default is left out.
+    let default_budget = limits::default_read_budget(row.offsite.unwrap_or_else(|| place::is_remote(&spec.place)));
     let base = dto::AddStorage {
         name: row.name.to_string(),
         kind: row.kind.clone(),
@@ -55,6 +60,7 @@ fn storage(row: &StorageRow, spec: &StorageSpec) -> dto::AddStorage {
         offsite: row.offsite,
         bandwidth: row.limits.bandwidth,
         parallel: row.limits.parallel,
+        read_budget: Some(row.limits.read_budget).filter(|budget| *budget != default_budget),
         ..Default::default()
     };
     match spec.place.clone() {
@@ -150,7 +156,7 @@ mod tests {
                 edition: 1,
                 followed_by: None,
                 last_check: None,
-                offsite: Some(false),
+                offsite: Some(true),
             };
             let spec = StorageSpec {
                 id: row.id.clone(),
@@ -161,9 +167,9 @@ mod tests {
                 edition: 1,
                 holds_backups: false,
             };
-            let back = crate::new_storage(storage(&row, &spec)).unwrap();
+            let back = crate::new_storage(serde_json::from_value(serde_json::to_value(storage(&row, &spec)).unwrap()).unwrap()).unwrap();
             assert_eq!((back.place, back.secret, back.region.as_deref()), (place, secret, Some("here")));
-            assert_eq!(back.offsite, Some(false));
+            assert_eq!((back.offsite, back.limits.read_budget), (Some(true), None));
         }
     }
 }

@@ -243,9 +243,11 @@ pub fn storage(row: &StorageRow) -> dto::Storage {
         rekeyed: row.followed_by.is_some(),
         bandwidth: row.limits.bandwidth,
         parallel: row.limits.parallel,
+        read_budget: row.limits.read_budget,
         last_check: row.last_check.clone(),
         as_of: place::as_of(row),
         traffic: None,
+        reads: None,
     }
 }
 

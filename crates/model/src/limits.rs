@@ -12,11 +12,21 @@ pub struct Limits {
     /// Backups and copies written to it at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parallel: Option<u32>,
+    /// How often in a month scrubs and automatic restore tests together may read a cluster's data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_budget: Option<u32>,
 }
 
 /// Below the first a single request of a storage would take longer than servers wait for one.
 const BANDWIDTH: std::ops::RangeInclusive<u64> = 100_000..=1_000_000_000_000;
 const PARALLEL: std::ops::RangeInclusive<u32> = 1..=1000;
+
+const READ_BUDGET: std::ops::RangeInclusive<u32> = 0..=31;
+
+/// The read budget of a new storage. Providers of off-site storage often charge for downloads.
+pub fn default_read_budget(is_offsite: bool) -> Option<u32> {
+    is_offsite.then_some(1)
+}
 
 /// What takes a limit away.
 pub const NONE: &str = "none";
@@ -25,6 +35,9 @@ impl Limits {
     pub fn check(&self) -> Result<()> {
         if self.bandwidth.is_some_and(|b| !BANDWIDTH.contains(&b)) {
             return Err(Error::invalid("bandwidth", "the bandwidth must be 100 kB/s to 1 TB/s (100000 to 1000000000000 bytes per second)"));
+        }
+        if self.read_budget.is_some_and(|n| !READ_BUDGET.contains(&n)) {
+            return Err(Error::invalid("read_budget", "the read budget must be 0 to 31 full reads a month"));
         }
         match self.parallel.is_some_and(|n| !PARALLEL.contains(&n)) {
             true => Err(Error::invalid("parallel", "the limit must be 1 to 1000 backups at a time")),
@@ -40,8 +53,9 @@ mod tests {
     #[test]
     fn ranges_are_said() {
         let fails = |limits: Limits| limits.check().err().and_then(|e| e.field);
-        assert_eq!(fails(Limits { bandwidth: Some(99_999), parallel: None }).as_deref(), Some("bandwidth"));
-        assert_eq!(fails(Limits { bandwidth: None, parallel: Some(0) }).as_deref(), Some("parallel"));
-        assert_eq!(fails(Limits { bandwidth: Some(100_000), parallel: Some(1) }), None);
+        assert_eq!(fails(Limits { bandwidth: Some(99_999), ..Limits::default() }).as_deref(), Some("bandwidth"));
+        assert_eq!(fails(Limits { parallel: Some(0), ..Limits::default() }).as_deref(), Some("parallel"));
+        assert_eq!(fails(Limits { read_budget: Some(32), ..Limits::default() }).as_deref(), Some("read_budget"));
+        assert_eq!(fails(Limits { bandwidth: Some(100_000), parallel: Some(1), read_budget: Some(0) }), None);
     }
 }

@@ -17,4 +17,7 @@ pub struct Reading {
     pub good_at: Option<Time>,
     /// What was wrong, unless all was good.
     pub error: Option<String>,
+    /// Whether `error` is damage that was found and recorded. Otherwise the data could not be read.
+    #[serde(default)]
+    pub found_damage: bool,
 }

@@ -14,7 +14,7 @@ const RATE: u64 = 2_000_000;
 const BYTES: usize = 2_500_000;
 
 fn held(reference: RepositoryRef) -> RepositoryRef {
-    let limits = Limits { bandwidth: Some(RATE), parallel: None };
+    let limits = Limits { bandwidth: Some(RATE), ..Limits::default() };
     RepositoryRef { storage: StorageSpec { limits, ..reference.storage }, ..reference }
 }
 

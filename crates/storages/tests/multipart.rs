@@ -74,7 +74,7 @@ async fn killed() -> Option<Stand> {
     let notes = tempfile::tempdir().unwrap();
     let reference = server.reference("parts");
     // Slowly, so that there is a middle.
-    let limits = Limits { bandwidth: Some(6_000_000), parallel: None };
+    let limits = Limits { bandwidth: Some(6_000_000), ..Limits::default() };
     let slow = RepositoryRef { storage: StorageSpec { limits, ..reference.storage.clone() }, ..reference.clone() };
     let mut child = start(notes.path(), &slow);
     in_the_middle(&server, &mut child).await;

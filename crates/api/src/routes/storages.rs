@@ -17,14 +17,21 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     ops::storages::{rekey_storage::RekeyStorage, repair_storage::RepairStorage, undelete_storage::UndeleteStorage},
+    plan::storages::{place::is_remote, read_budget::Reader},
     requests::{
         self,
-        storages::{Login, NewStorage, deleted},
+        storages::{Login, NewStorage, deleted, reads},
     },
     state,
 };
 use mainstay_drivers::storage::{BorgPlace, PASSWORD, PathStyle, Place, S3Place, SftpPlace};
-use mainstay_model::{Error, Result, Secret, backup::Check, error::shown, host, limits::Limits};
+use mainstay_model::{
+    Error, Result, Secret,
+    backup::Check,
+    error::shown,
+    host,
+    limits::{self, Limits},
+};
 use mainstay_store::storages::StorageRow;
 
 pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
@@ -33,7 +40,7 @@ pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller
 }
 
 /// The fields that every kind of storage has.
-const COMMON_FIELDS: &[&str] = &["name", "kind", "region", "offsite", "bandwidth", "parallel"];
+const COMMON_FIELDS: &[&str] = &["name", "kind", "region", "offsite", "bandwidth", "parallel", "read_budget"];
 
 /// Converts the request. Fields of other kinds are refused, as they are mistakes.
 pub fn new_storage(b: dto::AddStorage) -> Result<NewStorage> {
@@ -57,8 +64,10 @@ pub fn new_storage(b: dto::AddStorage) -> Result<NewStorage> {
     }
     let region = region(b.region.clone())?;
     let secret = secret(s3_secret(b.secret_key.as_ref(), b.session_token.as_ref())?, b.ssh_key.clone(), b.password.clone())?;
-    let limits = Limits { bandwidth: b.bandwidth, parallel: b.parallel };
-    Ok(NewStorage { place: place(&b)?, name: b.name, region, secret, limits, offsite: b.offsite })
+    let place = place(&b)?;
+    let read_budget = b.read_budget.unwrap_or_else(|| limits::default_read_budget(b.offsite.unwrap_or_else(|| is_remote(&place))));
+    let limits = Limits { bandwidth: b.bandwidth, parallel: b.parallel, read_budget };
+    Ok(NewStorage { place, name: b.name, region, secret, limits, offsite: b.offsite })
 }
 
 fn s3_secret(key: Option<&Secret>, token: Option<&Secret>) -> Result<Option<Secret>> {
@@ -156,15 +165,36 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<StorageRow> {
 pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let row = get(&s, &c, &id).await?;
     let requests = |count| (row.kind == "s3").then_some(count);
-    let traffic = state::storages::traffic::last_day(&s.app, &row.id).await?.map(|(since, sum)| dto::StorageTraffic {
+    let day = state::storages::traffic::last_day(&s.app, &row.id).await?;
+    let month = state::storages::traffic::last_month(&s.app, &row.id).await?;
+    let traffic = day.map(|(since, sum)| dto::StorageTraffic {
         since,
         sent_bytes: sum.sent,
         received_bytes: sum.received,
         write_requests: requests(sum.writes),
         read_requests: requests(sum.reads),
         delete_requests: requests(sum.deletes),
+        month_sent_bytes: month.sent,
+        month_received_bytes: month.received,
     });
-    Ok(with_etag(&tag(&row), Json(dto::Storage { traffic, ..views::storage(&row) })))
+    let reads = reads::report(&s.app, &row).await?.as_ref().map(storage_reads);
+    Ok(with_etag(&tag(&row), Json(dto::Storage { traffic, reads, ..views::storage(&row) })))
+}
+
+fn storage_reads(report: &reads::ReadReport) -> dto::StorageReads {
+    let count = |reader| report.last_month.iter().filter(|read| read.reader == reader).count() as u64;
+    let postponed = |reader| {
+        let of_reader = report.postponed.iter().filter(|read| read.reader == reader);
+        of_reader.map(|read| dto::PostponedRead { cluster: read.cluster_name.clone(), until: read.until }).collect()
+    };
+    dto::StorageReads {
+        expected_bytes: report.expected_bytes,
+        used_bytes: report.last_month.iter().map(|read| read.bytes).sum(),
+        scrubs: count(Reader::Scrub),
+        restore_tests: count(Reader::RestoreTest),
+        postponed_scrubs: postponed(Reader::Scrub),
+        postponed_restore_tests: postponed(Reader::RestoreTest),
+    }
 }
 
 pub(crate) async fn set(
@@ -194,7 +224,11 @@ pub(crate) async fn set(
     if let Some(region) = to_region {
         row = requests::storages::set_region(&s.app, &row, region).await?;
     }
-    let change = |now: Limits| Limits { bandwidth: b.bandwidth.unwrap_or(now.bandwidth), parallel: b.parallel.unwrap_or(now.parallel) };
+    let change = |now: Limits| Limits {
+        bandwidth: b.bandwidth.unwrap_or(now.bandwidth),
+        parallel: b.parallel.unwrap_or(now.parallel),
+        read_budget: b.read_budget.unwrap_or(now.read_budget),
+    };
     let row = requests::storages::set_limits(&s.app, &row, change).await?;
     Ok(with_etag(&tag(&row), Json(views::storage(&row))))
 }

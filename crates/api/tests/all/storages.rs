@@ -256,3 +256,28 @@ async fn the_kind_decides_whether_a_storage_is_offsite_unless_the_owner_does() {
         assert_eq!((status, problem["field"].as_str()), (422, Some("offsite")), "{problem}");
     }
 }
+
+#[tokio::test]
+async fn a_new_offsite_storage_is_read_once_a_month_unless_the_owner_says_otherwise() {
+    let s = serve().await;
+    let local = s.get("/storages/local").await;
+    assert_eq!((&local["read_budget"], &local["reads"]), (&Value::Null, &Value::Null));
+    for (body, budget) in [
+        (bucket(), json!(1)),
+        (with(bucket(), "read_budget", json!(0)), json!(0)),
+        (with(bucket(), "read_budget", Value::Null), Value::Null),
+        (with(bucket(), "offsite", json!(false)), Value::Null),
+    ] {
+        let (status, added) = s.admin("POST", "/storages", body).await;
+        assert_eq!((status.as_u16(), &added["read_budget"]), (201, &budget), "{added}");
+        s.admin("DELETE", "/storages/cloud", Value::Null).await;
+    }
+    s.admin("POST", "/storages", bucket()).await;
+    for (body, budget) in
+        [(json!({ "parallel": 2 }), json!(1)), (json!({ "read_budget": 4 }), json!(4)), (json!({ "read_budget": null }), Value::Null)]
+    {
+        assert_eq!(s.admin("PATCH", "/storages/cloud", body).await.1["read_budget"], budget);
+    }
+    assert_eq!(s.problem("PATCH", "/storages/cloud", json!({ "read_budget": 32 })).await.2["field"], "read_budget");
+    assert_eq!(s.get("/storages/cloud").await["reads"]["expected_bytes"], 0);
+}

@@ -3,6 +3,7 @@
 pub mod deletions;
 pub mod drift;
 pub mod place;
+pub mod read_budget;
 pub mod regions;
 pub mod scrub;
 pub mod traffic;

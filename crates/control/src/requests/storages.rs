@@ -2,6 +2,7 @@
 
 pub mod deleted;
 pub mod places;
+pub mod reads;
 pub mod rekey;
 mod repair;
 

@@ -1,5 +1,6 @@
 //! Finds backup storages and reads their rows.
 
+pub mod read_budget;
 pub mod repositories;
 pub mod traffic;
 pub mod undeletable;

@@ -50,6 +50,7 @@ async fn backups_stay_good_and_nothing_grows() {
         scene.s3.tidy();
         operator::attend(&scene).await;
         if day % 7 == 6 {
+            operator::assert_within_budget(&scene).await;
             operator::restore(&mut scene, &mut random).await;
         }
         if (day + 1) * periods / days > day * periods / days {

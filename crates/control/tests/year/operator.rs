@@ -1,13 +1,16 @@
 //! What the person who runs Mainstay does.
 
-use crate::{DAY, scene::Scene};
+use crate::{
+    DAY,
+    scene::{S3, Scene, read_budget},
+};
 use mainstay_control::{
     plan::backups::pitr::consistent_at,
     requests::{
         backups::{self, pitr, retention},
         clusters,
         restores::{self, RestoreRequest},
-        storages,
+        storages::{self, reads},
     },
     state,
 };
@@ -92,6 +95,17 @@ pub async fn restore(scene: &mut Scene, random: &mut StdRng) {
     let how = clusters::Deletion { confirm: Some("copy".into()), skip_final_backup: true, delete_backups: true, ..Default::default() };
     scene.desk.done(&clusters::delete(app, &somebody(), &copy, how).await.unwrap()).await.unwrap();
     scene.counts.restores += 1;
+}
+
+/// Scrubs and automatic restore tests have kept to the read budget in the last month.
+pub async fn assert_within_budget(scene: &Scene) {
+    let row = state::storages::resolve(scene.app(), &scene.shop.project, scene.places[S3].name()).await.unwrap();
+    let report = reads::report(scene.app(), &row).await.unwrap().expect("S3 is off-site");
+    assert!(read_budget().is_some_and(|budget| report.last_month.len() <= budget as usize), "{report:?}");
+    let tests = backups::restore_tests::list(scene.app(), &scene.shop, &store::Paging::default()).await.unwrap().items;
+    let month = tests.iter().filter(|test| test.at > now().plus_days(-31));
+    let from_s3 = month.filter(|test| test.storage.as_ref().is_some_and(|(id, _)| *id == row.id)).count();
+    assert!(from_s3 <= report.last_month.len(), "{tests:?}");
 }
 
 /// After the quiet weeks at the end, all that the default policies promise is there.

@@ -19,7 +19,13 @@ use mainstay_drivers::{
     notifier::{Channel, Webhook},
     storage::RepositoryRef,
 };
-use mainstay_model::{BackupId, Secret, Time, backup::Backup, cluster::Cluster, notice::Events};
+use mainstay_model::{
+    BackupId, Secret, Time,
+    backup::Backup,
+    cluster::Cluster,
+    limits::{self, Limits},
+    notice::Events,
+};
 use mainstay_operations::{Clock, Filter, RunnerOptions, Status, View};
 use mainstay_storages::OpenStorages;
 use mainstay_store as store;
@@ -119,17 +125,16 @@ async fn start_processes(world: &World) -> Desk {
     world.desk_with(RunnerOptions { poll: Duration::from_millis(40), ..hasty() }).await.unwrap()
 }
 
+/// Of the S3 storage: its default in the year. Four weeks are too short to find damage with that.
+pub fn read_budget() -> Option<u32> {
+    if mainstay_testkit::soaks() { limits::default_read_budget(true) } else { Some(5) }
+}
+
 async fn set_up(desk: &Desk, s3: &s3::Server) -> Cluster {
     let project = project(&desk.app).await.unwrap();
     let secret = || Some(Secret::new(s3::SECRET));
-    let cloud = || NewStorage {
-        name: STORAGES[S3].into(),
-        place: s3.place.clone(),
-        region: None,
-        secret: secret(),
-        limits: Default::default(),
-        offsite: None,
-    };
+    let limits = Limits { read_budget: read_budget(), ..Limits::default() };
+    let cloud = || NewStorage { name: STORAGES[S3].into(), place: s3.place.clone(), region: None, secret: secret(), limits, offsite: None };
     // With so little patience, the check can take a busy machine for a silent server.
     mainstay_testkit::eventually("the storage is added", async || storages::add(&desk.app, &project.id, cloud()).await.is_ok()).await;
     let channel = Channel::Webhook(Webhook { url: "ok".into(), ca: None, chat: None });

@@ -2,7 +2,7 @@
 
 use crate::{
     DAY, HOUR, audit, files,
-    scene::{Flip, S3, Scene},
+    scene::{Flip, S3, Scene, read_budget},
 };
 use mainstay_control::tasks::backups::{archive_wal, expire, schedule};
 use mainstay_model::Time;
@@ -11,7 +11,15 @@ use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf, sync::atomic::Ordering, time::Duration};
 
 /// Enough to find the last damage, to repair it, and for what was lost to expire.
-const QUIET_DAYS: i64 = 18;
+fn quiet_days(scene: &Scene) -> i64 {
+    scrub_days(scene, S3) + 11
+}
+
+fn scrub_days(scene: &Scene, place: usize) -> i64 {
+    let by_budget = read_budget().filter(|_| place == S3).map_or(0, |budget| 31_u32.div_ceil(budget));
+    scene.app().options.reread_interval_days.max(by_budget.into())
+}
+
 /// The hour of the default schedule.
 const BACKUP_HOUR: i64 = 3;
 
@@ -37,8 +45,8 @@ impl Troubles {
         // Restarts would hide a leak of memory, so the last quarter has none.
         Troubles {
             restarts: times(restarts, days * 3 / 4),
-            outages: times(outages, days - QUIET_DAYS),
-            flips: times(flips, days - QUIET_DAYS),
+            outages: times(outages, days - quiet_days(scene)),
+            flips: times(flips, days - quiet_days(scene)),
         }
     }
 
@@ -132,7 +140,7 @@ async fn flip(scene: &mut Scene, place: usize, random: &mut StdRng) {
     let file = file.strip_prefix(scene.places[place].directory()).unwrap().to_owned();
     let event = format!("a bit flips in storage {}, in {:.20}", scene.places[place].name(), file.display().to_string());
     let reachable = scene.places[place].down_until.map_or(now(), |until| until.plus_days(1));
-    let deadline = reachable.plus_days(scene.app().options.reread_interval_days + 1);
+    let deadline = reachable.plus_days(scrub_days(scene, place) + 1);
     let damaged_before = audit::known_damaged(scene, &scene.places[place]).await;
     scene.places[place].flip = Some(Flip { file, at: now(), deadline, is_found: false, damaged_before });
     let unreadable = audit::read_all(scene, place).await;

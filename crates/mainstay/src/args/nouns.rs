@@ -41,7 +41,7 @@ pub enum StorageVerb {
     /// List the backup storages of the project
     #[command(after_help = "Example:\n  mainstay storage list")]
     List,
-    /// Show a backup storage
+    /// Show a backup storage, with its traffic and read budget
     #[command(after_help = "Example:\n  mainstay storage show local")]
     Show(OneStorage),
     /// Test a storage: connect to it, write data and read the data back
@@ -97,6 +97,9 @@ pub struct AddStorage {
     /// Whether the storage survives the loss of this machine [default: yes for s3, sftp, and borg over SSH]
     #[arg(long, value_name = "yes|no", value_parser = yes_or_no)]
     pub offsite: Option<bool>,
+    /// Full reads a month that scrubs and automatic restore tests may make together, 0 to 31 [default: 1 if off-site, else none]
+    #[arg(long, value_name = "N|none")]
+    pub read_budget: Option<String>,
 }
 
 fn yes_or_no(text: &str) -> Result<bool, &'static str> {
@@ -188,6 +191,7 @@ New limits apply immediately, also to running backups. New credentials are teste
 Examples:
   mainstay storage set cloud --bandwidth 20MB/s --parallel 2
   mainstay storage set cloud --bandwidth none
+  mainstay storage set cloud --read-budget 4
   mainstay storage set cloud --region eu-west
   mainstay storage set cloud --offsite no
   mainstay storage set cloud --access-key AKIA… --secret-key-file ./new.key")]
@@ -200,6 +204,9 @@ pub struct SetStorage {
     /// Maximum number of backups written at the same time; "none" removes the limit
     #[arg(long, value_name = "N|none")]
     pub parallel: Option<String>,
+    /// Full reads a month that scrubs and automatic restore tests may make together, 0 to 31; "none" removes the limit
+    #[arg(long, value_name = "N|none")]
+    pub read_budget: Option<String>,
     /// Label for the location of the storage, such as eu-west; "none" removes the label
     #[arg(long, value_name = "LABEL|none")]
     pub region: Option<String>,

@@ -7,7 +7,10 @@ use crate::{
     output::{Row, Show, bytes, card, grid, local, note, or_dash, yes_no},
     session::Session,
 };
-use mainstay_api_types::{AddStorage, PatchStorage, Storage, StorageCheck, StorageTraffic, UndeleteStorage, output::StorageRepair, routes};
+use mainstay_api_types::{
+    AddStorage, PatchStorage, PostponedRead, Storage, StorageCheck, StorageReads, StorageTraffic, UndeleteStorage, output::StorageRepair,
+    routes,
+};
 use mainstay_model::{
     Secret, amount,
     backup::{Check, LastCheck},
@@ -56,6 +59,7 @@ pub fn body(name: String, place: Place) -> Result<AddStorage, Failure> {
         password: input::secret(place.password_file.as_deref())?,
         bandwidth: place.bandwidth.as_deref().map(rate).transpose()?,
         parallel: place.parallel,
+        read_budget: None,
     })
 }
 
@@ -67,6 +71,11 @@ fn number(text: &str) -> Result<u32, Failure> {
     text.parse().map_err(|_| Failure::usage(format!("--parallel: \"{text}\" is neither a number nor {}", limits::NONE)))
 }
 
+fn read_budget(text: Option<&str>) -> Result<Option<Option<u32>>, Failure> {
+    let refuse = |text: &str| Failure::usage(format!("--read-budget: \"{text}\" is neither a number of full reads a month nor none"));
+    text.map(|text| limit(text, |text| text.parse().map_err(|_| refuse(text)))).transpose()
+}
+
 /// A limit, or that there is none any more.
 fn limit<T>(text: &str, read: impl Fn(&str) -> Result<T, Failure>) -> Result<Option<T>, Failure> {
     if text == limits::NONE { Ok(None) } else { read(text).map(Some) }
@@ -76,6 +85,7 @@ async fn set(s: &Session, a: SetStorage) -> Outcome<()> {
     let body = PatchStorage {
         bandwidth: a.bandwidth.as_deref().map(|text| limit(text, rate)).transpose()?,
         parallel: a.parallel.as_deref().map(|text| limit(text, number)).transpose()?,
+        read_budget: read_budget(a.read_budget.as_deref())?,
         access_key: a.access_key,
         secret_key: word(a.secret_key_file)?,
         session_token: word(a.session_token_file)?,
@@ -88,8 +98,8 @@ async fn set(s: &Session, a: SetStorage) -> Outcome<()> {
     };
     if serde_json::to_value(&body).is_ok_and(|b| b == serde_json::json!({})) {
         return Err(Failure::usage(
-            "nothing to change: use --bandwidth, --parallel, --region, --offsite, or options with new credentials; see `mainstay storage set \
-             --help`",
+            "nothing to change: use --bandwidth, --parallel, --read-budget, --region, --offsite, or options with new credentials; see \
+             `mainstay storage set --help`",
         ));
     }
     let logs_in_otherwise = [&body.access_key, &body.ca, &body.host_key].iter().any(|v| v.is_some());
@@ -147,7 +157,7 @@ fn looked(last: Option<&LastCheck>) -> String {
 }
 
 async fn add(s: &Session, a: nouns::AddStorage) -> Outcome<()> {
-    let body = AddStorage { offsite: a.offsite, ..body(a.name, a.place)? };
+    let body = AddStorage { offsite: a.offsite, read_budget: read_budget(a.read_budget.as_deref())?, ..body(a.name, a.place)? };
     let would = format!("add storage {}", body.name);
     if let Some(storage) = s.at_once(routes::add_storage(&body), &would).await? {
         s.show(&storage)?;
@@ -258,10 +268,12 @@ impl Show for Storage {
             ("new backups", takes_backups(self)),
             ("bandwidth", self.bandwidth.map_or("no limit".into(), amount::write_rate)),
             ("parallel backups", self.parallel.map_or("no limit".into(), |n| n.to_string())),
+            ("read budget", self.read_budget.map_or("no limit".into(), |n| format!("{} a month", text::count(n as usize, "full read")))),
             ("added", local(self.created_at)),
             ("last check", looked(self.last_check.as_ref())),
         ];
-        card(&rows.into_iter().chain(self.traffic.iter().flat_map(traffic)).collect::<Vec<_>>())
+        let usage = self.traffic.iter().flat_map(traffic).chain(self.reads.iter().flat_map(reads));
+        card(&rows.into_iter().chain(usage).collect::<Vec<_>>())
     }
 }
 
@@ -277,6 +289,26 @@ fn traffic(t: &StorageTraffic) -> Vec<(&'static str, String)> {
     let mut rows = vec![("traffic since", local(t.since)), ("sent", bytes(t.sent_bytes)), ("received", bytes(t.received_bytes))];
     if let (Some(writes), Some(reads), Some(deletes)) = (t.write_requests, t.read_requests, t.delete_requests) {
         rows.push(("requests", format!("{writes} write or list, {reads} read, {deletes} delete")));
+    }
+    rows.push(("last 31 days", format!("{} sent, {} received", bytes(t.month_sent_bytes), bytes(t.month_received_bytes))));
+    rows
+}
+
+fn reads(r: &StorageReads) -> Vec<(&'static str, String)> {
+    let scrubs = text::count(r.scrubs as usize, "scrub");
+    let tests = text::count(r.restore_tests as usize, "restore test");
+    let mut rows = vec![
+        (
+            "expected reads",
+            format!("about {} a month for scrubs and restore tests, besides reading new data back", bytes(r.expected_bytes)),
+        ),
+        ("used reads", format!("about {} in the last 31 days, by {scrubs} and {tests}", bytes(r.used_bytes))),
+    ];
+    let until = |read: &PostponedRead| format!("{} until {}", read.cluster, read.until.map_or("the budget is raised".into(), local));
+    for (label, postponed) in [("postponed scrubs", &r.postponed_scrubs), ("postponed tests", &r.postponed_restore_tests)] {
+        if !postponed.is_empty() {
+            rows.push((label, postponed.iter().map(until).collect::<Vec<_>>().join(", ")));
+        }
     }
     rows
 }

@@ -4,6 +4,13 @@ import { addable, bodyOf, faults, madeDirectory, weaknesses, storedIn, storedTex
 const sftp = addable.find((k) => k.kind === 'sftp')!;
 const local = addable.find((k) => k.kind === 'local')!;
 
+it('sends the choices about off-site and the read budget as values, and leaves out the defaults', () => {
+  const body = (offsite: string, read_budget: string) => bodyOf('local', local.fields, { name: 'nas', path: '/p', offsite, read_budget });
+  expect(body('', '')).toEqual({ kind: 'local', name: 'nas', path: '/p' });
+  expect(body('no', '0')).toMatchObject({ offsite: false, read_budget: 0 });
+  expect(body('yes', 'none')).toMatchObject({ offsite: true, read_budget: null });
+});
+
 it('asks for what a kind needs, and nothing else', () => {
   expect(Object.keys(faults(local.fields, {}))).toEqual(['name', 'path']);
   expect(faults(local.fields, { name: 'nas', path: '/mnt/nas' })).toEqual({});
@@ -50,7 +57,7 @@ it('says that a directory was made by adding its storage, until the next look', 
 });
 
 it('names requests only where they are counted', () => {
-  const traffic = { since: '2026-01-01T00:00:00Z', sent_bytes: 0, received_bytes: 0 };
+  const traffic = { since: '2026-01-01T00:00:00Z', sent_bytes: 0, received_bytes: 0, month_sent_bytes: 0, month_received_bytes: 0 };
   expect(trafficText(traffic)).not.toContain('request');
   expect(trafficText({ ...traffic, write_requests: 7, read_requests: 1, delete_requests: 0 })).toContain('7 write or list requests, 1 read, 0 deletions.');
 });

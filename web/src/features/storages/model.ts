@@ -1,6 +1,7 @@
-import type { AddStorage, Backup, Check, Storage, StorageTraffic } from '~/api/schema';
+import type { AddStorage, Backup, Check, Storage, StorageReads, StorageTraffic } from '~/api/schema';
 import { bytes, count } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
+import { READ_BUDGET_HELP } from './limits';
 
 const kinds: Record<string, { title: string; says: string }> = {
   local: { title: 'Local', says: 'A directory on a machine that runs Mainstay.' },
@@ -21,8 +22,8 @@ export interface Field {
   secret?: boolean;
   long?: boolean;
   number?: boolean;
-  yesOrNo?: boolean;
-  options?: readonly { value: string; label: string }[];
+  /** An option with `sends` is sent as that, in place of its `value`. */
+  options?: readonly { value: string; label: string; sends?: boolean | number | null }[];
 }
 
 const region: Field = { name: 'region', label: 'Region label', help: 'Location of the storage. Backups with copies in two regions need two different labels', placeholder: 'eu-central' };
@@ -31,11 +32,21 @@ const offsite: Field = {
   name: 'offsite',
   label: 'Off-site',
   help: 'Whether the storage survives the loss of the machine that runs Mainstay',
-  yesOrNo: true,
   options: [
     { value: '', label: 'Automatic: yes for S3, SFTP and Borg over SSH' },
-    { value: 'yes', label: 'Yes' },
-    { value: 'no', label: 'No' },
+    { value: 'yes', label: 'Yes', sends: true },
+    { value: 'no', label: 'No', sends: false },
+  ],
+};
+
+const readBudget: Field = {
+  name: 'read_budget',
+  label: 'Read budget',
+  help: `${READ_BUDGET_HELP} Many providers charge for downloads`,
+  options: [
+    { value: '', label: 'Automatic: 1 if off-site, otherwise no limit' },
+    ...[0, 1, 2, 4, 10].map((n) => ({ value: String(n), label: `${count(n, 'full read')} a month`, sends: n })),
+    { value: 'none', label: 'No limit', sends: null },
   ],
 };
 
@@ -64,6 +75,7 @@ export const addable: readonly { kind: AddStorage['kind']; title: string; says: 
       { name: 'ca', label: 'Certificates to trust', help: 'In PEM format. Trusted in addition to the system certificates', long: true },
       region,
       offsite,
+      readBudget,
     ],
   },
   {
@@ -78,6 +90,7 @@ export const addable: readonly { kind: AddStorage['kind']; title: string; says: 
       { name: 'ssh_key', label: 'Private key', help: 'OpenSSH, PEM. Stored encrypted', required: true, secret: true, long: true },
       region,
       offsite,
+      readBudget,
     ],
   },
   {
@@ -89,12 +102,13 @@ export const addable: readonly { kind: AddStorage['kind']; title: string; says: 
       { name: 'ssh_key', label: 'Private key', help: 'For SSH only. Stored encrypted', secret: true, long: true },
       region,
       offsite,
+      readBudget,
     ],
   },
   {
     kind: 'local',
     ...(kinds['local'] as { title: string; says: string }),
-    fields: [{ name: 'path', label: 'Directory', placeholder: '/mnt/backup', help: 'An absolute path. It is created if it does not exist: mount the disk first', required: true }, region, offsite],
+    fields: [{ name: 'path', label: 'Directory', placeholder: '/mnt/backup', help: 'An absolute path. It is created if it does not exist: mount the disk first', required: true }, region, offsite, readBudget],
   },
 ];
 
@@ -121,7 +135,8 @@ export function filled(fields: readonly Field[], draft: Draft): Partial<AddStora
     // A key ends with a line feed, and is none without it.
     const value = f.long ? (draft[f.name] ?? '').replace(/\r\n/g, '\n') : (draft[f.name]?.trim() ?? '');
     if (value.trim() === '') continue;
-    if (f.yesOrNo) body[f.name] = value === 'yes';
+    const sends = f.options?.find((option) => option.value === value)?.sends;
+    if (sends !== undefined) body[f.name] = sends;
     else body[f.name] = f.number ? Number(value) : value;
   }
   return body;
@@ -220,4 +235,10 @@ export function trafficText(t: StorageTraffic): string {
   const moved = `${bytes(t.sent_bytes)} sent, ${bytes(t.received_bytes)} received`;
   if (typeof t.write_requests !== 'number') return `${moved}.`;
   return `${moved}; ${count(t.write_requests, 'write or list request')}, ${count(t.read_requests ?? 0, 'read')}, ${count(t.delete_requests ?? 0, 'deletion')}.`;
+}
+
+/** The forecast of scrubs and automatic restore tests, and what they have used. */
+export function readsText(r: StorageReads): string {
+  const used = `about ${bytes(r.used_bytes)} in the last 31 days, by ${count(r.scrubs, 'scrub')} and ${count(r.restore_tests, 'restore test')}`;
+  return `Scrubs and restore tests are expected to download about ${bytes(r.expected_bytes)} a month. Used: ${used}.`;
 }

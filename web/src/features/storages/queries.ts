@@ -17,11 +17,11 @@ export const storagesQuery = (project: string) =>
     meta: { belongs: () => true },
   });
 
-/** Lists and events do not carry the traffic. */
+/** Lists and events do not carry the traffic and the reads. */
 export const trafficQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, name, 'traffic'),
-    queryFn: async () => (await ask(api.GET('/api/v1/storages/{id}', { params: { path: { id: name }, query: { project } } }))).traffic ?? null,
+    queryFn: () => ask(api.GET('/api/v1/storages/{id}', { params: { path: { id: name }, query: { project } } })),
     refetchInterval: 60_000,
   });
 
@@ -117,7 +117,7 @@ export function useSetStorage(project: string, name: string) {
       const { tag } = await askTagged(api.GET('/api/v1/storages/{id}', { params }));
       return ask(api.PATCH('/api/v1/storages/{id}', { params, headers: { 'If-Match': tag }, body }));
     },
-    onSuccess: () => client.invalidateQueries({ queryKey: keys.lists(project, NOUN) }),
+    onSuccess: () => Promise.all([keys.lists(project, NOUN), trafficQuery(project, name).queryKey].map((queryKey) => client.invalidateQueries({ queryKey }))),
     gcTime: 0,
   });
 }

@@ -10,7 +10,7 @@ use crate::{
     ops::backups::back_up,
     plan::backups::{base_backup, test_schedule},
     state::{
-        backups::{self, damage, restore_tests, wal_archive},
+        backups::{self, damage, restore_tests},
         clusters::topology::Topology,
     },
 };
@@ -194,7 +194,7 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let assertions = store::assertions::of_cluster(&mut *cx.world.store.read().await?, &backup.cluster).await?;
     act(cx, PrepareNode { plan: plan.clone() }).await?;
     let (drill, label) = (Some(Asked { assertions: assertions.clone() }), "drill".to_string());
-    let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
+    let replay = restore_tests::replay(&cx.world, &backup, storage, s.until).await?;
     let verb = RestoreBeside { plan, repository, snapshot, label, drill, replay, accept_differences: false, slots: None };
     s.checks = match backup.facts.as_ref().map_or(&[][..], |facts| &facts.shards) {
         [] => act(cx, verb).await.map(|done| [done.checks, done.proof].concat())?,

@@ -203,6 +203,7 @@ async fn remember(tx: &mut Tx, s: &State, backup: &Backup) -> Result<()> {
             at: *at,
             good_at: if result.is_ok() { Some(*at) } else { before },
             error: result.as_ref().err().map(|e| e.message.clone()),
+            found_damage: result.as_ref().is_err_and(shared_damage::condemns),
         };
         store::readings::put(tx, &reading).await?;
     }

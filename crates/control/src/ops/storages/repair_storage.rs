@@ -9,22 +9,26 @@ use crate::{
         backups::copy_backup::{self, CopyBackup},
         submit,
     },
+    plan,
     plan::backups::pitr,
     state::{
         backups::{
             self,
             damage::{self, Found, Scrub, Which},
         },
+        monitoring::alerts,
         storages::repositories,
     },
 };
 use mainstay_drivers::storage::{Depth, Scrubbed};
 use mainstay_model::{
     BackupId, Error, ErrorCode, Kind, OptionalExtension, Result, StorageId,
+    alert::AlertKind,
     backup::{BackupStatus, Copy},
     cluster::Cluster,
     log::Part,
     output,
+    reading::Reading,
     text::count,
 };
 use mainstay_operations::{Cx, Filter, Operation, Status, View, steps};
@@ -139,6 +143,7 @@ async fn repair(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
     let damaged = || damage::in_storage(app, &cluster.id, &storage, Which::Damaged);
     s.note(&damaged().await?);
     let scrubbed = scrub(cx, cluster, &storage, Which::All, Depth::Data).await?;
+    count_as_scrub(app, cluster, &storage, scrubbed.damaged.is_empty()).await?;
     let found = damaged().await?;
     if scrubbed.damaged_files.is_empty() && found.is_empty() {
         return Ok(());
@@ -157,6 +162,18 @@ async fn repair(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
     }
     // The damaged packs that the new copies have replaced are removed.
     if damaged().await?.len() < left.len() { mend(cx, cluster, &storage).await } else { Ok(()) }
+}
+
+/// All data was read, which ends the alert about a scrub that failed. The read budget may not allow another scrub for weeks.
+async fn count_as_scrub(app: &App, cluster: &Cluster, storage: &StorageId, is_good: bool) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let last = store::readings::get(&mut tx, &cluster.id, storage).await?;
+    let Some(last) = last.filter(|reading| reading.error.is_some()) else { return Ok(()) };
+    let good_at = if is_good { Some(app.now()) } else { last.good_at };
+    store::readings::put(&mut tx, &Reading { at: app.now(), good_at, error: None, found_damage: false, ..last }).await?;
+    let all = store::readings::all(&mut tx).await?;
+    store::commit(tx).await?;
+    alerts::settle(app, &[AlertKind::CopyUnreadable], &plan::storages::scrub::conditions(&all)).await
 }
 
 async fn scrub(cx: &Cx<App>, cluster: &Cluster, storage: &StorageId, which: Which, depth: Depth) -> Result<Scrubbed> {

@@ -65,9 +65,14 @@ pub fn due(now: Time, backup: &Backup, newest_first: &[DrillRecord], keys_change
 
 /// The copy to read: that in the storage whose last test is the longest ago.
 pub fn turn<'a>(backup: &'a Backup, newest_first: &[DrillRecord]) -> Option<&'a Copy> {
+    turn_among(backup, newest_first, |_| true)
+}
+
+/// The same among the copies that `is_allowed` selects.
+pub fn turn_among<'a>(backup: &'a Backup, newest_first: &[DrillRecord], is_allowed: impl Fn(&Copy) -> bool) -> Option<&'a Copy> {
     let last = |copy: &Copy| newest_first.iter().position(|d| d.storage.as_ref().is_some_and(|(storage, _)| *storage == copy.storage));
     // The position in `newest_first` is smaller for a newer test.
-    backup.copies.iter().filter(|c| c.is_good()).min_by_key(|c| last(c).map_or(0, |n| usize::MAX - n))
+    backup.copies.iter().filter(|c| c.is_good() && is_allowed(c)).min_by_key(|c| last(c).map_or(0, |n| usize::MAX - n))
 }
 
 /// Why retention deletes nothing after a failed restore test.

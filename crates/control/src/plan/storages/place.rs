@@ -31,5 +31,10 @@ pub fn takes_backups(row: &StorageRow) -> bool {
 
 /// Whether the storage survives the loss of this machine: S3, SFTP and remote Borg do, unless the owner says otherwise.
 pub fn is_offsite(row: &StorageRow) -> bool {
-    row.offsite.unwrap_or_else(|| place_of(row).is_ok_and(|place| address(&place).is_some()))
+    row.offsite.unwrap_or_else(|| place_of(row).is_ok_and(|place| is_remote(&place)))
+}
+
+/// Whether the place is reached over the network.
+pub fn is_remote(place: &Place) -> bool {
+    address(place).is_some()
 }

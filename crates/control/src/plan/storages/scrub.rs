@@ -3,11 +3,21 @@
 use mainstay_model::{
     Time,
     alert::{AlertKind, Condition},
+    cluster::Cluster,
     reading::Reading,
 };
+use mainstay_store::storages::StorageRow;
 
 /// After a failed attempt, or one that found damage.
 const AGAIN_SECONDS: f64 = 86_400.0;
+
+/// When the wait for the first scrub began. New data was read back, so a storage with a budget does not pay for it again at once.
+pub fn known_since(cluster: &Cluster, storage: &StorageRow) -> Time {
+    match storage.limits.read_budget {
+        Some(_) => cluster.created_at.max(storage.created_at),
+        None => cluster.created_at,
+    }
+}
 
 /// `known_since` is when the first reading was possible. Readings with a date in the future were recorded with a wrong
 /// clock.
@@ -44,7 +54,10 @@ fn condition(of_cluster: &[Reading]) -> Option<Condition> {
 
 fn sentence(reading: &Reading, why: &str) -> String {
     let good = reading.good_at.map_or("it was never verified before".into(), |t| format!("it was last verified at {t}"));
-    format!("backup {} in storage {}: {why}; {good}", reading.backup, reading.storage_name)
+    format!(
+        "backup {0} in storage {1}: {why}; {good}; to read it again now, run `mainstay storage repair {1}`",
+        reading.backup, reading.storage_name
+    )
 }
 
 #[cfg(test)]
@@ -63,6 +76,7 @@ mod tests {
             at: days(at),
             good_at: None,
             error: error.map(Into::into),
+            found_damage: false,
         }
     }
 

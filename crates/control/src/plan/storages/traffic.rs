@@ -1,5 +1,6 @@
-//! The traffic of a storage in the last 24 hours, from the readings of meters that start at zero with each process.
+//! The traffic of a storage in the last 24 hours and the last month, from the readings of meters that start at zero with each process.
 
+use super::read_budget::MONTH_DAYS;
 use mainstay_drivers::traffic::{MeterReading, Traffic};
 use mainstay_model::Time;
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,14 @@ pub struct History {
     total: Traffic,
     /// By the quarter of an hour.
     slots: BTreeMap<i64, Traffic>,
+    /// By the day in UTC.
+    #[serde(default)]
+    days: BTreeMap<i64, Traffic>,
+}
+
+fn month(now: Time) -> std::ops::RangeInclusive<i64> {
+    let day = now.micros().div_euclid(SLOTS * SLOT_MICROS);
+    day - MONTH_DAYS + 1..=day
 }
 
 fn window(now: Time) -> std::ops::RangeInclusive<i64> {
@@ -36,7 +45,14 @@ impl History {
         self.slots.retain(|slot, _| window(now).contains(slot));
         let slot = self.slots.entry(*window(now).end()).or_default();
         *slot = slot.plus(new);
+        self.days.retain(|day, _| month(now).contains(day));
+        let day = self.days.entry(*month(now).end()).or_default();
+        *day = day.plus(new);
         true
+    }
+
+    pub fn last_month(&self, now: Time) -> Traffic {
+        self.days.range(month(now)).fold(Traffic::default(), |sum, (_, day)| sum.plus(*day))
     }
 
     /// Since when it was counted, and the sum. `None` if nothing was ever counted.
@@ -65,5 +81,7 @@ mod tests {
         let day = |n| history.last_day(minute(n)).map(|(since, sum)| (since, sum.reads));
         assert_eq!((day(3 * 1440 - 1), history.slots.len()), (Some((minute(2 * 1440), 1440)), 96));
         assert_eq!(day(5 * 1440), Some((minute(4 * 1440 + 15), 0)));
+        let month = |day: u64| history.last_month(minute(day * 1440)).reads;
+        assert_eq!((month(30), month(31), month(33)), (3 * 1440, 2 * 1440, 0));
     }
 }

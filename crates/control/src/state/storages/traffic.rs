@@ -40,3 +40,8 @@ pub async fn last_day(app: &App, storage: &StorageId) -> Result<Option<(Time, Tr
     }
     Ok(history(&mut *app.store.read().await?, storage).await?.last_day(app.now()))
 }
+
+/// The sum of the last 31 days, as far as it was saved.
+pub async fn last_month(app: &App, storage: &StorageId) -> Result<Traffic> {
+    Ok(history(&mut *app.store.read().await?, storage).await?.last_month(app.now()))
+}

@@ -3,17 +3,22 @@
 //!
 //! A test without enough disk space is skipped with a sentence, and tried again the next day. After a failed test, a
 //! new backup is started at once, as the cluster may have none that works.
+//!
+//! A test that a storage's read budget postpones leaves no record, so it stays due.
 
 use crate::{
     Actor, App, ops,
-    plan::{self, backups::pitr},
+    plan::{
+        backups::{pitr, test_schedule},
+        storages::read_budget::Reader,
+    },
     requests::{self, restores::recovery_keys},
-    state::backups::restore_tests,
+    state::{backups::restore_tests, storages::read_budget},
     tasks::{backups::store_test_results, supervisor::repeat},
 };
 use mainstay_model::{
-    ClusterId, Kind, OptionalExtension, Result, Time,
-    backup::{Backup, BackupKind},
+    ClusterId, Kind, OperationId, OptionalExtension, Result, StorageId, Time,
+    backup::{Backup, BackupKind, Copy, Proof},
     cluster::{Cluster, Wanted},
     drill::{DrillRecord, DrillResult},
 };
@@ -59,7 +64,7 @@ async fn replace(app: &App, id: &ClusterId) -> Result<()> {
     let Some(failed) = store::drills::failed_since(&mut tx, id).await? else { return Ok(()) };
     let Some(cluster) = store::clusters::get(&mut tx, id).await.optional()? else { return Ok(()) };
     let newest = store::backups::newest(&mut tx, id, NEWEST).await?;
-    if !runs(&cluster) || !plan::backups::test_schedule::needs_another(app.now(), &failed, &newest) {
+    if !runs(&cluster) || !test_schedule::needs_another(app.now(), &failed, &newest) {
         return Ok(());
     }
     let places = store::backups::get(&mut tx, &failed.backup).await.optional()?;
@@ -80,12 +85,15 @@ fn runs(cluster: &Cluster) -> bool {
 /// A cluster that needs a restore test.
 struct Due {
     backup: Backup,
+    copy: Copy,
+    /// Whether the copy's storage has a read budget.
+    has_budget: bool,
     history: Vec<DrillRecord>,
     why: &'static str,
 }
 
-fn rules(app: &App) -> plan::backups::test_schedule::Rules {
-    plan::backups::test_schedule::Rules {
+fn rules(app: &App) -> test_schedule::Rules {
+    test_schedule::Rules {
         interval_days: app.options.drill_interval_days,
         quiet_seconds: app.options.drill_quiet_seconds,
         again_seconds: 86_400,
@@ -104,9 +112,9 @@ pub async fn once(app: &App) -> Result<()> {
             Some(free) => free,
             None => *free.insert(app.agent.look(&Describe {}).await?.host.disk_free_bytes),
         };
-        match plan::backups::test_schedule::no_room(app.now(), &due.backup, free, &due.history) {
+        match test_schedule::no_room(app.now(), &due.backup, free, &due.history) {
             Some(why) => leave_out(app, &due.backup, why).await?,
-            None if begin(app, &due).await? => return Ok(()),
+            None if begin(app, &cluster, &due).await? => return Ok(()),
             None => {}
         }
     }
@@ -132,19 +140,47 @@ async fn in_turn(app: &App) -> Result<Vec<Cluster>> {
 async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<Due>> {
     let mut conn = app.store.read().await?;
     let mut newest = store::backups::newest_good(&mut conn, &cluster.id, NEWEST).await?;
-    newest.extend(
-        store::backups::newest(&mut conn, &cluster.id, NEWEST).await?.into_iter().filter(plan::backups::test_schedule::is_doubtful),
-    );
+    newest.extend(store::backups::newest(&mut conn, &cluster.id, NEWEST).await?.into_iter().filter(test_schedule::is_doubtful));
     newest.sort_by(|a, b| (b.created_at, &b.id).cmp(&(a.created_at, &a.id)));
     // A cluster with nothing but safety backups needs no test.
     if newest.iter().any(|b| b.kind != BackupKind::PreRestore) {
         newest.retain(|b| b.kind != BackupKind::PreRestore);
     }
-    let Some(backup) = plan::backups::test_schedule::candidate(app.now(), &newest, rules(app)) else { return Ok(None) };
+    let Some(backup) = test_schedule::candidate(app.now(), &newest, rules(app)) else { return Ok(None) };
     let history = store::drills::list(&mut conn, &cluster.id, &Paging::default()).await?.items;
     let keys_changed = recovery_keys::changed_at(&mut conn, &cluster.project).await?;
-    let why = plan::backups::test_schedule::due(app.now(), backup, &history, keys_changed, rules(app));
-    Ok(why.map(|why| Due { backup: backup.clone(), history, why }))
+    let why_due = |backup: &Backup| test_schedule::due(app.now(), backup, &history, keys_changed, rules(app));
+    let Some(why) = why_due(backup) else { return Ok(None) };
+    let budgets = read_budget::budgets(&mut conn, &cluster.project).await?;
+    drop(conn);
+    let due = |backup: &Backup, copy: Copy, why| {
+        let has_budget = budgets.contains_key(&copy.storage);
+        Due { backup: backup.clone(), copy, has_budget, history: history.clone(), why }
+    };
+    if let Some(copy) = choose_copy(app, backup, &history).await? {
+        return Ok(Some(due(backup, copy, why)));
+    }
+    // While the newest backup waits for a budget, an older one that is untested and costs nothing is better than no test.
+    let is_free = |copy: &Copy| copy.is_good() && !budgets.contains_key(&copy.storage);
+    newest.retain(|backup| backup.copies.iter().any(is_free));
+    let older = test_schedule::candidate(app.now(), &newest, rules(app)).filter(|backup| backup.proof != Proof::Drilled);
+    Ok(older.and_then(|backup| Some(due(backup, test_schedule::turn_among(backup, &history, is_free)?.clone(), why_due(backup)?))))
+}
+
+/// A copy in a storage without a read budget, or else in one whose budget allows a test now.
+async fn choose_copy(app: &App, backup: &Backup, history: &[DrillRecord]) -> Result<Option<Copy>> {
+    let mut conn = app.store.read().await?;
+    let budgets = read_budget::budgets(&mut conn, &backup.project).await?;
+    if let Some(free) = test_schedule::turn_among(backup, history, |copy| !budgets.contains_key(&copy.storage)) {
+        return Ok(Some(free.clone()));
+    }
+    let mut allowed = HashSet::new();
+    for (storage, budget) in budgets {
+        if read_budget::history(&mut conn, &storage, &backup.cluster).await?.allows(Reader::RestoreTest, Some(budget), app.now()) {
+            allowed.insert(storage);
+        }
+    }
+    Ok(test_schedule::turn_among(backup, history, |copy| allowed.contains(&copy.storage)).cloned())
 }
 
 async fn leave_out(app: &App, backup: &Backup, why: String) -> Result<()> {
@@ -155,21 +191,45 @@ async fn leave_out(app: &App, backup: &Backup, why: String) -> Result<()> {
 }
 
 /// Half of the tests, chosen at random, also replay WAL to a random point in time, if there is an archive.
-async fn moment(app: &App, backup: &Backup) -> Result<Option<Time>> {
-    let parts = store::log::parts(&mut *app.store.read().await?, &backup.cluster).await?;
+async fn moment(app: &App, backup: &Backup, storage: &StorageId) -> Result<Option<Time>> {
+    let parts = restore_tests::allowed_wal(app, backup, Some(storage)).await?;
     let Some(span) = pitr::span_of(backup, &parts).filter(|_| backup.is_good() && rand::random::<bool>()) else { return Ok(None) };
     Ok(Some(Time(rand::random_range(span.from.micros()..=span.to.micros()))))
 }
 
-/// `false` if another operation is using the backup.
-async fn begin(app: &App, due: &Due) -> Result<bool> {
-    let by = Actor::mainstay();
-    match requests::backups::drill_to(app, &by, &due.backup, moment(app, &due.backup).await?).await {
-        Ok(id) => {
-            tracing::info!("testing the restore of backup {} of {}: {} ({id})", due.backup.id, due.backup.cluster_name, due.why);
-            Ok(true)
-        }
-        Err(e) if e.kind == Kind::Conflict => Ok(false),
-        Err(e) => Err(e),
+/// `false` if the test did not start. A storage that is down keeps its budget for the next day's attempt.
+async fn begin(app: &App, cluster: &Cluster, due: &Due) -> Result<bool> {
+    if due.has_budget
+        && let Err(e) = read_budget::measure(app, &due.copy.storage, cluster).await
+    {
+        let why = format!("storage {} could not be read: {}", due.copy.storage_name, e.message);
+        return leave_out(app, &due.backup, why).await.map(|()| false);
+    }
+    let until = moment(app, &due.backup, &due.copy.storage).await?;
+    let Some(id) = submit(app, &due.backup, &due.copy, until).await? else { return Ok(false) };
+    tracing::info!("testing the restore of backup {} of {}: {} ({id})", due.backup.id, due.backup.cluster_name, due.why);
+    Ok(true)
+}
+
+/// Tests this backup out of turn, if the read budgets allow it and no other operation is using it.
+pub(crate) async fn test_now(app: &App, backup: &Backup) -> Result<()> {
+    let history = store::drills::list(&mut *app.store.read().await?, &backup.cluster, &Paging::default()).await?.items;
+    let Some(copy) = choose_copy(app, backup, &history).await? else { return Ok(()) };
+    submit(app, backup, &copy, None).await.map(drop)
+}
+
+/// `None` if another operation is using the backup, or a scrub has just used the budget.
+async fn submit(app: &App, backup: &Backup, copy: &Copy, until: Option<Time>) -> Result<Option<OperationId>> {
+    if !read_budget::reserve(app, &copy.storage, &backup.cluster, Reader::RestoreTest).await? {
+        return Ok(None);
+    }
+    let storage = Some((copy.storage.clone(), copy.storage_name.clone()));
+    let submitted = requests::backups::drill_to(app, &Actor::mainstay(), backup, until, storage).await;
+    if submitted.is_err() {
+        read_budget::release(app, &copy.storage, &backup.cluster, Reader::RestoreTest).await?;
+    }
+    match submitted {
+        Err(e) if e.kind == Kind::Conflict => Ok(None),
+        submitted => submitted.map(Some),
     }
 }

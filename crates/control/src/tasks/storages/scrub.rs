@@ -1,31 +1,36 @@
-//! Regularly reads all stored backups and WAL archives again, to find damage early.
+//! Regularly reads all stored backups and WAL archives again, to find damage early. A storage's read budget can postpone that.
 
 use crate::{
     App,
-    plan::storages::scrub,
+    plan::storages::{read_budget::Reader, scrub},
     requests,
     state::{
         self,
         backups::damage::{Scrub, Which},
         monitoring::alerts,
+        storages::read_budget,
     },
 };
 use mainstay_drivers::storage::Depth;
 use mainstay_model::{
     ClusterId, Error, Kind, Result, StorageId, alert::AlertKind, backup::Backup, cluster::Cluster, log::Part, reading::Reading,
 };
-use mainstay_store as store;
-use std::collections::{HashMap, HashSet};
+use mainstay_store::{self as store, storages::StorageRow};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// Copies of one backup that are due.
-struct Due {
-    backup: Backup,
-    storages: Vec<StorageId>,
+/// How often the size of a repository is measured for the forecast of its traffic.
+const MEASURE_SECONDS: f64 = 86_400.0;
+
+/// The newest data of a cluster in a storage. The scrub's result is recorded for it.
+enum Newest {
+    Backup(Box<Backup>),
+    /// The storage has the cluster's archive and none of its good backups.
+    Wal(Box<Part>),
 }
 
 /// Reads everything that is due, one after the other. If Mainstay stops, it continues later.
 pub async fn all(app: &App) -> Result<()> {
-    let days = app.options.reread_interval_days;
+    let rows = store::storages::all(&mut *app.store.read().await?).await?;
     let (clusters, last) = {
         let mut conn = app.store.read().await?;
         let clusters = [store::clusters::all_alive(&mut conn).await?, store::clusters::in_bin(&mut conn).await?].concat();
@@ -37,37 +42,27 @@ pub async fn all(app: &App) -> Result<()> {
     }
     for cluster in &clusters {
         let last = known.remove(&cluster.id).unwrap_or_default();
-        match of_cluster(app, cluster, &last, days).await {
+        match of_cluster(app, cluster, &last, &rows).await {
             Ok(()) => {}
             Err(e) => tracing::warn!(inside = e.inside, "the stored backups of cluster {} could not be verified yet: {e}", cluster.name),
         }
     }
     forget(app, known.into_values().flatten().collect()).await?;
+    read_budget::forget_unused(app, &rows, &clusters).await?;
     settle(app).await
 }
 
-async fn of_cluster(app: &App, cluster: &Cluster, last: &[Reading], days: i64) -> Result<()> {
-    let newest = newest_in_each(app, &cluster.id).await?;
-    let mut due: Vec<Due> = vec![];
-    for (storage, backup) in &newest {
-        let reading = last.iter().find(|r| &r.storage == storage);
-        if !scrub::is_due(app.now(), cluster.created_at, reading, days) {
-            continue;
-        }
-        match due.iter_mut().find(|d| d.backup.id == backup.id) {
-            Some(same) => same.storages.push(storage.clone()),
-            None => due.push(Due { backup: backup.clone(), storages: vec![storage.clone()] }),
-        }
-    }
-    for due in due {
-        read(app, due).await?;
-        settle(app).await?;
-    }
-    let parts = store::log::parts(&mut *app.store.read().await?, &cluster.id).await?;
-    for part in parts.chunk_by(|a, b| a.storage == b.storage).filter_map(<[_]>::last) {
-        let reading = last.iter().find(|r| r.storage == part.storage);
-        if newest.iter().all(|(storage, _)| *storage != part.storage) && scrub::is_due(app.now(), cluster.created_at, reading, days) {
-            read_archive(app, cluster, part, reading).await?;
+async fn of_cluster(app: &App, cluster: &Cluster, last: &[Reading], rows: &[StorageRow]) -> Result<()> {
+    for (storage, newest) in newest_in_each(app, &cluster.id).await? {
+        let reading = last.iter().find(|r| r.storage == storage);
+        let row = rows.iter().find(|row| row.id == storage);
+        let since = row.map_or(cluster.created_at, |row| scrub::known_since(cluster, row));
+        let is_due = scrub::is_due(app.now(), since, reading, app.options.reread_interval_days);
+        match row.filter(|row| read_budget::is_counted(row)) {
+            Some(row) if is_due => read_within_budget(app, cluster, row, &newest, reading).await?,
+            Some(row) => measure_daily(app, cluster, row).await?,
+            None if is_due => drop(read(app, cluster, &storage, &newest, reading).await?),
+            None => {}
         }
     }
     // If a storage has no good copy left, its alert stays open as long as it has any.
@@ -75,30 +70,72 @@ async fn of_cluster(app: &App, cluster: &Cluster, last: &[Reading], days: i64) -
     forget(app, last.iter().filter(|r| !used.contains(&r.storage)).cloned().collect()).await
 }
 
-async fn newest_in_each(app: &App, cluster: &ClusterId) -> Result<Vec<(StorageId, Backup)>> {
+async fn newest_in_each(app: &App, cluster: &ClusterId) -> Result<BTreeMap<StorageId, Newest>> {
     let mut conn = app.store.read().await?;
-    let mut all = vec![];
+    let mut all = BTreeMap::new();
+    for part in store::log::parts(&mut conn, cluster).await? {
+        all.insert(part.storage.clone(), Newest::Wal(Box::new(part)));
+    }
     for storage in store::backups::storages_with_good(&mut conn, cluster).await? {
         if let Some(backup) = store::backups::last_good_in(&mut conn, cluster, &storage).await? {
-            all.push((storage, backup));
+            all.insert(storage, Newest::Backup(Box::new(backup)));
         }
     }
     Ok(all)
 }
 
-/// Waits until the verification has ended. Does nothing if another operation is using the backup.
-async fn read(app: &App, due: Due) -> Result<()> {
-    match requests::backups::reread(app, &due.backup, due.storages).await {
-        Ok(id) => {
-            tracing::info!("verifying the stored data of backup {} of {} ({id})", due.backup.id, due.backup.cluster_name);
-            app.runner.wait(&id).await.map(drop)
-        }
-        Err(Error { kind: Kind::Conflict, .. }) => Ok(()),
-        Err(e) => Err(e),
+async fn measure_daily(app: &App, cluster: &Cluster, row: &StorageRow) -> Result<()> {
+    let history = read_budget::history(&mut *app.store.read().await?, &row.id, &cluster.id).await?;
+    let is_recent = history.measured_at.is_some_and(|at| (0.0..MEASURE_SECONDS).contains(&app.now().seconds_since(at)));
+    if !is_recent && let Err(e) = read_budget::measure(app, &row.id, cluster).await {
+        tracing::info!(inside = e.inside, "the size of the backups of {} in storage {} is not known: {e}", cluster.name, row.name);
+    }
+    Ok(())
+}
+
+/// A scrub that did not start, or found the storage down, does not use the budget.
+async fn read_within_budget(app: &App, cluster: &Cluster, row: &StorageRow, newest: &Newest, last: Option<&Reading>) -> Result<()> {
+    let history = read_budget::history(&mut *app.store.read().await?, &row.id, &cluster.id).await?;
+    if !history.allows(Reader::Scrub, row.limits.read_budget, app.now()) {
+        measure_daily(app, cluster, row).await?;
+        return postpone(app, last).await;
+    }
+    let is_down = read_budget::measure(app, &row.id, cluster).await.is_err();
+    if !read_budget::reserve(app, &row.id, &cluster.id, Reader::Scrub).await? {
+        return Ok(());
+    }
+    let has_run = read(app, cluster, &row.id, newest, last).await;
+    let reading = store::readings::get(&mut *app.store.read().await?, &cluster.id, &row.id).await?;
+    if !matches!(has_run, Ok(true)) || (is_down && reading.is_some_and(|r| r.error.is_some())) {
+        read_budget::release(app, &row.id, &cluster.id, Reader::Scrub).await?;
+    }
+    has_run.map(drop)
+}
+
+/// Damage stays in the storage's health until it is repaired, so the alert about the scrub that found it need not wait for the budget.
+async fn postpone(app: &App, last: Option<&Reading>) -> Result<()> {
+    match last.filter(|reading| reading.found_damage) {
+        Some(reading) => put(app, &Reading { error: None, found_damage: false, ..reading.clone() }).await,
+        None => Ok(()),
     }
 }
 
-/// For a storage that has the cluster's archive and none of its good backups.
+/// Waits until the scrub has ended. Returns `false` if another operation is using the backup.
+async fn read(app: &App, cluster: &Cluster, storage: &StorageId, newest: &Newest, last: Option<&Reading>) -> Result<bool> {
+    match newest {
+        Newest::Wal(part) => read_archive(app, cluster, part, last).await?,
+        Newest::Backup(backup) => match requests::backups::reread(app, backup, vec![storage.clone()]).await {
+            Ok(id) => {
+                tracing::info!("verifying the stored data of backup {} of {} ({id})", backup.id, backup.cluster_name);
+                app.runner.wait(&id).await?;
+            }
+            Err(Error { kind: Kind::Conflict, .. }) => return Ok(false),
+            Err(e) => return Err(e),
+        },
+    }
+    settle(app).await.map(|()| true)
+}
+
 async fn read_archive(app: &App, cluster: &Cluster, newest: &Part, last: Option<&Reading>) -> Result<()> {
     let scrub = Scrub::new(app, &cluster.id, &newest.storage, Which::All, Depth::Data).await?;
     let read = async { scrub.record(app, &app.agent.look(&scrub.verb).await?).await }.await;
@@ -112,9 +149,14 @@ async fn read_archive(app: &App, cluster: &Cluster, newest: &Part, last: Option<
         at: app.now(),
         good_at: if read.is_ok() { Some(app.now()) } else { last.and_then(|r| r.good_at) },
         error: read.err().map(|e| e.message),
+        found_damage: false,
     };
+    put(app, &reading).await
+}
+
+async fn put(app: &App, reading: &Reading) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    store::readings::put(&mut tx, &reading).await?;
+    store::readings::put(&mut tx, reading).await?;
     store::commit(tx).await
 }
 

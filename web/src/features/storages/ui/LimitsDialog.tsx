@@ -5,7 +5,7 @@ import type { Storage } from '~/api/schema';
 import { megabytesPerSecondOf } from '~/shared/lib/amounts';
 import { AmountInput } from '~/shared/ui/AmountInput';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
-import { limitsBody, limitsDraft, limitsFaults, takesBandwidth } from '../limits';
+import { limitsBody, limitsDraft, limitsFaults, READ_BUDGET_HELP, takesBandwidth } from '../limits';
 import { useSetStorage } from '../queries';
 
 /** How much of a storage backups may take, so that others have the rest. */
@@ -46,6 +46,15 @@ export function LimitsDialog({ project, storage, onClose }: { project: string; s
         value={draft.parallel}
         onChange={(parallel) => setDraft({ ...draft, parallel })}
         error={wrong.parallel ?? named('parallel')}
+      />
+      <NumberInput
+        label="Read budget"
+        description={`${READ_BUDGET_HELP} Leave empty for no limit.`}
+        min={0}
+        allowDecimal={false}
+        value={draft.read_budget}
+        onChange={(read_budget) => setDraft({ ...draft, read_budget })}
+        error={wrong.read_budget ?? named('read_budget')}
       />
     </ConfirmDialog>
   );

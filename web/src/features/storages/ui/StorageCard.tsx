@@ -12,8 +12,9 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
 import { loginFields } from '../login';
-import { isHere, checkName, kindTitleOf, madeDirectory, mayBeOffsite, storedIn, storedText, trafficText, wayOut, weaknesses } from '../model';
-import { lastCheckQuery, storedQuery, trafficQuery, useCheckStorage } from '../queries';
+import { isHere, checkName, kindTitleOf, madeDirectory, mayBeOffsite, storedIn, storedText, wayOut, weaknesses } from '../model';
+import { lastCheckQuery, storedQuery, useCheckStorage } from '../queries';
+import { Traffic } from './Traffic';
 import classes from './Storages.module.css';
 
 /** What is asked of a storage in a dialog of its own. */
@@ -73,7 +74,7 @@ export function StorageCard({ project, storage: s, warn, onAsk }: { project: str
         {isHere(s) && warn ? <Sentence tone="warn">On the machine that runs Mainstay: if the machine is lost, these backups are lost too.</Sentence> : null}
         {space?.free_bytes !== null && space?.free_bytes !== undefined && space.total_bytes ? <Space free={space.free_bytes} total={space.total_bytes} /> : null}
         {s.last_check?.rows.some((row) => row.name === 'data') ? null : <Stored project={project} storage={s.name} />}
-        <Traffic project={project} storage={s.name} />
+        <Traffic project={project} storage={s} />
         {s.last_check ? <Doctor rows={s.last_check.rows} /> : null}
         <ActError error={check.error} />
       </Stack>
@@ -115,15 +116,6 @@ function Stored({ project, storage }: { project: string; storage: string }) {
       )}
     </Text>
   );
-}
-
-function Traffic({ project, storage }: { project: string; storage: string }) {
-  const { data } = useQuery(trafficQuery(project, storage));
-  return data ? (
-    <Text size="sm">
-      Traffic since <Time at={data.since} />: {trafficText(data)}
-    </Text>
-  ) : null;
 }
 
 /** What backups may take of it, where that is not all. */
