@@ -39,7 +39,8 @@ pub struct Storage {
     pub parallel: Option<u32>,
     /// How often in 31 days scrubs and automatic restore tests together may read the stored data. `null` if there is no limit.
     pub read_budget: Option<u32>,
-    /// Result of the last health check. `null` if there was none.
+    /// Result of the last health check. `null` if there was none. If uploads of backups or WAL have failed since, it has the failed check
+    /// `uploads`, and the time of that failure.
     pub last_check: Option<LastCheck>,
     /// If present, the storage is read-only and shows its bucket as it was at this time, until `POST /storages/{id}/undelete`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -5,9 +5,11 @@ use crate::{
     doc,
     error::{error, taken},
 };
-use mainstay_model::{Error, ErrorCode, Name, ProjectId, Result, StorageId, Time, backup::LastCheck, limits::Limits};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, Name, ProjectId, Result, StorageId, Time, backup::LastCheck, limits::Limits, log::Archive,
+};
 use serde::{Deserialize, Serialize};
-use sqlx::AnyConnection;
+use sqlx::{AnyConnection, Row};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StorageRow {
@@ -75,6 +77,12 @@ pub async fn all(conn: &mut AnyConnection) -> Result<Vec<StorageRow>> {
 pub async fn list(conn: &mut AnyConnection, project: &ProjectId) -> Result<Vec<StorageRow>> {
     let sql = "SELECT doc FROM storages WHERE project = $1 ORDER BY id";
     doc::read_all(&sqlx::query(sql).bind(project.as_str()).fetch_all(conn).await.map_err(error)?)
+}
+
+/// The state of each cluster's WAL archive, which has the failed uploads to each storage.
+pub async fn wal_archives(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, Archive)>> {
+    let rows = sqlx::query("SELECT doc, cluster FROM log_archives ORDER BY cluster").fetch_all(conn).await.map_err(error)?;
+    rows.iter().map(|row| Ok((ClusterId::try_from(row.try_get::<String, _>(1).map_err(error)?)?, doc::read(row)?))).collect()
 }
 
 pub async fn update(conn: &mut AnyConnection, storage: &StorageRow) -> Result<()> {

@@ -20,7 +20,7 @@ use mainstay_control::{
     plan::storages::{place::is_remote, read_budget::Reader},
     requests::{
         self,
-        storages::{Login, NewStorage, deleted, reads},
+        storages::{Login, NewStorage, deleted, health, reads},
     },
     state,
 };
@@ -35,7 +35,7 @@ use mainstay_model::{
 use mainstay_store::storages::StorageRow;
 
 pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
-    let rows = state::storages::list(&s.app, &c.project.id).await?;
+    let rows = health::with_uploads(&s.app, state::storages::list(&s.app, &c.project.id).await?).await?;
     Ok(part(&q, rows.iter().map(views::storage).collect(), |r: &dto::Storage| &r.id)?.into_response())
 }
 
@@ -163,7 +163,7 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<StorageRow> {
 }
 
 pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
-    let row = get(&s, &c, &id).await?;
+    let row = health::one_with_uploads(&s.app, get(&s, &c, &id).await?).await?;
     let requests = |count| (row.kind == "s3").then_some(count);
     let day = state::storages::traffic::last_day(&s.app, &row.id).await?;
     let month = state::storages::traffic::last_month(&s.app, &row.id).await?;
@@ -230,6 +230,7 @@ pub(crate) async fn set(
         read_budget: b.read_budget.unwrap_or(now.read_budget),
     };
     let row = requests::storages::set_limits(&s.app, &row, change).await?;
+    let row = health::one_with_uploads(&s.app, row).await?;
     Ok(with_etag(&tag(&row), Json(views::storage(&row))))
 }
 

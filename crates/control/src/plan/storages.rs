@@ -2,6 +2,7 @@
 
 pub mod deletions;
 pub mod drift;
+pub mod health;
 pub mod place;
 pub mod read_budget;
 pub mod regions;

@@ -1,6 +1,7 @@
 //! Backup storages: add, change, check and remove them.
 
 pub mod deleted;
+pub mod health;
 pub mod places;
 pub mod reads;
 pub mod rekey;

@@ -179,6 +179,7 @@ const ways: Record<string, string> = {
   list_after_write: 'Do not use this storage for backups yet: its file list does not show new files immediately.',
   multipart: 'Allow the access key to make and abort multipart uploads and to list their parts (s3:PutObject, s3:ListMultipartUploadParts, s3:AbortMultipartUpload).',
   space: 'Free up space in the storage, keep backups for a shorter time, or add a larger storage.',
+  uploads: 'Use “Check now” to test the storage. Mainstay retries failed uploads by itself.',
   clock: 'Synchronize the clocks of this machine and the storage server with NTP.',
 };
 
