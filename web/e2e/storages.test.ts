@@ -1,4 +1,6 @@
-import { expect, it } from 'vitest';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { expect, it, onTestFinished } from 'vitest';
 import { Asking } from './pages/clusters';
 import { expectComplaints, ownWorld } from './world';
 
@@ -55,5 +57,39 @@ it('takes another login of a storage, says at the field why one is refused, and 
   await page.getByRole('button', { name: 'More actions for local' }).click();
   await page.getByRole('menuitem', { name: 'Set limits…' }).waitFor();
   expect(await page.getByRole('menuitem', { name: 'Change credentials…' }).count()).toBe(0);
+  await world.close(page);
+});
+
+it('shows why a storage was not added in view, at its field', async () => {
+  const bucket = createServer((_, response) => response.writeHead(403).end('<Error><Code>SignatureDoesNotMatch</Code></Error>'));
+  await new Promise<void>((listening) => bucket.listen(0, '127.0.0.1', listening));
+  onTestFinished(() => void bucket.close());
+  const page = await world.newPage();
+  expectComplaints(page, /status of 422 .*\/storages/);
+  await page.setViewportSize({ width: 1440, height: 900 });
+  await page.goto('/p/default/storages');
+  await page.getByRole('button', { name: 'Add storage' }).click();
+  const ask = new Asking(page, 'Add storage');
+  const submitFromTheEnd = async () => {
+    await ask.dialog.getByText('The connection is tested').evaluate((end) => end.scrollIntoView());
+    await ask.button('Check and add storage').click();
+  };
+  const error = ask.dialog.locator('.mantine-InputWrapper-error').first();
+  const isInView = () =>
+    error.evaluate((element) => {
+      const box = element.getBoundingClientRect();
+      return element.contains(document.elementFromPoint(box.left + 2, box.top + 2));
+    });
+  await submitFromTheEnd();
+  await expect.poll(isInView).toBe(true);
+
+  const endpoint = `http://127.0.0.1:${(bucket.address() as AddressInfo).port}`;
+  for (const [name, text] of Object.entries({ Name: 'cloud', Endpoint: endpoint, Bucket: 'backups', 'Access key': 'AKIA' })) await ask.dialog.getByRole('textbox', { name, exact: true }).fill(text);
+  await ask.dialog.getByLabel(/^Secret key/).fill('wrong');
+  await submitFromTheEnd();
+  await ask.dialog.locator('.mantine-InputWrapper-root', { hasText: /^Secret key/ }).getByText('SignatureDoesNotMatch').waitFor();
+  await expect.poll(isInView).toBe(true);
+  expect(await error.textContent()).not.toContain('storage set');
+  await page.screenshot({ path: 'e2e/out/storage-add-error.png' });
   await world.close(page);
 });

@@ -254,7 +254,7 @@ fn refuse_unwell(place: &Place, report: &StorageReport, wanted: Wanted) -> Resul
     let counts = |r: &&Check| r.failed() && (r.name != SPACE || wanted == Wanted::NewBackups);
     let Some(bad) = report.rows.iter().find(counts) else { return Ok(()) };
     let message = format!("the storage failed the check \"{}\": {}", bad.name, bad.detail);
-    Err(Error::invalid(places::field(place), message).with_code(ErrorCode::StorageUnwell))
+    Err(Error::invalid(places::field_of_failure(place, &report.rows), message).with_code(ErrorCode::StorageUnwell))
 }
 
 /// Sets or removes the region label.

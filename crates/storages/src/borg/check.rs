@@ -36,7 +36,7 @@ pub async fn check(borg: &Arc<Borg>, pool: &Pool, spec: &StorageSpec, place: &Bo
     let url = address.url(PROBE);
     let plain = Plain { borg: borg.clone(), pool: pool.clone(), url, address, login: spec.secret.clone() };
     let index = Index::of(&plain);
-    report.rows.extend(Probe(plain).rows().await);
+    report.rows.extend(Probe(plain).rows(&spec.name).await);
     if let Some(index) = index
         && report.rows.iter().all(|row| row.ok)
     {
@@ -47,7 +47,7 @@ pub async fn check(borg: &Arc<Borg>, pool: &Pool, spec: &StorageSpec, place: &Bo
 
 impl Probe {
     /// Ends with the first that is not good.
-    async fn rows(&self) -> Vec<Check> {
+    async fn rows(&self, storage: &str) -> Vec<Check> {
         let mut rows = Vec::new();
         match self.version().await {
             Ok(version) => rows.push(Check::new("borg", true, version)),
@@ -61,6 +61,13 @@ impl Probe {
         }
         if let Err(e) = made {
             rows.push(Check::new("reachable", false, e.message));
+            rows.extend(match e.code {
+                ErrorCode::HostKeyMismatch | ErrorCode::HostKeyChanged => {
+                    Some(directory::wrong_setting_row("host_key", storage, "--host-key KEY"))
+                }
+                ErrorCode::LoginRefused => Some(directory::wrong_setting_row("ssh_key", storage, "--ssh-key-file FILE")),
+                _ => None,
+            });
             return rows;
         }
         rows.push(Check::new("reachable", true, format!("repositories can be created at {}", self.0.url)));

@@ -46,6 +46,12 @@ pub fn written_row(name: &str, outcome: Result<()>, good: &str) -> Check {
     }
 }
 
+/// A failed row that is named like a setting says that this setting caused the failure before it. It has the advice for a storage that
+/// exists, which the error itself cannot give: a storage is also checked before it is added.
+pub fn wrong_setting_row(setting: &str, storage: &str, options: &str) -> Check {
+    Check::new(setting, false, format!("to change it, run `mainstay storage set {storage} {options}`"))
+}
+
 pub fn is_full<T>(outcome: &Result<T>) -> bool {
     outcome.as_ref().is_err_and(|e| e.kind == Kind::NoSpace)
 }

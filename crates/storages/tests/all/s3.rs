@@ -413,6 +413,16 @@ async fn the_doctor_names_what_is_wrong() {
     let report = looked_at(&server).await;
     assert_eq!(failed(&report), ["lifecycle"]);
     assert!(report.rows.iter().any(|r| r.name == "lifecycle" && r.detail.contains("\"old\"")));
+    for (answer, setting) in [
+        ("<Error><Code>SignatureDoesNotMatch</Code></Error>", "secret_key"),
+        ("<Error><Code>InvalidAccessKeyId</Code></Error>", "access_key"),
+        ("<Error><Code>NoSuchBucket</Code></Error>", "bucket"),
+    ] {
+        with("GET", "", Fault::Answer(if setting == "bucket" { 404 } else { 403 }, answer));
+        let report = looked_at(&server).await;
+        assert_eq!(failed(&report), ["reach", setting], "{report:#?}");
+        assert!(!report.rows[0].detail.contains("storage set"), "a new storage is checked too: {report:#?}");
+    }
     // An append-only storage is a choice, not a fault.
     with("DELETE", "probe", Fault::Answer(403, "<Error><Code>AccessDenied</Code></Error>"));
     let report = looked_at(&server).await;

@@ -90,6 +90,9 @@ const COMMANDS: Partial<Record<string, string>> = {
   'storage check': '“Check now”',
   'storage rekey': '“Change encryption key”@',
   'storage repair': '“Repair”',
+  'storage set --access-key --secret-key-file': '“Change credentials”@',
+  'storage set --access-key --secret-key-file --session-token-file': '“Change credentials”@',
+  'storage set --host-key': '“Change credentials”@',
   'storage set --ssh-key-file': '“Change credentials”@',
   'token list': 'the Tokens page',
 };

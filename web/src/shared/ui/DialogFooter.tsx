@@ -2,6 +2,7 @@ import { useEffect, useRef, useState, type ReactNode } from 'react';
 import { Button, Group, TextInput } from '@mantine/core';
 import { count } from '~/shared/lib/bytes';
 import { ActError } from './ErrorCard';
+import { revealErrors } from './revealErrors';
 import classes from './DialogFooter.module.css';
 
 interface Props {
@@ -12,12 +13,15 @@ interface Props {
   children: ReactNode;
 }
 
-/** The end of a dialog, which stays in sight however long the dialog is. It points to the warnings that it covers. */
+/** The end of a dialog, which stays in sight however long the dialog is. It points to the warnings that it covers, and scrolls to errors. */
 export function DialogFooter({ confirmation, error, children }: Props) {
   const footer = useRef<HTMLDivElement>(null);
   const [covered, setCovered] = useState(0);
   useEffect(() => {
     return watchWarnings(footer.current, setCovered);
+  }, []);
+  useEffect(() => {
+    return revealErrors(footer.current);
   }, []);
   const showWarnings = () => coveredWarnings(footer.current)[0]?.scrollIntoView({ block: 'center' });
   return (
@@ -49,7 +53,7 @@ export function DialogFooter({ confirmation, error, children }: Props) {
             spellCheck={false}
           />
         ) : null}
-        <Group justify="flex-end" gap="sm">
+        <Group justify="flex-end" gap="sm" data-actions>
           {children}
         </Group>
       </Group>

@@ -5,7 +5,7 @@ use mainstay_drivers::{
     outgoing::Outgoing,
     storage::{BorgPlace, PASSWORD, Place, S3Place, SftpPlace},
 };
-use mainstay_model::{Error, Result, Secret, error::shown, host};
+use mainstay_model::{Error, Result, Secret, backup::Check, error::shown, host};
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 const RESOLVE: Duration = Duration::from_secs(5);
@@ -18,6 +18,19 @@ pub fn field(place: &Place) -> &'static str {
         Place::Sftp(_) => "host",
         Place::Borg(_) => "repository",
     }
+}
+
+/// The field to name if a check of the place has failed. A failed row that is named like a setting points to it.
+pub fn field_of_failure<'a>(place: &Place, rows: &'a [Check]) -> &'a str {
+    const SETTINGS: [&str; 7] = ["access_key", "secret_key", "session_token", "bucket", "host_key", "ssh_key", "password"];
+    let failed = || rows.iter().filter(|row| row.failed()).map(|row| row.name.as_str());
+    let setting = failed().find(|name| SETTINGS.contains(name));
+    setting.unwrap_or(match (place, failed().next()) {
+        (Place::S3(_), Some("write" | "multipart")) => "access_key",
+        (Place::S3(_), Some("lifecycle")) => "bucket",
+        (Place::Sftp(_), Some("directory" | "write" | "space")) => "path",
+        _ => field(place),
+    })
 }
 
 pub fn admit(place: &Place, secret: Option<&Secret>) -> Result<()> {

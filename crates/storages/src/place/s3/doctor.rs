@@ -7,10 +7,10 @@ use super::{
     lifecycle::Rules,
     multipart::is_gone,
     prefix::S3,
-    request::{Ask, answer, http_date},
+    request::{Ask, Reply, answer, http_date},
     xml,
 };
-use crate::place::check::{is_full, written_row};
+use crate::place::check::{is_full, written_row, wrong_setting_row};
 use bytes::Bytes;
 use jiff::Timestamp;
 use mainstay_drivers::storage::{S3Place, StorageReport};
@@ -57,7 +57,10 @@ fn row(name: &str, outcome: Result<()>, good: &str) -> Check {
 /// Sign-in, the bucket, and how far apart the clocks are.
 async fn reach(s3: &S3, rows: &mut Vec<Check>) -> bool {
     let list = Ask::new(Method::GET, "").query("list-type", "2").query("max-keys", "1").query("prefix", s3.prefix.clone());
-    let reply = s3.client.must("listing", &list).await;
+    let sent = s3.client.send(&list).await;
+    let code = sent.as_ref().map(Reply::code).unwrap_or_default();
+    let reply = sent.and_then(|reply| if reply.is_good() { Ok(reply) } else { Err(s3.client.refusal("listing", "", &reply)) });
+    let cause = reply.as_ref().err().and_then(|e| wrong_setting(s3, e, &code));
     let door = s3.client.door().await.ok();
     let style = door.map_or("", |d| if d.is_path_style() { "path style" } else { "virtual-host style" });
     let region = door.map_or("", |d| d.region.as_str());
@@ -65,10 +68,24 @@ async fn reach(s3: &S3, rows: &mut Vec<Check>) -> bool {
     let date = reply.as_ref().ok().and_then(|r| http_date(r.header("date")?));
     let reached = reply.is_ok();
     rows.push(row("reach", reply.map(drop), &good));
+    rows.extend(cause);
     if reached {
         rows.push(clock(date));
     }
     reached
+}
+
+/// `code` is the server's name for the error.
+fn wrong_setting(s3: &S3, error: &Error, code: &str) -> Option<Check> {
+    match error.code {
+        ErrorCode::DestinationAuth => {
+            let (setting, options) = s3.client.logins.current().wrong_setting(code);
+            Some(wrong_setting_row(setting, &s3.client.name, options))
+        }
+        ErrorCode::NoBucket => Some(Check::new("bucket", false, "the server does not have this bucket")),
+        ErrorCode::Forbidden => Some(Check::new("access_key", false, "this key may not list the bucket")),
+        _ => None,
+    }
 }
 
 fn clock(date: Option<Timestamp>) -> Check {

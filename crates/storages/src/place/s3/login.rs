@@ -19,18 +19,31 @@ impl Login {
     }
 
     /// Why the server may have refused them with this code, and what to do.
-    pub fn rejection(&self, code: &str, storage: &str) -> String {
-        let set = format!("`mainstay storage set {storage} --access-key KEY --secret-key-file FILE");
+    pub fn rejection(&self, code: &str) -> String {
         match &self.token {
             Some(_) => {
                 let why = if code == "ExpiredToken" { "have expired" } else { "were rejected and may have expired" };
-                format!("the temporary credentials {why} ({code}); set new ones with {set} --session-token-file FILE`")
+                format!("the temporary credentials {why} ({code}); enter new ones")
             }
             None if self.access_key.starts_with("ASIA") => format!(
-                "the server rejected the access key ({code}); a key that starts with ASIA is temporary and needs its session token: \
-                 add --session-token-file FILE, or use a permanent key"
+                "the server rejected the access key ({code}); a key that starts with ASIA is temporary and needs its session token; \
+                 enter that too, or use a permanent key"
             ),
-            None => format!("the server rejected the access key or its secret ({code}); set valid ones with {set}`"),
+            None => format!("the server rejected the access key or its secret ({code}); check both, and enter valid ones"),
+        }
+    }
+
+    /// The setting that a refusal with this code points to, and the options that replace the credentials.
+    pub fn wrong_setting(&self, code: &str) -> (&'static str, &'static str) {
+        let is_temporary = self.token.is_some() || self.access_key.starts_with("ASIA");
+        let setting = match code {
+            "SignatureDoesNotMatch" => "secret_key",
+            _ if is_temporary => "session_token",
+            _ => "access_key",
+        };
+        match is_temporary {
+            true => (setting, "--access-key KEY --secret-key-file FILE --session-token-file FILE"),
+            false => (setting, "--access-key KEY --secret-key-file FILE"),
         }
     }
 }

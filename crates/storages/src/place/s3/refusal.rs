@@ -25,7 +25,7 @@ impl Client {
             (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidSecurity")
             | (_, "ExpiredToken" | "InvalidToken" | "InvalidTokenId" | "TokenRefreshRequired")
             | (401, _) => {
-                Error::forbidden(format!("{head}: {}", self.logins.current().rejection(&code, name))).with_code(ErrorCode::DestinationAuth)
+                Error::forbidden(format!("{head}: {}", self.logins.current().rejection(&code))).with_code(ErrorCode::DestinationAuth)
             }
             (_, "RequestTimeTooSkewed") => {
                 failed(ErrorCode::ClockSkew, "the clocks of this host and the server differ too much; set both with NTP")

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::place::{
     Put,
-    check::{is_full, written_row},
+    check::{is_full, written_row, wrong_setting_row},
 };
 use bytes::Bytes;
 use mainstay_drivers::storage::StorageReport;
@@ -20,7 +20,9 @@ pub async fn check(sftp: &Sftp) -> Result<StorageReport> {
     let mut report = StorageReport { rows: vec![], free_bytes: None, total_bytes: None };
     let reached = sftp.link.with(async |_| Ok(())).await.map(drop);
     let there = reached.is_ok();
+    let cause = reached.as_ref().err().and_then(|e| wrong_setting(sftp, e));
     report.rows.push(row("reach", reached, "the host key is correct, and the login was successful"));
+    report.rows.extend(cause);
     if !there {
         return Ok(report);
     }
@@ -34,6 +36,16 @@ pub async fn check(sftp: &Sftp) -> Result<StorageReport> {
         space(sftp, &mut report, full).await?;
     }
     Ok(report)
+}
+
+fn wrong_setting(sftp: &Sftp, error: &Error) -> Option<Check> {
+    let (setting, options) = match error.code {
+        ErrorCode::HostKeyChanged => ("host_key", "--host-key KEY"),
+        ErrorCode::Forbidden if sftp.link.has_password() => ("password", "--password-file FILE"),
+        ErrorCode::Forbidden => ("ssh_key", "--ssh-key-file FILE"),
+        _ => return None,
+    };
+    Some(wrong_setting_row(setting, &sftp.link.name, options))
 }
 
 fn row(name: &str, outcome: Result<()>, good: &str) -> Check {

@@ -30,11 +30,11 @@ pub fn not_connected(name: Option<&str>, host: &str, wanted: &str, e: NotConnect
 }
 
 fn stranger(name: Option<&str>, host: &str, shown: &str, wanted: &str) -> Error {
-    let (head, name) = (name.map(|name| format!("storage {name}: ")).unwrap_or_default(), name.unwrap_or("NAME"));
+    let head = name.map(|name| format!("storage {name}: ")).unwrap_or_default();
     let shown = if shown.is_empty() { "no key of a known type" } else { shown };
     let message = format!(
-        "{head}{host} has a different host key than expected: {shown}, not {wanted}. If the host key was changed on purpose, set the new \
-         one with `mainstay storage set {name} --host-key KEY`; otherwise this may be a man-in-the-middle attack"
+        "{head}{host} has a different host key than expected: {shown}, not {wanted}. If the host key was changed on purpose, enter the new \
+         one; otherwise this may be a man-in-the-middle attack"
     );
     Error::forbidden(message).with_code(ErrorCode::HostKeyChanged)
 }

@@ -201,9 +201,8 @@ impl Link {
             Login::Password(password) if ssh::password_fits(ssh, user, password).await.map_err(transient)? => return Ok(()),
             Login::Password(_) => {
                 return Err(Error::forbidden(format!(
-                    "storage {}: {} rejected the password of {user}; set the right one with `mainstay storage set {} --password-file \
-                     FILE`",
-                    self.name, self.place.host, self.name
+                    "storage {}: {} rejected the password of {user}; enter the right one",
+                    self.name, self.place.host
                 )));
             }
         };
