@@ -1,15 +1,21 @@
-//! A storage whose uploads fail is not shown as healthy.
+//! A storage whose uploads fail is not shown as healthy, and one whose locks fail raises an alert.
 
 use crate::{
     calendar::{Stand, stand},
     copies::{add_second, into_both},
 };
 use mainstay_control::{
-    requests::{backups, storages::health},
+    requests::{
+        backups,
+        storages::{self, health},
+    },
     state::{self, backups::new_backup::NewBackup},
-    tasks::storages::check_storages,
+    tasks::{backups::object_lock, storages::check_storages},
 };
-use mainstay_model::log::{Archive, Keeping, Place, Trouble};
+use mainstay_model::{
+    alert::AlertKind,
+    log::{Archive, Keeping, Place, Trouble},
+};
 use mainstay_store as store;
 use mainstay_testkit::world::{ended, somebody};
 
@@ -72,5 +78,20 @@ async fn wal_that_is_not_stored_shows_while_the_cluster_archives_there() {
         store::commit(tx).await.unwrap();
         s.clock.pass(seconds);
         assert_eq!(failed_checks(&s).await, failed);
+    }
+}
+
+#[tokio::test]
+async fn a_lock_that_fails_raises_an_alert_until_it_is_set() {
+    let s = with_second().await;
+    let faults = &s.world.outside.faults;
+    faults.switch("storage.locks.second", true);
+    storages::check(s.app(), &state::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap()).await.unwrap();
+    into_both(&s.desk, &s.shop).await.unwrap();
+    for is_down in [true, false] {
+        faults.switch("storage.gone.second", is_down);
+        s.clock.pass(600);
+        object_lock::all(s.app()).await.unwrap();
+        assert_eq!(s.alerts().await.contains(&AlertKind::ObjectLockFailed), is_down);
     }
 }

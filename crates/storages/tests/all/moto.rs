@@ -98,3 +98,33 @@ async fn what_is_locked_outlives_whoever_has_the_key() {
     let third = storage.put(&label(), source(5), &quiet()).await.unwrap();
     storage.verify(&third.snapshot, Depth::Data, &quiet()).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_longer_lock_keeps_the_mode_of_its_object() {
+    let Some(server) = Moto::start() else { return };
+    server.bucket("vault", true);
+    let storage = OpenStorages::new().open(&server.reference("vault"), true).await.unwrap();
+    let stored = storage.put(&label(), source(1), &quiet()).await.unwrap();
+    let keys: Vec<String> = server.versions("vault").into_iter().map(|(key, _)| format!("vault/{key}")).collect();
+    let find = |part: &str| keys.iter().find(|key| key.contains(part)).unwrap();
+    // As if the bucket's default had been COMPLIANCE when the config was written.
+    let until = Timestamp::now() + DAY;
+    let retention = format!("<Retention><Mode>COMPLIANCE</Mode><RetainUntilDate>{until:.0}</RetainUntilDate></Retention>");
+    let signed = "AWS4-HMAC-SHA256 Credential=AK/20260101/us-east-1/s3/aws4_request, SignedHeaders=host, Signature=0";
+    let put =
+        reqwest::Client::builder().no_proxy().build().unwrap().put(format!("http://{}/{}?retention", server.address, find("/config")));
+    put.header("authorization", signed)
+        .header("content-type", "text/xml")
+        .body(retention)
+        .send()
+        .await
+        .unwrap()
+        .error_for_status()
+        .unwrap();
+
+    storage.locks().unwrap().lock(&stored.snapshot, 3 * DAY).await.unwrap();
+    for (part, mode) in [("/config", "compliance"), ("/data/", "governance")] {
+        let head = server.ask("HEAD", find(part)).to_ascii_lowercase();
+        assert!(head.contains(&format!("x-amz-object-lock-mode: {mode}")), "{part}: {head}");
+    }
+}

@@ -6,25 +6,29 @@
 //! the recovery window goes back.
 //!
 //! The storage's own clock counts. A lock is extended if the backup is kept longer, and never shortened. An error is
-//! shown with the copy, and the lock is tried again.
+//! shown with the copy and raises an alert for the storage, and the lock is tried again.
 
 use crate::{
     App,
     requests::backups::retention::{self, catalogue},
     state::{
         backups::{self, archive_wal::is_grown, wal_archive},
+        monitoring::alerts,
         storages::repositories,
     },
 };
 use mainstay_drivers::storage::RepositoryRef;
 use mainstay_model::{
     BackupId, ClusterId, OptionalExtension, Result, StorageId, Time,
+    alert::{AlertKind, Condition},
     backup::{Backup, BackupStatus, Copy, CopyLock},
     cluster::Cluster,
     log::Part,
+    text::count,
 };
 use mainstay_rpc::verbs::LockSnapshot;
 use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
+use sqlx::AnyConnection;
 use std::collections::{HashMap, HashSet};
 
 /// After a failed attempt.
@@ -44,7 +48,52 @@ pub async fn all(app: &App) -> Result<()> {
             paging.cursor = Some(next);
         }
     }
-    parts(app, &able).await
+    parts(app, &able).await?;
+    settle_alerts(app).await
+}
+
+/// One alert for each storage with a lock that failed and is still needed. A storage that is down has no check that says it can lock,
+/// so its open alert is decided too.
+async fn settle_alerts(app: &App) -> Result<()> {
+    let mut conn = app.store.read().await?;
+    let mut conditions = vec![];
+    for row in store::storages::all(&mut conn).await? {
+        if !can_lock(&row) && store::alerts::open(&mut conn, AlertKind::ObjectLockFailed, row.id.as_str()).await?.is_none() {
+            continue;
+        }
+        let mut failed = locks_in(&mut conn, &row.id).await?;
+        failed.retain(|lock| lock.error.is_some() && lock.wanted > app.now());
+        let Some(why) = failed.iter().max_by_key(|lock| lock.tried_at).and_then(|lock| lock.error.as_deref()) else { continue };
+        let sentence = format!(
+            "{} of backups or WAL in storage {} could not be set or extended, so that data may be deleted early: {why}. Check the \
+             bucket's object lock and the access key's permissions; Mainstay tries again every 10 minutes",
+            count(failed.len(), "lock"),
+            row.name
+        );
+        let object = ("storage", row.id.as_str(), row.name.as_str());
+        conditions.push(Condition::of_object(&row.project, AlertKind::ObjectLockFailed, object, sentence));
+    }
+    drop(conn);
+    alerts::settle(app, &[AlertKind::ObjectLockFailed], &conditions).await
+}
+
+/// The locks of the good copies and of the parts of WAL archives in a storage.
+async fn locks_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<Vec<CopyLock>> {
+    let mut locks = vec![];
+    let filter = BackupFilter { storage: Some(storage.clone()), ..Default::default() };
+    let mut paging = Paging::default();
+    loop {
+        let page = store::backups::list(conn, &filter, &paging).await?;
+        let copies = page.items.into_iter().filter(Backup::is_restorable).flat_map(|backup| backup.copies);
+        locks.extend(copies.filter(|copy| &copy.storage == storage && copy.is_good()).filter_map(|copy| copy.lock));
+        let Some(next) = page.next else { break };
+        paging.cursor = Some(next);
+    }
+    for cluster in store::log::clusters_in(conn, storage).await? {
+        let parts = store::log::parts(conn, &cluster).await?;
+        locks.extend(parts.into_iter().filter(|part| &part.storage == storage).filter_map(|part| part.lock));
+    }
+    Ok(locks)
 }
 
 /// Checks the latest backups only, which have no lock yet.

@@ -14,6 +14,10 @@ use jiff::{SignedDuration, Timestamp, tz::TimeZone};
 use mainstay_model::{Error, ErrorCode, Result};
 use reqwest::Method;
 
+fn retained_until(head: &Reply) -> Option<Timestamp> {
+    head.header("x-amz-object-lock-retain-until-date")?.parse().ok()
+}
+
 impl S3 {
     /// `None` where the bucket has no object lock, or the access key may not know.
     pub(super) async fn lock_rule(&self) -> Result<Option<Lock>> {
@@ -43,8 +47,7 @@ impl S3 {
     }
 
     pub(super) async fn locked_until(&self, key: &str) -> Result<Option<Timestamp>> {
-        let reply = self.client.must("reading", &Ask::new(Method::HEAD, key)).await?;
-        Ok(reply.header("x-amz-object-lock-retain-until-date").and_then(|t| t.parse().ok()))
+        Ok(retained_until(&self.client.must("reading", &Ask::new(Method::HEAD, key)).await?))
     }
 
     /// Why an object was not removed: some servers refuse what is locked instead of marking it.
@@ -62,12 +65,15 @@ impl S3 {
     /// is one more that must not be believed.
     pub(super) async fn lock_object(&self, key: &str, rule: &Lock, until: Timestamp) -> Result<()> {
         let holds = |t: Option<Timestamp>| t.is_some_and(|t| t >= until);
-        if holds(self.locked_until(key).await?) {
+        let head = self.client.must("reading", &Ask::new(Method::HEAD, key)).await?;
+        if holds(retained_until(&head)) {
             return Ok(());
         }
+        // Servers refuse to change the mode of an object's lock, so it stays when the bucket's default changes.
+        let own_mode = head.header("x-amz-object-lock-mode").filter(|mode| ["GOVERNANCE", "COMPLIANCE"].contains(mode));
         let body: Bytes = format!(
             "<Retention xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Mode>{}</Mode><RetainUntilDate>{}</RetainUntilDate></Retention>",
-            rule.mode,
+            own_mode.unwrap_or(&rule.mode),
             until.to_zoned(TimeZone::UTC).strftime("%Y-%m-%dT%H:%M:%S.000Z")
         )
         .into();
