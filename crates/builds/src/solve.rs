@@ -93,7 +93,8 @@ pub(crate) fn may_list(base: &Base<'_>, paths: &[String]) -> bool {
     base.recipe.names().all(|name| listed.iter().any(|release| release.name == name)) && listed.iter().all(|release| base.admits(release))
 }
 
-/// The build of exactly these packages. They must be a solution of the recipe, so there is none that nothing needs.
+/// The build of exactly these packages. They are not solved again, because the channel edits the dependencies of published packages.
+/// Each must have a name that `base` has, or be needed by such a package, so that a backup cannot add other software.
 pub(crate) fn listed(base: &Base<'_>, paths: &[String], repodata: &Repodata) -> Result<Build> {
     let wanted: Vec<Release<'_>> = paths.iter().filter_map(|path| Release::parse(path)).collect();
     let mut records = usable(base, repodata.records(&|release| wanted.iter().any(|one| one == release))?);
@@ -102,11 +103,24 @@ pub(crate) fn listed(base: &Base<'_>, paths: &[String], repodata: &Repodata) -> 
         return Err(refusal(format!("the channel does not list {}", shown(path))));
     }
     let version = wanted.iter().find(|release| release.name == base.recipe.package()).map_or("", |release| release.version);
-    let build = solve(base, &records, version)?;
-    match paths.iter().find(|path| build.files.iter().all(|file| file.path != **path)) {
-        Some(path) => Err(refusal(format!("it lists {}, which {} does not need", shown(path), build.label()))),
-        None => Ok(build),
+    let mut unused = needed_names(base, &records);
+    match wanted.iter().find(|release| !unused.remove(release.name)) {
+        Some(release) => Err(refusal(format!("it lists a package {} that {} does not need", shown(release.name), base.recipe.title))),
+        None => build_of(base, records, version),
     }
+}
+
+/// The names of the packages of `base`, and of all that they depend on through `records`.
+fn needed_names(base: &Base<'_>, records: &[RepoDataRecord]) -> BTreeSet<String> {
+    let mut needed = BTreeSet::new();
+    let mut next: Vec<&str> = base.packages.keys().copied().chain(base.recipe.names()).collect();
+    while let Some(name) = next.pop() {
+        if needed.insert(name.to_string()) {
+            let own = records.iter().map(|record| &record.package_record).filter(|own| own.name.as_normalized() == name);
+            next.extend(own.flat_map(|own| &own.depends).map(|spec| name_in(spec)));
+        }
+    }
+    needed
 }
 
 pub(crate) fn refusal(sentence: impl Into<String>) -> Error {
@@ -236,6 +250,18 @@ mod tests {
         let (recipes, build) = first();
         let (outcome, _) = newest(&recipes.base(&build).unwrap(), &Repodata::of_json(b"{}")).unwrap();
         assert!(matches!(outcome, SearchOutcome::Failed { .. }), "{outcome:?}");
+    }
+
+    #[test]
+    fn a_backup_keeps_its_build_when_the_channel_edits_dependencies() {
+        let (recipes, build) = first();
+        let base = recipes.base(&build).unwrap();
+        let published = channel(&["memo-18.5-h_0,ssl,zip", "zip-1.0-h_0"]);
+        let (SearchOutcome::Found { build: found, .. }, _) = newest(&base, &published).unwrap() else { panic!("nothing was found") };
+        let paths: Vec<String> = found.files.iter().map(|file| file.path.clone()).collect();
+        for edited in ["memo-18.5-h_0,zip", "memo-18.5-h_0,ssl <3.5,zip", "memo-18.5-h_0,ssl,zip,other"] {
+            assert_eq!(listed(&base, &paths, &channel(&[edited, "zip-1.0-h_0"])).unwrap(), *found, "{edited}");
+        }
     }
 
     #[test]
