@@ -10,7 +10,7 @@ use mainstay_model::{
     Error, ErrorCode, Result,
     build::{Build, Package},
 };
-use reqwest::{Certificate, Client, Response, Url, header::RANGE};
+use reqwest::{Client, Response, Url, header::RANGE};
 use std::time::Duration;
 
 const AT_ONCE: usize = 4;
@@ -45,11 +45,9 @@ pub async fn download(build: &Build, cache: &Cache, mirror: Option<&Mirror>, pro
     })
 }
 
-/// A minimal system has no CA certificates, and then those of browsers are used.
 fn client() -> Result<Client> {
-    let builder = || Client::builder().connect_timeout(CONNECT_TIMEOUT).read_timeout(READ_TIMEOUT).user_agent("mainstay");
-    let roots = || webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().filter_map(|der| Certificate::from_der(der).ok());
-    builder().build().or_else(|_| builder().tls_certs_only(roots()).build()).map_err(|e| failed(&e.without_url()))
+    let builder = Client::builder().connect_timeout(CONNECT_TIMEOUT).read_timeout(READ_TIMEOUT).user_agent("mainstay");
+    mainstay_https::trust(builder, []).build().map_err(|e| failed(&e.without_url()))
 }
 
 pub(crate) struct Source<'a> {

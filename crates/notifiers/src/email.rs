@@ -85,8 +85,9 @@ impl EmailNotifier {
             return Ok(None);
         }
         let mut parameters = TlsParameters::builder(self.server.host.clone());
-        if let Some(certificate) = &self.certificate {
-            parameters = parameters.add_root_certificate(certificate.clone());
+        let fallback = mainstay_https::fallback_roots().filter_map(|der| Certificate::from_der(der.to_vec()).ok());
+        for certificate in fallback.chain(self.certificate.clone()) {
+            parameters = parameters.add_root_certificate(certificate);
         }
         parameters.build().map(Some).map_err(Error::internal)
     }

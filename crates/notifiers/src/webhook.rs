@@ -91,7 +91,7 @@ impl WebhookNotifier {
             Route::Direct(addresses) => builder.resolve_to_addrs(&self.host, &addresses),
             Route::Proxy(at) => builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(self.url.scheme()))?),
         };
-        let builder = if self.certificates.is_empty() { builder } else { builder.tls_certs_merge(self.certificates.iter().cloned()) };
+        let builder = mainstay_https::trust(builder, self.certificates.iter().cloned());
         builder.build().map_err(|e| Error::internal(e.without_url()))
     }
 

@@ -191,7 +191,8 @@ impl Http {
             Route::Proxy(at) => builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(url.scheme()))?),
         };
         // Reading the system's certificates takes longer than a local request.
-        let builder = if url.scheme() == "http" { builder.tls_certs_only(Vec::<Certificate>::new()) } else { builder };
+        let builder =
+            if url.scheme() == "http" { builder.tls_certs_only(Vec::<Certificate>::new()) } else { mainstay_https::trust(builder, []) };
         builder.build().map_err(|e| Error::internal(e.without_url()))
     }
 

@@ -21,11 +21,9 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(trusted: Option<&str>) -> Result<Client, Failure> {
-        // A minimal system has no CA certificates, and then those of browsers are used.
-        let of_browsers = || webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().filter_map(|der| Certificate::from_der(der).ok());
         let built = match trusted {
             Some(pem) => Certificate::from_pem_bundle(pem.as_bytes()).and_then(|roots| builder().tls_certs_only(roots).build()),
-            None => builder().build().or_else(|_| builder().tls_certs_only(of_browsers()).build()),
+            None => mainstay_https::trust(builder(), []).build(),
         };
         let unusable = |e| Failure::new(format!("HTTPS to the CA cannot be set up ({e}); check the file of --acme-directory-ca"));
         Ok(Client { http: built.map_err(unusable)?, retry_after: Arc::default() })

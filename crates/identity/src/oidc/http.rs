@@ -76,7 +76,7 @@ impl ProviderHttp {
             Route::Proxy(at) => builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(url.scheme()))?),
         };
         let builder = match url.scheme() {
-            "https" => builder.tls_certs_merge(self.certificates.iter().cloned()),
+            "https" => mainstay_https::trust(builder, self.certificates.iter().cloned()),
             _ => builder.tls_certs_only(Vec::<Certificate>::new()),
         };
         builder.build().map_err(|e| Error::internal(e.without_url()))

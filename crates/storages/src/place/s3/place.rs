@@ -87,15 +87,15 @@ pub fn http(place: &S3Place, connect: Duration) -> Result<reqwest::Client> {
     if let Some(at) = proxy_of(&url) {
         builder = builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(url.scheme()))?);
     }
+    let mut certificates = vec![];
     if let Some(pem) = &place.ca {
         let broken = |_| Error::invalid("ca", "it has no readable PEM certificate");
-        let certificates = Certificate::from_pem_bundle(pem.as_bytes()).map_err(broken)?;
+        certificates = Certificate::from_pem_bundle(pem.as_bytes()).map_err(broken)?;
         if certificates.is_empty() {
             return Err(Error::invalid("ca", "it has no PEM certificate"));
         }
-        builder = builder.tls_certs_merge(certificates);
     }
-    builder.build().map_err(Error::internal)
+    mainstay_https::trust(builder, certificates).build().map_err(Error::internal)
 }
 
 pub fn proxy_of(url: &Url) -> Option<&'static Secret> {
