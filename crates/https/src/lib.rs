@@ -8,8 +8,7 @@ static SYSTEM_HAS_ROOTS: LazyLock<bool> = LazyLock::new(|| Client::builder().no_
 
 /// The certificates to trust in place of the system's, in DER. There are none if the system has its own.
 pub fn fallback_roots() -> impl Iterator<Item = &'static [u8]> {
-    let roots = if *SYSTEM_HAS_ROOTS { &[] } else { webpki_root_certs::TLS_SERVER_ROOT_CERTS };
-    roots.iter().map(|der| der.as_ref())
+    webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().filter(|_| !*SYSTEM_HAS_ROOTS).map(|der| der.as_ref())
 }
 
 /// Makes a client trust the public CAs and the `extra` ones.

@@ -16,7 +16,7 @@ use mainstay_control::{
 use mainstay_model::{alert::AlertKind, backup::Backup, drill::DrillRecord, limits::Limits};
 use mainstay_operations::Status;
 use mainstay_store::{Paging, storages::StorageRow};
-use mainstay_testkit::world::{ended, somebody};
+use mainstay_world::{ended, somebody};
 
 async fn second(s: &Stand) -> StorageRow {
     state::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap()

@@ -17,7 +17,7 @@ use mainstay_model::{
     log::{Archive, Keeping, Place, Trouble},
 };
 use mainstay_store as store;
-use mainstay_testkit::world::{ended, somebody};
+use mainstay_world::{ended, somebody};
 
 /// The failed checks of `second`. The storage `local` stays healthy.
 async fn failed_checks(s: &Stand) -> Vec<String> {
