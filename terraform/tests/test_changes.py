@@ -33,11 +33,15 @@ class Changes(World):
             resource("notifier", "ops", **hook, url=self.receiver, enabled=False),
         )
         self.apply()
+        added = self.mainstay("storage", "show", "cloud")
+        self.assertEqual((added["offsite"], added["read_budget"]), (True, 1))
         self.configure(
-            resource("storage", "cloud", **bucket, secret_key="new", parallel=2),
+            resource("storage", "cloud", **bucket, secret_key="new", parallel=2, offsite=False, read_budget="none"),
             resource("notifier", "ops", **hook, url=f"{self.receiver}/new", enabled=True, events=["failover"]),
         )
         self.assertIn("0 added, 2 changed, 0 destroyed", self.apply())
+        changed = self.mainstay("storage", "show", "cloud")
+        self.assertEqual((changed["offsite"], changed["read_budget"]), (False, None))
         self.assertEqual(self.mainstay("notifier", "show", "ops")["events"], ["failover"])
         (self.folder / "terraform.tfstate").unlink()
         self.tofu("import", "mainstay_storage.cloud", "default/cloud")

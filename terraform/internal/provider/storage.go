@@ -34,6 +34,7 @@ var storageAttributes = inProject(attributes{
 	"offsite":       {types.BoolType, defaulted, "Whether the storage survives the loss of Mainstay's machine. By default its kind decides."},
 	"bandwidth":     {types.Int64Type, 0, "Limit for all transfers, in bytes per second."},
 	"parallel":      {types.Int32Type, 0, "Most backups that are written at the same time."},
+	"read_budget":   {types.StringType, defaulted, "Full reads a month for scrubs and restore tests: 0 to 31, or none. Default: 1 if off-site."},
 })
 
 // StorageLogin has the attributes that can be changed, but not read back.
@@ -51,12 +52,13 @@ type storage struct {
 	InProject
 	Location
 	StorageLogin
-	S3Region  types.String `tfsdk:"s3_region"`
-	PathStyle types.String `tfsdk:"path_style"`
-	Region    types.String `tfsdk:"region"`
-	Offsite   types.Bool   `tfsdk:"offsite"`
-	Bandwidth types.Int64  `tfsdk:"bandwidth"`
-	Parallel  types.Int32  `tfsdk:"parallel"`
+	S3Region   types.String `tfsdk:"s3_region"`
+	PathStyle  types.String `tfsdk:"path_style"`
+	Region     types.String `tfsdk:"region"`
+	Offsite    types.Bool   `tfsdk:"offsite"`
+	Bandwidth  types.Int64  `tfsdk:"bandwidth"`
+	Parallel   types.Int32  `tfsdk:"parallel"`
+	ReadBudget types.String `tfsdk:"read_budget"`
 }
 
 // create takes over a storage of the same name and location, such as the one that a destroy has left for its backups.
@@ -66,7 +68,7 @@ func (t *storage) create(ctx context.Context, s session, key *string) error {
 		s.warn("The storage exists already", "Storage %s has the same location, and gets these credentials and limits.", t.name())
 		return t.update(ctx, s, &existing)
 	}
-	_, err := s.AddStorage(ctx, &api.AddStorageParams{IdempotencyKey: key}, api.AddStorage{
+	body, err := withBudget(api.AddStorage{
 		Name:         t.name(),
 		Kind:         api.AddStorageKind(t.Kind.ValueString()),
 		Path:         toString(t.Path),
@@ -90,7 +92,11 @@ func (t *storage) create(ctx context.Context, s session, key *string) error {
 		Offsite:      toBool(t.Offsite),
 		Bandwidth:    toInt64(t.Bandwidth),
 		Parallel:     toInt32(t.Parallel),
-	})
+	}, t.ReadBudget)
+	if err != nil {
+		return err
+	}
+	_, err = s.AddStorageWithBody(ctx, &api.AddStorageParams{IdempotencyKey: key}, "application/json", body)
 	return err
 }
 
@@ -106,6 +112,7 @@ func (t *storage) read(ctx context.Context, s session) error {
 	t.Offsite = types.BoolValue(found.Offsite)
 	t.Bandwidth = types.Int64PointerValue(found.Bandwidth)
 	t.Parallel = types.Int32PointerValue(found.Parallel)
+	t.ReadBudget = budgetFromAPI(found.ReadBudget)
 	return nil
 }
 
@@ -121,7 +128,11 @@ func (t *storage) update(ctx context.Context, s session, prior *storage) error {
 		body.SshKey = toString(t.SSHKey)
 		body.Password = toString(t.Password)
 	}
-	_, err := s.SetStorage(ctx, prior.id(), nil, body)
+	encoded, err := withBudget(body, t.ReadBudget)
+	if err != nil {
+		return err
+	}
+	_, err = s.SetStorageWithBody(ctx, prior.id(), nil, "application/json", encoded)
 	return err
 }
 

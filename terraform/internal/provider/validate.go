@@ -23,7 +23,11 @@ func (n *notifier) validate() error {
 }
 
 func (t *storage) validate() error {
-	return errors.Join(oneOf("kind", t.Kind, "local", "s3", "sftp", "borg", "snapshot"), oneOf("path_style", t.PathStyle, "auto", "on", "off"))
+	return errors.Join(
+		oneOf("kind", t.Kind, "local", "s3", "sftp", "borg", "snapshot"),
+		oneOf("path_style", t.PathStyle, "auto", "on", "off"),
+		validateBudget(t.ReadBudget),
+	)
 }
 
 func (u *databaseUser) validate() error {
