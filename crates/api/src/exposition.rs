@@ -79,13 +79,19 @@ async fn of_project(s: &Shared, project: &Project, families: &mut Families) -> R
         of_cluster(s, &own(), &view, families);
         databases::add_cluster(s, &view, &hosts, families).await?;
     }
-    let mut conn = s.app.store.read().await?;
-    for storage in store::storages::list(&mut conn, &project.id).await? {
+    let storages = store::storages::list(&mut *s.app.store.read().await?, &project.id).await?;
+    for storage in mainstay_control::requests::storages::health::with_uploads(&s.app, storages).await? {
         let labels = [own(), vec![("storage", storage.name.to_string()), ("kind", storage.kind)]].concat();
         if let Some(check) = storage.last_check {
-            families.set("storage_healthy", "Whether the backup storage passed its last health check", &labels, f64::from(check.ok));
+            families.set(
+                "storage_healthy",
+                "Whether the backup storage passed its last health check and its uploads work",
+                &labels,
+                f64::from(check.ok),
+            );
         }
     }
+    let mut conn = s.app.store.read().await?;
     let open = AlertFilter { project: Some(project.id.clone()), open: Some(true), ..AlertFilter::default() };
     for alert in store::alerts::list(&mut conn, &open, &paging).await?.items {
         let c = alert.condition;

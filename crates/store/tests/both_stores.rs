@@ -504,6 +504,7 @@ async fn reading_queries(p: Place) {
         at: at(1),
         good_at: None,
         error: Some(HOSTILE[3].into()),
+        found_damage: false,
     };
     let (mut one, two) = (reading("one"), reading("two"));
     write!(p.store, |tx| {

@@ -56,6 +56,8 @@ const ROWS: [(&str, &str, Bound); 41] = [
     ("AddStorage", "region", Length(1, 64)),
     ("AddStorage", "bandwidth", Range(100_000, 1_000_000_000_000)),
     ("AddStorage", "parallel", Range(1, 1000)),
+    ("AddStorage", "read_budget", Range(0, 31)),
+    ("PatchStorage", "read_budget", Range(0, 31)),
     ("PatchStorage", "bandwidth", Range(100_000, 1_000_000_000_000)),
     ("PatchStorage", "parallel", Range(1, 1000)),
     ("AddNotifier", "url", Form("^https?://")),

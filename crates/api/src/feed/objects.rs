@@ -60,7 +60,9 @@ async fn object(s: &Shared, noun: &str, id: &str, project: &ProjectId) -> Result
             value(routes::schedule(schedules::view(app, schedule).await?))?
         }
         "restore" => value(views::restore(restores::resolve(app, project, id).await?))?,
-        "storage" => value(views::storage(&storages::resolve(app, project, id).await?))?,
+        "storage" => value(views::storage(
+            &mainstay_control::requests::storages::health::one_with_uploads(app, storages::resolve(app, project, id).await?).await?,
+        ))?,
         "group" => value(views::group(groups::show(app, project, id).await?))?,
         "alert" => value(views::alert(alerts::resolve(app, project, id).await?))?,
         "notifier" => {

@@ -146,18 +146,24 @@ async fn submit_verify(app: &App, backup: &Backup, state: &verify::State, by: &s
 }
 
 pub async fn drill(app: &App, by: &Actor, backup: &Backup) -> Result<OperationId> {
-    drill_to(app, by, backup, None).await
+    drill_to(app, by, backup, None, None).await
 }
 
-/// The same with WAL replayed to a point in time.
-pub(crate) async fn drill_to(app: &App, by: &Actor, backup: &Backup, until: Option<Time>) -> Result<OperationId> {
+/// The same with WAL replayed to a point in time, or from the copy in a given storage.
+pub(crate) async fn drill_to(
+    app: &App,
+    by: &Actor,
+    backup: &Backup,
+    until: Option<Time>,
+    storage: Option<(StorageId, String)>,
+) -> Result<OperationId> {
     engines::refuse_attached(app, backup).await?;
     // A backup that failed its restore test may be tested again: the cause may have been an assertion.
     let condemned = backup.drill.as_ref().is_some_and(|d| !d.ok) && backup.status == BackupStatus::Failed;
     if !backup.is_restorable() && !condemned {
         return Err(backups::not_restorable(backup));
     }
-    let state = restore_test::State { backup: backup.id.clone(), node: NodeId::new(), seconds: None, checks: vec![], until, storage: None };
+    let state = restore_test::State { backup: backup.id.clone(), node: NodeId::new(), seconds: None, checks: vec![], until, storage };
     let subject = submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
     let submit = submit::submission::<restore_test::Drill>(&state, Some(subject), Lock::Exclusive, &by.name)?;
     super::submit::on_backup(app, submit).await

@@ -114,6 +114,7 @@ async fn add_second(s: &Stand) {
         region: None,
         secret: None,
         limits: Default::default(),
+        offsite: None,
     };
     storages::add(s.app(), &project(s.app()).await.unwrap().id, new).await.unwrap();
 }

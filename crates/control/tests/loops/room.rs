@@ -35,6 +35,7 @@ async fn a_full_storage_takes_another_login_and_no_new_backups() {
         region: None,
         secret: Some(key(1)),
         limits: Default::default(),
+        offsite: None,
     };
     let project = project(s.app()).await.unwrap().id;
     let (row, _) = requests::storages::add(s.app(), &project, new("vault")).await.unwrap();

@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 async fn add_second(desk: &Desk) -> Result<()> {
     let place = Place::Local { path: "/srv/second".into() };
-    let new = storages::NewStorage { name: "second".into(), place, region: None, secret: None, limits: Default::default() };
+    let new = storages::NewStorage { name: "second".into(), place, region: None, secret: None, limits: Default::default(), offsite: None };
     storages::add(&desk.app, &project(&desk.app).await?.id, new).await.map(drop)
 }
 

@@ -3,7 +3,7 @@ import type { Cluster, Notifier, Project, Storage } from '~/api/schema';
 import { isOpen, stepsOf } from './model';
 
 const local = { kind: 'local', location: '/srv/backups' } as Storage;
-const bucket = { kind: 's3', location: 's3://backups' } as Storage;
+const bucket = { kind: 's3', location: 's3://backups', offsite: true } as Storage;
 
 it('is open while a step is known to be, and gone when all are done', () => {
   expect(isOpen(stepsOf({}))).toBe(false);

@@ -51,7 +51,7 @@ impl From {
             From::Place(new) => *new,
             From::Storage(row) => {
                 let StorageSpec { place, secret, limits, .. } = state::storages::spec(&app.store, &row).await?;
-                NewStorage { name: row.name.to_string(), place, region: row.region, secret, limits }
+                NewStorage { name: row.name.to_string(), place, region: row.region, secret, limits, offsite: row.offsite }
             }
         };
         Ok(From::Place(Box::new(NewStorage { place: new.place.at(Some(time))?, ..new })))
@@ -113,7 +113,7 @@ async fn storage(app: &App, project: &ProjectId, from: From, edition: u32) -> Re
         From::Storage(row) => {
             let spec = state::storages::spec(&app.store, &row).await?;
             let name = format!("{}{}{edition}", row.name, state::storages::EDITION);
-            NewStorage { name, place, region: row.region.clone(), secret: spec.secret, limits: row.limits }
+            NewStorage { name, place, region: row.region.clone(), secret: spec.secret, limits: row.limits, offsite: row.offsite }
         }
     };
     requests::storages::add_edition(app, project, new, edition).await

@@ -105,7 +105,7 @@ pub async fn choose(app: &App, cluster: &ClusterId, named: Option<&Backup>, unti
     Ok(chosen)
 }
 
-async fn all_there(app: &App, chosen: &Chosen) -> Result<()> {
+pub(crate) async fn all_there(app: &App, chosen: &Chosen) -> Result<()> {
     let repository = repositories::repository_of(app, &chosen.base, &chosen.storage).await?;
     let name = repository.storage.name.clone();
     let listed = app.agent.look(&ListSnapshots { repository }).await.map_err(|e| e.context(format!("reading storage {name}")))?;

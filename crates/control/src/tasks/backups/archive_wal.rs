@@ -1,13 +1,13 @@
 //! Keeps the WAL archives of clusters with point-in-time recovery up to date.
 
 use crate::{
-    Actor, App,
+    App,
     ops::{
         backups::{child_backup, restore_test::Drill},
         restores::{extract::Extract, open_backup::OpenBackup},
     },
     plan::backups::pitr::{doubtful_base, lacks_base},
-    requests::backups::{self, pitr},
+    requests::backups::pitr,
     state::{
         backups::{
             archive_wal,
@@ -20,8 +20,8 @@ use crate::{
 };
 use mainstay_drivers::storage::{LOG, SnapshotLabel};
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, Kind, OptionalExtension, Result, StorageId, Time,
-    backup::{Backup, BackupStatus},
+    BackupId, ClusterId, Error, ErrorCode, OptionalExtension, Result, StorageId, Time,
+    backup::BackupStatus,
     cluster::{Cluster, ClusterStatus, Wanted},
     log::{Archive, Keeping, Line, Outdated, Part, Reached, Trouble},
     node::Position,
@@ -324,7 +324,7 @@ async fn place_trouble(app: &App, cluster: &ClusterId, storage: &StorageId, sent
 async fn base(app: &App, cluster: &Cluster, keeping: &Keeping) -> Result<()> {
     let all = Catalogue::load(&mut *app.store.read().await?, &cluster.id).await?;
     if let Some(doubtful) = doubtful_base(&all.bases, &all.parts) {
-        return prove(app, doubtful).await;
+        return super::restore_tests::test_now(app, doubtful).await;
     }
     // A storage that takes no WAL takes no backup either.
     let unwell = |s: &StorageId| all.archive.as_ref().and_then(|a| a.places.get(s)).is_some_and(|p| p.trouble.is_some());
@@ -348,12 +348,4 @@ async fn base(app: &App, cluster: &Cluster, keeping: &Keeping) -> Result<()> {
 
 fn may_ask(archive: Option<&Archive>, now: Time) -> bool {
     archive.is_some_and(|a| a.base_asked_at.is_none_or(|t| now >= t.plus_seconds(BASE_AGAIN_SECONDS)))
-}
-
-async fn prove(app: &App, backup: &Backup) -> Result<()> {
-    let by = Actor::mainstay();
-    match backups::drill(app, &by, backup).await {
-        Err(e) if e.kind != Kind::Conflict => Err(e),
-        _ => Ok(()),
-    }
 }

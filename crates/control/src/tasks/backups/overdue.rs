@@ -13,7 +13,7 @@ use crate::{
         monitoring::damaged_nodes,
     },
     requests::backups::groups,
-    state::{backups::wal_archive, monitoring::alerts},
+    state::{backups::wal_archive, monitoring::alerts, storages::read_budget},
     tasks::{backups::self_backup, supervisor::repeat},
 };
 use mainstay_model::{
@@ -40,7 +40,7 @@ pub async fn all(app: &App) -> Result<()> {
     let mut watched = watched_clusters(&mut *app.store.read().await?).await?;
     add_log_state(app, &mut watched).await?;
     let places = store::storages::all(&mut *app.store.read().await?).await?.into_iter().map(place).collect::<Vec<_>>();
-    let mut holding = overdue::conditions(&watched, &places, app.now());
+    let mut holding = read_budget::without_postponed_tests(app, overdue::conditions(&watched, &places, app.now())).await?;
     holding.extend(overdue::of_groups(&watched_groups(&mut *app.store.read().await?).await?, app.now()));
     holding.extend(undecided(app, &watched).await?);
     holding.extend(self_backup::late(app).await?);
