@@ -19,7 +19,10 @@ use crate::{
     },
     plan::{
         hosts::placement::Placement,
-        nodes::candidate::{self, Loss},
+        nodes::{
+            better_copy,
+            candidate::{self, Loss},
+        },
     },
     requests::{
         self,
@@ -97,7 +100,11 @@ pub async fn plan_rebuild(
     }
     state::monitoring::probe::look(app, &topology).await?;
     for node in topology.nodes.iter().filter(|node| chosen.contains(&node.id)) {
-        crate::plan::nodes::better_copy::may_rebuild(cluster.name.as_str(), node, &app.observed(&node.id))?;
+        let seen = app.observed(&node.id);
+        if better_copy::is_writable_replica(topology.cluster.role_of(&node.id), node, &seen) {
+            return Err(better_copy::writable_refusal(cluster.name.as_str(), &node.name));
+        }
+        better_copy::may_rebuild(cluster.name.as_str(), node, &seen)?;
     }
     let copied = if cluster.is_multi_primary() { Some(multi_primary::copied(app, &topology, &chosen).await?) } else { None };
     let state = resync::State { cluster: cluster.id.clone(), nodes: chosen, rewinds, rebuilt: vec![] };

@@ -2,7 +2,7 @@
 
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result,
-    node::{Node, Observed},
+    node::{EngineState, Node, NodeRole, Observed},
 };
 
 /// A connected replica only seems ahead, as the two are not probed at the same moment.
@@ -21,6 +21,23 @@ pub fn may_rebuild(cluster: &str, node: &Node, seen: &Observed) -> Result<()> {
     Err(Error::conflict(ErrorCode::BetterCandidate, sentence))
 }
 
+/// Whether a node that should be a replica accepts writes. Positions cannot tell whether it has any, as the histories have parted.
+pub fn is_writable_replica(role: NodeRole, node: &Node, seen: &Observed) -> bool {
+    role == NodeRole::Replica && !node.is_fenced() && seen.state == EngineState::Ready && seen.role == Some(NodeRole::Primary)
+}
+
+pub fn writable_refusal(cluster: &str, node: &str) -> Error {
+    let sentence = format!("{node} is writable and may have writes of its own, which a resync would delete");
+    Error::conflict(ErrorCode::NotAReplica, format!("{sentence}. {}", writable_way_out(cluster, node)))
+}
+
+pub fn writable_way_out(cluster: &str, node: &str) -> String {
+    format!(
+        "To save its writes, dump them at the URL that `mainstay agent open-node {node}` prints on its host. Then replace it with `mainstay \
+         node remove {cluster} {node}` and `mainstay node add {cluster}`"
+    )
+}
+
 pub fn way_out(cluster: &str, replica: &str) -> String {
     format!(
         "To keep these writes, run `mainstay node promote {cluster} {replica} --allow-data-loss` (the flag is about what only the \
@@ -32,6 +49,25 @@ pub fn way_out(cluster: &str, replica: &str) -> String {
 mod tests {
     use super::*;
     use mainstay_model::{Time, node::Position};
+
+    #[test]
+    fn a_replica_that_accepts_writes_is_told_from_all_other_nodes() {
+        use mainstay_model::{ClusterId, cluster::SocketAddress, node::NodeStatus};
+        let rows = [
+            (NodeRole::Replica, None, EngineState::Ready, NodeRole::Primary, true),
+            (NodeRole::Replica, None, EngineState::Ready, NodeRole::Replica, false),
+            (NodeRole::Replica, None, EngineState::Crashed, NodeRole::Primary, false),
+            (NodeRole::Replica, Some(NodeStatus::Fenced), EngineState::Ready, NodeRole::Primary, false),
+            (NodeRole::Primary, None, EngineState::Ready, NodeRole::Primary, false),
+        ];
+        for (role, phase, state, seen_role, expected) in rows {
+            let address = SocketAddress { host: String::new(), port: 1 };
+            let (id, cluster) = (NodeId::new(), ClusterId::new());
+            let node = Node { id, cluster, name: "shop-2".into(), number: 2, host: None, address, phase, created_at: Time(0) };
+            let seen = Observed { state, role: Some(seen_role), ..Observed::unknown(Time(0), "") };
+            assert_eq!(is_writable_replica(role, &node, &seen), expected, "{role:?} {phase:?} {state:?} {seen_role:?}");
+        }
+    }
 
     #[test]
     fn a_replica_is_ahead_if_it_is_cut_off_with_more_or_the_primary_is_held_back_for_it() {
