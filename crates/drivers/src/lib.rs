@@ -12,6 +12,7 @@ pub mod background;
 mod backups;
 pub mod browse;
 pub mod chunks;
+pub mod claims;
 pub mod console;
 pub mod delta;
 pub mod direct_reader;

@@ -12,6 +12,7 @@ pub mod backup;
 pub mod browse;
 pub mod build;
 pub mod build_search;
+pub mod claim;
 pub mod cluster;
 pub mod connection;
 pub mod console;

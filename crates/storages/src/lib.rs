@@ -10,6 +10,8 @@
 #![allow(clippy::result_large_err, reason = "the product's one error is as large as it is; it is rare and boxed nowhere")]
 
 mod borg;
+mod claim_files;
+pub mod claim_guard;
 mod memory;
 mod meter;
 mod place;

@@ -18,6 +18,7 @@ mod address;
 mod archives;
 mod check;
 mod child;
+mod claims;
 mod full;
 mod index;
 mod keys;

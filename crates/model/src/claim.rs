@@ -1,0 +1,94 @@
+//! Which control plane of an installation leads, if a recovery has made a second one.
+
+use crate::{Error, ErrorCode, Time};
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+const LONGEST_MACHINE: usize = 63;
+
+/// The highest claim leads. The default is the claim of a control plane that has never replaced another one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Claim {
+    pub number: i64,
+    /// When it was made, by the clock of its machine.
+    pub at: Time,
+    /// The name of that machine, in characters that any file name may have.
+    pub machine: String,
+}
+
+impl Claim {
+    pub fn new(number: i64, at: Time, machine: &str) -> Claim {
+        let is_plain = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
+        Claim { number, at, machine: machine.chars().filter(is_plain).take(LONGEST_MACHINE).collect() }
+    }
+
+    pub fn is_original(&self) -> bool {
+        self.number == 0
+    }
+
+    /// The form for calls and file names.
+    pub fn encode(&self) -> String {
+        format!("{}_{}_{}", self.number, self.at.micros(), self.machine)
+    }
+
+    pub fn decode(text: &str) -> Option<Claim> {
+        let mut parts = text.splitn(3, '_');
+        let number = parts.next()?.parse().ok()?;
+        let at = Time(parts.next()?.parse().ok()?);
+        Some(Claim::new(number, at, parts.next()?))
+    }
+}
+
+/// Why a control plane does not lead.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Replaced {
+    /// `source` is the host or the storage that has the higher claim, such as `host db2`.
+    By { claim: Claim, source: String },
+    /// This machine is a clone, and the original answers at this address.
+    CloneOf { address: IpAddr },
+}
+
+impl Replaced {
+    pub fn cause(&self) -> String {
+        match self {
+            Replaced::By { claim, source } => {
+                format!(
+                    "this Mainstay was replaced by the one on machine {} at {}, according to {source}",
+                    claim.machine,
+                    claim.at.in_utc()
+                )
+            }
+            Replaced::CloneOf { address } => format!("this Mainstay is a clone of the one that runs at {address}"),
+        }
+    }
+
+    /// The answer to everything that would change something.
+    pub fn refusal(&self) -> Error {
+        let advice = "it changes nothing. Use the other Mainstay, or make this one lead with `mainstay host take-over`";
+        Error::conflict(ErrorCode::ControlPlaneReplaced, self.cause()).with_hint(advice)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_is_read_as_it_was_written() {
+        for machine in ["db-1.example.com", "", "a_b/../ü", &"x".repeat(300)] {
+            let claim = Claim::new(7, Time(-5), machine);
+            assert_eq!(Claim::decode(&claim.encode()).as_ref(), Some(&claim));
+            assert!(!claim.machine.contains(['/', '_']) && claim.machine.len() <= LONGEST_MACHINE, "{claim:?}");
+        }
+        for text in ["", "7", "7_1", "x_1_a", "7_x_a"] {
+            assert_eq!(Claim::decode(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_number_decides_before_the_clock() {
+        assert!(Claim::new(2, Time(1), "a") > Claim::new(1, Time(9), "z"));
+        assert!(Claim::new(1, Time(2), "a") > Claim::new(1, Time(1), "z"));
+    }
+}

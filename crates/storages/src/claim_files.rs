@@ -1,0 +1,99 @@
+//! The files in `mainstay-claims`, beside the projects' directories in a storage. Their names are all that counts, so one listing
+//! reads them all. They are never changed or deleted, which suits buckets with object lock and append-only servers.
+
+use crate::{
+    OpenStorages,
+    place::{S3, Sftp, local},
+    pool::Lane,
+};
+use bytes::Bytes;
+use mainstay_drivers::storage::{Place, StorageSpec};
+use mainstay_model::{Error, Result};
+use std::{
+    fs::{self, OpenOptions},
+    io::{ErrorKind, Write},
+    path::Path,
+};
+
+pub(crate) const DIRECTORY: &str = "mainstay-claims";
+const CONTENT: &[u8] = b"The name of this file tells a Mainstay that was replaced not to change this storage. Do not delete it.\n";
+
+impl OpenStorages {
+    pub(crate) async fn list_claim_files(&self, spec: &StorageSpec) -> Result<Vec<String>> {
+        self.is_here(spec)?;
+        if let Some(root) = spec.place.directory() {
+            let dir = root.join(DIRECTORY);
+            return self.pool.run(Lane::Ask, move |_| list_directory(&dir)).await;
+        }
+        match &spec.place {
+            Place::S3(place) => {
+                let s3 = S3::new(self.bucket(spec, place)?, DIRECTORY);
+                let list = move |_| {
+                    let objects = s3.client.wait(s3.below(&s3.prefix))?;
+                    Ok(objects.iter().filter_map(|object| object.key.strip_prefix(&s3.prefix)).map(String::from).collect())
+                };
+                self.pool.run(Lane::Ask, list).await
+            }
+            Place::Sftp(place) => {
+                let sftp = Sftp::new(self.link(spec, place)?, DIRECTORY);
+                let files = self.pool.run(Lane::Ask, move |_| sftp.link.wait(sftp.entries(&sftp.root))).await?;
+                Ok(files.into_iter().flatten().map(|file| file.filename).collect())
+            }
+            Place::Borg(place) => self.borg(&spec.place)?.list_claims(spec, place).await,
+            Place::Local { .. } | Place::Snapshot { .. } => Ok(vec![]),
+        }
+    }
+
+    pub(crate) async fn add_claim_file(&self, spec: &StorageSpec, name: String) -> Result<()> {
+        if let Some(root) = spec.place.directory().map(Path::to_owned) {
+            return self.pool.run(Lane::Ask, move |_| add_to_directory(&root, &name)).await;
+        }
+        let content = [Bytes::from_static(CONTENT)];
+        match &spec.place {
+            Place::S3(place) => {
+                let s3 = S3::new(self.bucket(spec, place)?, DIRECTORY);
+                let key = format!("{}{name}", s3.prefix);
+                self.pool.run(Lane::Ask, move |_| s3.client.wait(s3.put(&key, &content, None)).map(drop)).await
+            }
+            Place::Sftp(place) => {
+                let sftp = Sftp::new(self.link(spec, place)?, DIRECTORY);
+                let add = move |_| {
+                    sftp.link.wait(sftp.make_dirs(&format!("{}/tmp", sftp.root)))?;
+                    sftp.link.wait(sftp.put(&format!("{}/{name}", sftp.root), &content)).map(drop)
+                };
+                self.pool.run(Lane::Ask, add).await
+            }
+            Place::Borg(place) => self.borg(&spec.place)?.add_claim(spec, place, &name).await,
+            Place::Local { .. } | Place::Snapshot { .. } => Ok(()),
+        }
+    }
+}
+
+fn list_directory(dir: &Path) -> Result<Vec<String>> {
+    let names = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect());
+    match names {
+        Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(vec![]),
+        names => names.map_err(|e| local::trouble("listing", dir, e)),
+    }
+}
+
+/// A missing `root` is not created, as it may be on a disk that is not mounted. It has no backups to protect.
+fn add_to_directory(root: &Path, name: &str) -> Result<()> {
+    if !root.is_dir() {
+        return Ok(());
+    }
+    let dir = root.join(DIRECTORY);
+    if dir.is_symlink() {
+        return Err(Error::forbidden(format!("{} is not a directory; move it away", dir.display())));
+    }
+    local::make_dir(&dir)?;
+    let path = dir.join(name);
+    let written = OpenOptions::new().write(true).create_new(true).open(&path).and_then(|mut file| {
+        file.write_all(CONTENT)?;
+        file.sync_all()
+    });
+    match written {
+        Err(e) if e.kind() != ErrorKind::AlreadyExists => Err(local::trouble("writing", &path, e)),
+        _ => local::sync_dir(&dir).and_then(|()| local::sync_dir(root)),
+    }
+}

@@ -1,0 +1,240 @@
+//! Keeps a control plane that was replaced out of the storages. Before a repository is opened, the claims in its storage are listed.
+
+use crate::OpenStorages;
+use async_trait::async_trait;
+use mainstay_drivers::{
+    claims::StorageClaims,
+    progress::Progress,
+    storage::{RepositoryRef, Spot, Storage, StorageReport, StorageSpec, Storages, Versions},
+    traffic::MeterReading,
+    versions::{Deletion, Expected, Undeleted},
+};
+use mainstay_model::{
+    ClusterId, Result, StorageId, Time,
+    claim::{Claim, Replaced},
+};
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+/// A listing allows the use of its storage for so long. Any recovery takes longer.
+const VALID_FOR: Duration = Duration::from_secs(2);
+/// The pause after a listing in the background has failed, or the own claim could not be written.
+const RETRY_AFTER: Duration = Duration::from_secs(30);
+/// A health check reports a storage that does not answer by itself, so it waits only briefly for the claims.
+const BEFORE_HEALTH_CHECK: Duration = Duration::from_secs(3);
+
+pub struct ClaimGuard {
+    inner: OpenStorages,
+    own: Mutex<Option<Own>>,
+    checks: Mutex<HashMap<StorageId, Checks>>,
+    replaced: Mutex<Option<Replaced>>,
+}
+
+#[derive(Clone)]
+struct Own {
+    claim: Claim,
+    key: [u8; 32],
+}
+
+/// The times are those of the wall clock, which also counts a suspension of the machine.
+#[derive(Default, Clone, Copy)]
+struct Checks {
+    started_at: Option<SystemTime>,
+    /// The start of the last listing that had no higher claim.
+    passed_at: Option<SystemTime>,
+    write_failed_at: Option<SystemTime>,
+}
+
+fn is_within(time: Option<SystemTime>, limit: Duration) -> bool {
+    time.and_then(|time| time.elapsed().ok()).is_some_and(|age| age < limit)
+}
+
+impl Own {
+    /// The signature keeps others who can write to the storage from stopping Mainstay, and tells installations apart.
+    fn file_name(&self, claim: &Claim) -> String {
+        let text = claim.encode();
+        let signature = Sha256::new().chain_update(self.key).chain_update(&text).finalize();
+        format!("{text}_{}", hex::encode(&signature[..16]))
+    }
+
+    fn highest(&self, names: &[String]) -> Option<Claim> {
+        let signed = |name: &String| Claim::decode(name.rsplit_once('_')?.0).filter(|claim| self.file_name(claim) == *name);
+        names.iter().filter_map(signed).max()
+    }
+}
+
+/// The storage as it is now, also if it shows its bucket as of an earlier time.
+fn present(spec: &StorageSpec) -> Result<StorageSpec> {
+    Ok(StorageSpec { place: spec.place.clone().at(None)?, ..spec.clone() })
+}
+
+impl ClaimGuard {
+    pub fn new(inner: OpenStorages) -> ClaimGuard {
+        ClaimGuard { inner, own: Mutex::default(), checks: Mutex::default(), replaced: Mutex::default() }
+    }
+
+    fn checks(&self, spec: &StorageSpec) -> Checks {
+        self.checks.lock().get(&spec.id).copied().unwrap_or_default()
+    }
+
+    fn note(&self, spec: &StorageSpec, change: impl FnOnce(&mut Checks)) {
+        change(self.checks.lock().entry(spec.id.clone()).or_default());
+    }
+
+    fn refuse_if_replaced(&self) -> Result<()> {
+        self.replaced.lock().as_ref().map_or(Ok(()), |replaced| Err(replaced.refusal()))
+    }
+
+    /// An error if the storage has a higher claim, or if that is unknown.
+    async fn admit(&self, spec: &StorageSpec, max_age: Duration) -> Result<()> {
+        self.refuse_if_replaced()?;
+        let Some(own) = self.own.lock().clone() else { return Ok(()) };
+        // Nothing can be written to a bucket as of an earlier time.
+        if spec.place.as_of().is_some() || is_within(self.checks(spec).passed_at, max_age) {
+            return Ok(());
+        }
+        let started_at = Some(SystemTime::now());
+        self.note(spec, |checks| checks.started_at = started_at);
+        let highest = own.highest(&self.inner.list_claim_files(spec).await?).unwrap_or_default();
+        if highest > own.claim {
+            self.refuse_all(Replaced::By { claim: highest, source: format!("storage {}", spec.name) });
+        } else if highest < own.claim {
+            self.publish(spec, &own).await;
+        }
+        self.refuse_if_replaced()?;
+        self.note(spec, |checks| checks.passed_at = started_at);
+        Ok(())
+    }
+
+    /// A failure stops nothing, as a restore must work with a read-only key.
+    async fn publish(&self, spec: &StorageSpec, own: &Own) {
+        let failed_at = self.checks(spec).write_failed_at;
+        if is_within(failed_at, RETRY_AFTER) {
+            return;
+        }
+        let Err(e) = self.inner.add_claim_file(spec, own.file_name(&own.claim)).await else { return };
+        self.note(spec, |checks| checks.write_failed_at = Some(SystemTime::now()));
+        if failed_at.is_none() {
+            let name = &spec.name;
+            tracing::warn!(inside = e.inside, "storage {name} does not say yet that the old Mainstay was replaced; keep that one off: {e}");
+        }
+    }
+}
+
+#[async_trait]
+impl StorageClaims for ClaimGuard {
+    fn enforce(&self, claim: Claim, key: [u8; 32]) {
+        *self.own.lock() = Some(Own { claim, key });
+        self.checks.lock().clear();
+    }
+
+    async fn highest(&self, spec: &StorageSpec) -> Result<Option<Claim>> {
+        let names = self.inner.list_claim_files(&present(spec)?).await?;
+        Ok(self.own.lock().as_ref().and_then(|own| own.highest(&names)))
+    }
+
+    async fn refresh(&self, spec: &StorageSpec, max_age: Duration) -> Result<()> {
+        if is_within(self.checks(spec).started_at, RETRY_AFTER.min(max_age)) {
+            return Ok(());
+        }
+        self.admit(spec, max_age).await
+    }
+
+    fn refuse_all(&self, replaced: Replaced) {
+        self.replaced.lock().get_or_insert(replaced);
+    }
+
+    fn replaced(&self) -> Option<Replaced> {
+        self.replaced.lock().clone()
+    }
+}
+
+#[async_trait]
+#[deny(clippy::missing_trait_methods, reason = "a default method would pass by the storages inside")]
+impl Storages for ClaimGuard {
+    fn kinds(&self) -> Vec<&'static str> {
+        self.inner.kinds()
+    }
+
+    /// A storage that is only being added or tried is not asked for claims.
+    async fn check(&self, spec: &StorageSpec) -> Result<StorageReport> {
+        if self.checks(spec).started_at.is_some() {
+            let _ = tokio::time::timeout(BEFORE_HEALTH_CHECK, self.admit(spec, VALID_FOR)).await;
+        }
+        self.refuse_if_replaced()?;
+        self.inner.check(spec).await
+    }
+
+    async fn discover(&self, spec: &StorageSpec) -> Result<Vec<Spot>> {
+        self.inner.discover(spec).await
+    }
+
+    async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
+        self.admit(&repository.storage, VALID_FOR).await?;
+        self.inner.open(repository, create).await
+    }
+
+    async fn reopen(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
+        self.admit(&repository.storage, VALID_FOR).await?;
+        self.inner.reopen(repository, create).await
+    }
+
+    fn limit(&self, spec: &StorageSpec) {
+        self.inner.limit(spec);
+    }
+
+    fn with_new_damage(&self) -> Vec<(StorageId, ClusterId)> {
+        self.inner.with_new_damage()
+    }
+
+    fn traffic(&self) -> Vec<MeterReading> {
+        self.inner.traffic()
+    }
+
+    fn versions(&self) -> Option<&dyn Versions> {
+        Some(self)
+    }
+
+    async fn remove(&self, repository: &RepositoryRef) -> Result<()> {
+        self.admit(&repository.storage, VALID_FOR).await?;
+        self.inner.remove(repository).await
+    }
+}
+
+#[async_trait]
+impl Versions for ClaimGuard {
+    async fn deletions(&self, spec: &StorageSpec, expected: Option<Vec<Expected>>) -> Result<Option<Vec<Deletion>>> {
+        self.inner.deletions(spec, expected).await
+    }
+
+    async fn undelete(&self, spec: &StorageSpec, as_of: Time, progress: &Progress) -> Result<Undeleted> {
+        self.admit(&present(spec)?, VALID_FOR).await?;
+        self.inner.undelete(spec, as_of, progress).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_claims_with_the_installations_signature_count() {
+        let own = Own { claim: Claim::default(), key: [1; 32] };
+        let stranger = Own { key: [2; 32], ..own.clone() };
+        let [low, high] = [9, 10].map(|number| Claim::new(number, Time(5), "db-1"));
+        let rows = [
+            (vec![], None),
+            (vec![own.file_name(&high), own.file_name(&low)], Some(&high)),
+            (vec![own.file_name(&low), stranger.file_name(&high)], Some(&low)),
+            (vec![own.file_name(&low).replacen('9', "99", 1), high.encode(), "tmp".into()], None),
+        ];
+        for (names, expected) in rows {
+            assert_eq!(own.highest(&names).as_ref(), expected, "{names:?}");
+        }
+    }
+}
