@@ -3,6 +3,7 @@
 use crate::{
     backup::{copies, group_barrier::Barriers, last_generation::LastGeneration},
     host::{
+        claim_state::Claims,
         engine_cache::InstalledEngines,
         files,
         guards::{self, Guard},
@@ -97,6 +98,7 @@ pub struct Agent {
     pub(crate) guarded: tokio::sync::Mutex<BTreeMap<ClusterId, Guard>>,
     pub(crate) kernel_reports: Mutex<BTreeMap<NodeId, KernelReport>>,
     pub(crate) calls: crate::host::calls::Calls,
+    pub(crate) claims: Claims,
     pub(crate) started_at: tokio::time::Instant,
     /// Not set on the first host itself.
     pub(crate) first_host: OnceLock<mainstay_rpc::Agent>,
@@ -145,6 +147,7 @@ impl Agent {
             guarded: tokio::sync::Mutex::new(guards::saved_guards(&parts.data_dir)),
             kernel_reports: Mutex::default(),
             calls: Default::default(),
+            claims: Claims::open(&parts.data_dir),
             started_at: tokio::time::Instant::now(),
             first_host: OnceLock::new(),
             parts,

@@ -25,7 +25,7 @@ fn reply<V: Verb>(done: Result<V::Reply>) -> Result<String> {
 impl Performer for Agent {
     async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String> {
         let act = Act { generation: call.generation, progress, out };
-        if call.verb != verbs::LocalStatus::NAME {
+        if self.is_from_leading_control_plane(&call) {
             self.calls.note();
         }
         let done = perform(self, &call, &act).await.map_err(|e| text::fit(e, &call.arguments));
@@ -41,6 +41,14 @@ impl Performer for Agent {
 }
 
 impl Agent {
+    fn is_from_leading_control_plane(&self, call: &Call) -> bool {
+        match call.verb.as_str() {
+            verbs::LocalStatus::NAME | verbs::OpenNode::NAME | verbs::CloseNode::NAME => false,
+            verbs::ShowClaim::NAME => call.claim >= self.claims.highest.get(),
+            _ => true,
+        }
+    }
+
     /// What a host does for another one. The caller has checked who that is.
     pub async fn perform_for(&self, host: &HostId, call: Call, progress: Progress, out: Out) -> Result<String> {
         let act = Act { generation: 0, progress, out };
@@ -109,6 +117,10 @@ table! {
     SetWatch => set_watch,
     CoversFirstHost => covers_first_host,
     LocalStatus => local_status,
+    ShowClaim => show_claim,
+    ListHostedNodes => list_hosted_nodes,
+    OpenNode => open_node,
+    CloseNode => close_node,
     SetCertificate => set_certificate,
     PrepareNode => prepare_node,
     BootstrapNode => bootstrap_node,

@@ -21,10 +21,12 @@ pub use agent::{Adopted, Agent, Parts};
 pub use backup::control_plane::{CA, COPIES, DATABASE, INSTALLATION, KEY};
 pub use host::pooler::POOLER;
 pub use host::{
+    claim_state::CLAIM,
     endpoint::{Endpoint, Gateway},
     firewall::free_all_ports,
     gateway_processes::{GatewayProcesses, REPLACES_GATEWAY, is_gateway},
     network::{STANDBY, dial, dial_first, has_other_hosts},
+    own_address::lacks_address,
 };
 pub use node::registry::Wanted;
 pub use peers::borrowed::BorrowedStorages;

@@ -73,6 +73,7 @@ pub fn router(shared: Shared) -> Router {
 
 /// Ready when operations of the previous process are resumed and both the store and the agent respond.
 async fn ready(State(shared): State<Shared>) -> problem::Answer<&'static str> {
+    shared.app.leadership.require().map_err(|e| Error::unavailable(e.code, e.message))?;
     if !shared.app.runner.has_recovered() {
         let why = "operations of the previous process are being resumed; try again in a moment";
         return Err(Error::unavailable(ErrorCode::Recovering, why).into());
@@ -184,6 +185,9 @@ async fn admit(shared: &Shared, act: &mut Act<'_>, mut parts: Parts, content: Bo
     if let Some(scope) = actor.as_ref().and_then(|actor| actor.copies.as_deref()).filter(|_| !endpoint.allows_copy_tokens) {
         return Err(scope.refusal());
     }
+    if !is_served_when_replaced(endpoint) {
+        shared.app.leadership.require()?;
+    }
     query.check(endpoint)?;
     let bytes = if endpoint.method == endpoint::Method::Get { Default::default() } else { body::read(content).await? };
     if endpoint.body.is_none() {
@@ -212,6 +216,13 @@ async fn admit(shared: &Shared, act: &mut Act<'_>, mut parts: Parts, content: Bo
         Some(answer) => Ok(answer),
         None => key.finish(&shared.app, run(next, request).await).await,
     }
+}
+
+/// A replaced control plane still lets users sign in and read.
+fn is_served_when_replaced(endpoint: &Endpoint) -> bool {
+    endpoint.method == endpoint::Method::Get
+        || matches!(endpoint.need, Need::Open | Need::Known)
+        || ["takeOver", "acknowledgeAlert"].contains(&endpoint.id.as_str())
 }
 
 /// The caller in the project of the request, if permitted.

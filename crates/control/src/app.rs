@@ -10,6 +10,7 @@ pub mod disks;
 mod dry_run_guard;
 pub mod latest;
 pub mod leaders;
+pub mod leadership;
 pub mod machine;
 pub mod measures;
 pub mod probes;
@@ -195,6 +196,7 @@ pub struct App {
     /// What the first host knew after that. Its description lacks the builds that are no engine, such as Java.
     pub(crate) known_builds: Mutex<Vec<EngineBuild>>,
     pub leaders: leaders::Leaders,
+    pub leadership: Arc<leadership::Leadership>,
     pub(crate) shutdowns: shutdowns::Shutdowns,
     /// With the number of the last change that it has.
     pub(crate) census: tokio::sync::Mutex<Option<(i64, Arc<census::Census>)>>,
@@ -301,8 +303,10 @@ impl Actor {
 
 impl App {
     pub(crate) fn new(parts: Parts, runner: Runner<App>) -> Self {
+        let leadership = Arc::<leadership::Leadership>::default();
         App {
-            agent: agents::Agents::new(parts.agent, parts.store.clone(), parts.clock.clone()),
+            agent: agents::Agents::new(parts.agent, parts.store.clone(), parts.clock.clone(), leadership.clone()),
+            leadership,
             store: parts.store,
             runner,
             clock: parts.clock,

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, future::BoxFuture, stream};
 use hyper_util::rt::TokioIo;
 use mainstay_drivers::progress::{Progress, Snapshot};
-use mainstay_model::{Error, ErrorCode, Result};
+use mainstay_model::{Error, ErrorCode, Result, claim::Claim};
+use parking_lot::Mutex;
 use std::{path::PathBuf, pin::Pin, sync::Arc, time::Duration};
 use tokio::{net::UnixStream, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -25,6 +26,21 @@ pub struct Agent {
     inner: Grpc<Channel>,
     /// What callers are told when the connection fails.
     silent: Arc<str>,
+    claim: SharedClaim,
+}
+
+/// A claim that may change while connections send it.
+#[derive(Clone, Default)]
+pub struct SharedClaim(Arc<Mutex<Claim>>);
+
+impl SharedClaim {
+    pub fn get(&self) -> Claim {
+        self.0.lock().clone()
+    }
+
+    pub fn set(&self, claim: Claim) {
+        *self.0.lock() = claim;
+    }
 }
 
 /// Makes a connection to another host.
@@ -45,13 +61,24 @@ impl Agent {
 
     /// An agent on another host. `silent` is the error where it cannot be reached.
     pub fn dialing(dial: Dial, silent: &str) -> Self {
-        Agent { silent: silent.into(), ..Self::over(channel(dial)) }
+        Self::over(channel(dial)).when_silent(silent)
+    }
+
+    /// With another error for an agent that cannot be reached.
+    pub fn when_silent(self, silent: &str) -> Self {
+        Agent { silent: silent.into(), ..self }
+    }
+
+    /// Every call carries this claim.
+    pub fn with_claim(self, claim: &SharedClaim) -> Self {
+        Agent { claim: claim.clone(), ..self }
     }
 
     /// Over any channel; tests use one in memory.
     pub fn over(channel: Channel) -> Self {
         let inner = Grpc::new(channel).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE);
-        Agent { inner, silent: "the agent on this host does not answer; databases keep running, and Mainstay will retry".into() }
+        let silent = "the agent on this host does not answer; databases keep running, and Mainstay will retry".into();
+        Agent { inner, silent, claim: SharedClaim::default() }
     }
 
     /// Performs a verb that changes something, for `operation` at `generation`, telling `progress`
@@ -122,6 +149,7 @@ impl Agent {
     }
 
     async fn events(&self, request: Request, input: Option<mpsc::Receiver<Vec<u8>>>) -> Result<tonic::Streaming<Event>> {
+        let request = Request { claim: self.claim.get().encode(), ..request };
         let mut inner = self.inner.clone();
         inner.ready().await.map_err(|e| lost(&self.silent, &e))?;
         let input = ReceiverStream::new(input.unwrap_or_else(|| mpsc::channel(1).1)).map(with_input as fn(_) -> _);
@@ -147,7 +175,7 @@ fn with_input(input: Vec<u8>) -> Request {
 
 fn request<V: Verb>(operation: &str, generation: i64, verb: &V) -> Result<Request> {
     let arguments = serde_json::to_string(verb).map_err(Error::internal)?;
-    Ok(Request { verb: V::NAME.into(), arguments, operation: operation.into(), generation, input: vec![] })
+    Ok(Request { verb: V::NAME.into(), arguments, operation: operation.into(), generation, ..Request::default() })
 }
 
 fn read<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {

@@ -11,12 +11,12 @@ mod server;
 mod tests;
 pub mod verbs;
 
-pub use client::{Agent, Chunks, Dial, channel};
+pub use client::{Agent, Chunks, Dial, SharedClaim, channel};
 pub use server::{Call, Heard, Out, Performer, serve, serve_connections};
 pub use verbs::Verb;
 
 /// Grows when hosts get verbs or behaviour that the control plane must not expect of older ones. See [`verbs::since`].
-pub const PROTOCOL: u32 = 4;
+pub const PROTOCOL: u32 = 5;
 
 /// A connection to another host.
 pub trait Io: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin {}

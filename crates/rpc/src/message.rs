@@ -21,6 +21,9 @@ pub struct Request {
     /// Bytes for the verb, in the requests that follow the first.
     #[prost(bytes, tag = "5")]
     pub input: Vec<u8>,
+    /// The claim of the caller's control plane. Older hosts neither send nor read it.
+    #[prost(string, tag = "6")]
+    pub claim: String,
 }
 
 /// Any number of progress notes and chunks and, last, one reply or one error.

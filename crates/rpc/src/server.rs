@@ -8,7 +8,7 @@ use crate::{
 use async_trait::async_trait;
 use futures::{Stream, StreamExt};
 use mainstay_drivers::progress::Progress;
-use mainstay_model::{Error, ErrorCode, Result};
+use mainstay_model::{Error, ErrorCode, Result, claim::Claim};
 use parking_lot::Mutex;
 use std::{
     convert::Infallible,
@@ -40,6 +40,7 @@ pub struct Call {
     pub arguments: String,
     pub operation: String,
     pub generation: i64,
+    pub claim: Claim,
 }
 
 impl Call {
@@ -140,7 +141,8 @@ impl Service {
         let performer = request.extensions().get::<Arc<dyn Performer>>().cloned().ok_or_else(|| Status::internal("no performer"))?;
         let mut input = request.into_inner();
         let r = input.message().await?.ok_or_else(|| Status::invalid_argument("no verb"))?;
-        let call = Call { verb: r.verb, arguments: r.arguments, operation: r.operation, generation: r.generation };
+        let claim = Claim::decode(&r.claim).unwrap_or_default();
+        let call = Call { verb: r.verb, arguments: r.arguments, operation: r.operation, generation: r.generation, claim };
         let (tx, rx) = mpsc::channel(8);
         // A task of its own: an effect goes on to its end although the caller went away.
         tokio::spawn(run(performer, self.running, call, Out(tx, Arc::new(Some(input).into()))));

@@ -44,6 +44,7 @@ macro_rules! verbs {
 
 mod backup;
 mod builds;
+mod claims;
 mod console;
 mod delta;
 mod disk;
@@ -63,8 +64,8 @@ mod users;
 mod wal;
 
 pub use {
-    backup::*, builds::*, console::*, delta::*, disk::*, endpoint::*, failover::*, host::*, inspect::*, migration::*, node::*, polling::*,
-    recovery::*, restore::*, shards::*, upgrade::*, users::*, wal::*,
+    backup::*, builds::*, claims::*, console::*, delta::*, disk::*, endpoint::*, failover::*, host::*, inspect::*, migration::*, node::*,
+    polling::*, recovery::*, restore::*, shards::*, upgrade::*, users::*, wal::*,
 };
 
 /// The verbs that a dry run may ask: they change nothing.
@@ -97,6 +98,7 @@ pub const READ_ONLY: &[&str] = &[
     ListDatabases::NAME,
     ListExtensions::NAME,
     ListExtensionsIn::NAME,
+    ListHostedNodes::NAME,
     ListPrepared::NAME,
     ListSessions::NAME,
     ListSlots::NAME,
@@ -132,6 +134,7 @@ pub fn since(verb: &str) -> u32 {
         DescribeGateway::NAME | EndOldConnections::NAME | ReplaceGateway::NAME => 4,
         ListExtensionsIn::NAME | RestorePart::NAME | PrepareStop::NAME | SetExtensionIn::NAME => 4,
         verb if [builds::NAMES, inspect::NAMES, shards::NAMES, users::NAMES].iter().any(|names| names.contains(&verb)) => 2,
+        verb if claims::NAMES.contains(&verb) => 5,
         verb if delta::NAMES.contains(&verb) => 4,
         verb if disk::NAMES.contains(&verb) => 3,
         verb if polling::NAMES.contains(&verb) => 4,
@@ -145,6 +148,7 @@ pub fn all() -> Vec<&'static str> {
         host::NAMES,
         disk::NAMES,
         builds::NAMES,
+        claims::NAMES,
         node::NAMES,
         polling::NAMES,
         failover::NAMES,

@@ -50,11 +50,7 @@ impl Agent {
 
     fn address_among_hosts(&self) -> Option<IpAddr> {
         let setup = self.leads.setup.lock();
-        setup
-            .coordination
-            .listen
-            .or(setup.coordination.hosts.get(setup.own.as_ref()?).copied())
-            .filter(|_| setup.coordination.hosts.len() > 1)
+        setup.own_address().filter(|_| setup.coordination.hosts.len() > 1)
     }
 
     /// `None` without an etcd.

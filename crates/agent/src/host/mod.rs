@@ -3,6 +3,8 @@
 mod build_updates;
 pub mod builds;
 pub mod calls;
+mod claim;
+pub mod claim_state;
 pub mod description;
 pub mod directories;
 pub mod disks;
@@ -18,6 +20,7 @@ pub mod installation;
 mod kernel;
 pub mod machine;
 pub mod network;
+pub mod own_address;
 pub mod owner;
 mod peer_ports;
 pub mod pooler;

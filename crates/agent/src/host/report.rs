@@ -29,6 +29,8 @@ impl Agent {
         };
         let mut primaries: Vec<_> = self.leads.clusters.lock().values().filter_map(primary).collect();
         primaries.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(HostReport { first_host_silent_seconds: self.calls.heard().silent_seconds, etcd_answers: self.etcd_answers(), nodes, primaries })
+        let first_host_silent_seconds = self.calls.heard().silent_seconds;
+        let missing_address = self.missing_address();
+        Ok(HostReport { first_host_silent_seconds, etcd_answers: self.etcd_answers(), nodes, primaries, missing_address })
     }
 }

@@ -59,6 +59,9 @@ impl Agent {
     pub async fn watch_first_host(&self, notifiers: Arc<dyn Notifiers>) -> Infallible {
         // Messages that still wait are dropped when newer ones replace them.
         let (mut sending, mut is_open) = (JoinSet::new(), self.alert_file().exists());
+        // What held when the alert was sent. A recovery or a standby changes both before it is resolved.
+        let mut reported = self.watch().ok().flatten().map(|watch| watch.first);
+        let mut claim_before = self.claims.highest.get();
         loop {
             sleep(Duration::from_secs(1)).await;
             while let Some(sent) = sending.try_join_next() {
@@ -79,14 +82,23 @@ impl Agent {
             let (file, clock) = (self.alert_file(), self.parts.clock);
             // On a full disk the alert is still sent.
             let _ = blocking(move || if is_open { write_json(&file, &clock()) } else { remove_file(&file) }).await;
+            let claim = self.claims.highest.get();
+            if is_open {
+                reported = watch.as_ref().map(|watch| watch.first.clone());
+                claim_before = claim.clone();
+            }
+            let watch = watch.map(|watch| Watch { first: reported.clone().unwrap_or(watch.first), ..watch });
+            let successor = (claim != claim_before).then_some(claim.machine.as_str());
             let wanted = watch.iter().flat_map(|watch| watch.channels.iter().map(move |channel| (watch, channel)));
             let wanted = wanted.filter(|(_, channel)| is_open || channel.wants_resolved);
-            sending = wanted.map(|(watch, to)| send(notifiers.clone(), to.clone(), notice(watch, to, is_open, clock()), clock)).collect();
+            let notices = wanted.map(|(watch, to)| (to.clone(), notice(watch, to, is_open, successor, clock())));
+            sending = notices.map(|(to, notice)| send(notifiers.clone(), to, notice, clock)).collect();
         }
     }
 
     async fn is_due(&self, watch: Option<&Watch>, heard: Heard) -> bool {
-        let Some(watch) = watch else { return false };
+        // Nobody can call a machine that lacks its host's address.
+        let Some(watch) = watch.filter(|_| self.missing_address().is_none()) else { return false };
         // A host that was removed while it was away is no longer called, and the first host refuses it.
         if let Some(first) = self.first_host.get()
             && timeout(PARTNER_TIMEOUT, first.look(&CoversFirstHost {})).await.is_ok_and(|r| r.is_err_and(|e| e.kind == Kind::Forbidden))
@@ -104,7 +116,8 @@ impl Agent {
     }
 }
 
-fn notice(Watch { first, own, .. }: &Watch, channel: &WatchChannel, is_open: bool, at: Time) -> Notice {
+/// `successor` is the machine of a control plane that has replaced the silent one.
+fn notice(Watch { first, own, .. }: &Watch, channel: &WatchChannel, is_open: bool, successor: Option<&str>, at: Time) -> Notice {
     let (kind, title, text) = match is_open {
         true => (
             NoticeKind::AlertRaised,
@@ -119,7 +132,12 @@ fn notice(Watch { first, own, .. }: &Watch, channel: &WatchChannel, is_open: boo
         false => (
             NoticeKind::AlertCleared,
             format!("{first}: first host unreachable (resolved)"),
-            format!("Host {own} hears from Mainstay on {first} again"),
+            match successor {
+                Some(machine) => {
+                    format!("Host {own} hears from a new Mainstay on machine {machine}, which has replaced the one on {first}")
+                }
+                None => format!("Host {own} hears from Mainstay again"),
+            },
         ),
     };
     let (project, object_kind, object) = (channel.project.clone(), "host".into(), first.clone());

@@ -45,7 +45,8 @@ impl Agent {
         if !setup.own.as_ref().is_some_and(|own| setup.coordination.etcd.contains(own)) {
             return self.end_etcd().await;
         }
-        if self.parts.runtime.inspect(&id).await?.state != InstanceState::Running {
+        // A clone has the member's name and data, and would vote in its place.
+        if self.parts.runtime.inspect(&id).await?.state != InstanceState::Running && self.missing_address().is_none() {
             let (identity, removed) = (Identity::of(&self.parts.data_dir), setup.coordination.removed.clone());
             let revoked = blocking(move || identity.revoke(&removed)).await?;
             let pid = self.parts.runtime.ensure(&id, &self.etcd_spec(&setup, revoked)?).await?.pid;

@@ -132,7 +132,8 @@ impl Agent {
 
     pub(crate) async fn check_etcd(&self, _: CheckEtcd, _: &Act) -> Result<EtcdHealth> {
         let (names, etcd) = (self.leads.setup.lock().coordination.members(), self.leads.etcd.lock().clone());
-        let mut health = EtcdHealth { is_installed: self.etcd_program().is_some(), ..EtcdHealth::default() };
+        let life = Some(self.leads.setup.lock().coordination.life);
+        let mut health = EtcdHealth { is_installed: self.etcd_program().is_some(), life, ..EtcdHealth::default() };
         if let Some(etcd) = &etcd {
             let ask = |member| async move { Ok::<_, Error>((etcd.health(member).await?, etcd.doubt(member).await).1) };
             for (name, answer) in names.iter().zip(futures::future::join_all((0..names.len()).map(ask)).await) {

@@ -39,10 +39,8 @@ impl Agent {
     /// A new connection, which is made when it is first used.
     pub(crate) fn dial_peer(&self, host: &HostId) -> Option<mainstay_rpc::Agent> {
         let address = *self.leads.setup.lock().coordination.hosts.get(host)?;
-        Some(mainstay_rpc::Agent::dialing(
-            dial(&self.parts.data_dir, (address, AGENT_PORT).into(), Some(host)),
-            "its agent does not answer",
-        ))
+        let dial = self.only_as_own_host(dial(&self.parts.data_dir, (address, AGENT_PORT).into(), Some(host)));
+        Some(mainstay_rpc::Agent::dialing(dial, "its agent does not answer").with_claim(&self.claims.highest))
     }
 
     /// By the setup as it is now. These connections carry only what failover needs.
@@ -56,8 +54,8 @@ impl Agent {
         let peers = others.filter_map(|host| Some((host.clone(), self.dial_peer(host)?))).collect();
         *self.leads.peers.lock() = peers;
         let external = login.iter().flat_map(|login| coordination.external.iter().map(|to| dial_foreign(login, to)));
-        let members: Vec<_> =
-            coordination.etcd.iter().filter_map(|host| to(host, ETCD_PORT)).chain(external).map(mainstay_rpc::channel).collect();
+        let dials = coordination.etcd.iter().filter_map(|host| to(host, ETCD_PORT)).chain(external);
+        let members: Vec<_> = dials.map(|dial| mainstay_rpc::channel(self.only_as_own_host(dial))).collect();
         *self.leads.etcd.lock() = (!members.is_empty()).then(|| Arc::new(Etcd::new(members, coordination.life, coordination.lease_ms())));
     }
 

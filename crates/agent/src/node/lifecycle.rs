@@ -411,7 +411,8 @@ impl Agent {
     pub(crate) async fn run_as(&self, node: &Node, act: &Act, start: Start, good: impl Fn(&Observed) -> bool) -> Result<Observed> {
         let engine = self.engine(&node.plan.engine)?;
         refuse_fenced(&self.registry.get(&node.plan.id)?)?;
-        if !self.leads.may_run(&node.plan.id) {
+        // A retired host starts a node only so that its data can be saved.
+        if !self.leads.may_run(&node.plan.id) && !self.claims.is_retired() {
             let sentence = format!("{} is not started until its host knows that no other node has become the primary", node.plan.name);
             return Err(Error::unavailable(ErrorCode::NoLease, sentence));
         }

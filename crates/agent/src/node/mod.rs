@@ -26,6 +26,7 @@ mod shards;
 pub mod slow;
 pub mod switchover;
 pub mod terminal;
+mod unmanaged;
 pub mod upkeep;
 mod users;
 pub mod volumes;

@@ -52,6 +52,7 @@ mod sso;
 mod sso_session;
 pub mod staging;
 pub mod storages;
+mod take_over;
 pub mod terminal;
 pub mod tokens;
 pub mod upgrades;

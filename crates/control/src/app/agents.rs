@@ -1,5 +1,6 @@
 //! The agents of all hosts. A verb about a node goes to that node's host, every other one to the first host.
 
+use super::leadership::Leadership;
 use futures::future::BoxFuture;
 use mainstay_drivers::{
     progress::Snapshot,
@@ -14,7 +15,7 @@ use mainstay_operations::Clock;
 use mainstay_rpc::{
     Agent, Chunks, Verb,
     verbs::{
-        Description, Watch,
+        Description, HostedNode, Watch,
         peers::{Rights, Ticket},
     },
 };
@@ -79,12 +80,15 @@ pub struct Agents {
     first: Agent,
     store: Store,
     clock: Arc<dyn Clock>,
+    leadership: Arc<Leadership>,
     network: OnceLock<Arc<dyn Network>>,
     known: Mutex<BTreeMap<HostId, Known>>,
     /// What each host's gateway has confirmed. Locked while they are told, so that an older table never comes last.
     pub(crate) tunnels: tokio::sync::Mutex<HashMap<Option<HostId>, Tunnels>>,
     /// The version of the nodes, and the hosts, that the tables were last made of.
     pub(crate) tunnels_of: Mutex<(u64, Vec<Host>)>,
+    /// The nodes without a row on each host that was asked.
+    pub(crate) unknown_nodes: Mutex<BTreeMap<Option<HostId>, Vec<HostedNode>>>,
 }
 
 /// The agent of one host.
@@ -95,9 +99,9 @@ pub struct On<'a> {
 }
 
 impl Agents {
-    pub(crate) fn new(first: Agent, store: Store, clock: Arc<dyn Clock>) -> Agents {
-        let (network, known, tunnels, tunnels_of) = Default::default();
-        Agents { first, store, clock, network, known, tunnels, tunnels_of }
+    pub(crate) fn new(first: Agent, store: Store, clock: Arc<dyn Clock>, leadership: Arc<Leadership>) -> Agents {
+        let (network, known, tunnels, tunnels_of, unknown_nodes) = Default::default();
+        Agents { first, store, clock, leadership, network, known, tunnels, tunnels_of, unknown_nodes }
     }
 
     pub(crate) fn set_network(&self, network: Arc<dyn Network>) {
@@ -117,7 +121,10 @@ impl Agents {
         let (network, mut known) = (self.network()?, self.known.lock());
         match known.get_mut(&id) {
             Some(same) if (same.host.address, &same.host.name) == (host.address, &host.name) => same.host = host.clone(),
-            _ => drop(known.insert(id, Known { host: host.clone(), agent: network.agent(host), seen: Seen::default() })),
+            _ => {
+                let agent = network.agent(host).with_claim(&self.leadership.claim);
+                known.insert(id, Known { host: host.clone(), agent, seen: Seen::default() });
+            }
         }
         Ok(())
     }
@@ -158,6 +165,8 @@ impl Agents {
     /// A host that does not answer is not waited for. It is called again every few seconds, and then used again.
     pub(crate) fn agent(&self, host: Option<&HostId>) -> Result<Agent> {
         let Some(id) = host else { return Ok(self.first.clone()) };
+        // Hosts of earlier versions would obey a replaced control plane.
+        self.leadership.require()?;
         let all = self.known.lock();
         let known = all.get(id).ok_or_else(|| Error::conflict(ErrorCode::HostRemoved, format!("host {id} was removed")))?;
         match known.seen.silent {

@@ -2,6 +2,7 @@
 
 pub mod build_updates;
 pub mod builds;
+pub mod claims;
 pub mod destruction;
 pub mod disk_use;
 pub mod machines;

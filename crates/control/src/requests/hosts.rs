@@ -3,6 +3,8 @@
 pub mod add;
 pub mod build_updates;
 pub mod builds;
+pub mod claims;
+pub mod clones;
 pub mod coordination;
 pub mod destruction;
 pub mod disk_use;
@@ -59,6 +61,10 @@ pub async fn open(app: &App, network: Arc<dyn Network>, address: Option<IpAddr>,
     app.agent.set_network(network);
     let first = hosts::first(app).await?;
     if address.is_some() && (address, listen_address) != (first.address, first.listen_address) {
+        // With a standby, a lease in the shared database tells copies of a host apart.
+        if let Some(former) = first.address.filter(|former| Some(*former) != address && app.options.for_standbys.is_none()) {
+            claims::note_move(app, former).await?;
+        }
         hosts::change(app, &first.id, |first| (first.address, first.listen_address) = (address, listen_address)).await?;
     }
     hosts::all(app).await?.iter().try_for_each(|host| app.agent.remember(host))
@@ -104,6 +110,7 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
         },
     };
     let (status, status_reason) = match (&seen.silent, seen.answered_at) {
+        _ if let Some(replaced) = app.leadership.replaced() => (HostStatus::Unknown, Some(replaced.cause())),
         (Some(why), _) => (HostStatus::Unreachable, Some(unreachable(&host, why))),
         (None, None) => (HostStatus::Unknown, Some("not checked yet".into())),
         (None, Some(_)) => {

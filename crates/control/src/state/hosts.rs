@@ -1,6 +1,7 @@
 //! Hosts: their rows, whether they answer, and what all of them are asked at once.
 
 pub mod builds;
+pub(crate) mod claims;
 pub(crate) mod disk_use;
 pub mod duties;
 pub mod engines;
@@ -15,10 +16,11 @@ pub mod providers;
 pub(crate) mod shutdowns;
 pub mod ssh;
 pub mod tunnels;
+pub(crate) mod unknown_nodes;
 
 use crate::{App, app::agents::Known, plan::clusters::topology::Topology};
 use futures::future::join_all;
-use mainstay_model::{ClusterId, Error, HostId, Result, fleet::Host, node::Node, route::Traffic};
+use mainstay_model::{ClusterId, Error, ErrorCode, HostId, Result, claim::Replaced, fleet::Host, node::Node, route::Traffic};
 use mainstay_rpc::verbs::{Describe, JoinNode, Measure, Measured};
 use mainstay_store as store;
 use std::{collections::BTreeMap, time::Duration};
@@ -97,13 +99,22 @@ pub(crate) fn by_host<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> BTreeMap
 
 /// Calls a host that joined, also one that did not answer before, and remembers the result.
 pub(crate) async fn look(app: &App, known: &Known) {
+    if app.leadership.replaced().is_some() {
+        return;
+    }
     let ask = async {
         let Measured { host: facts, protocol, .. } = known.agent.look(&Measure { nodes: vec![], with_traffic: false }).await?;
         let is_back = known.seen.protocol() != Some(protocol) || known.seen.silent.is_some();
         app.machines.note(known.host.key(), app.now(), facts.clone());
         Ok::<_, Error>((facts, if is_back { Some(known.agent.look(&Describe {}).await?) } else { None }))
     };
-    let answer = match tokio::time::timeout(ANSWERS, ask).await {
+    let answer = tokio::time::timeout(ANSWERS, ask).await;
+    if matches!(&answer, Ok(Err(e)) if e.code == ErrorCode::ControlPlaneReplaced)
+        && let Ok(Some((claim, source))) = tokio::time::timeout(ANSWERS, claims::ask_host(known)).await
+    {
+        return app.leadership.step_down(Replaced::By { claim, source });
+    }
+    let answer = match answer {
         Ok(answer) => answer.map_err(|e| e.inside.as_deref().map_or(e.message.clone(), Into::into)),
         Err(_) => Err(format!("no answer within {} s", ANSWERS.as_secs())),
     };

@@ -1,6 +1,7 @@
 //! Calls every other host, and gives those that answer what they have missed: fences, tunnels, a renewed certificate, their
 //! seat as a standby.
 
+pub mod claims;
 pub mod disk_use;
 pub mod etcd;
 pub mod first_host;

@@ -22,6 +22,8 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
+const OBSERVE: &str = "observe";
+
 /// What tests change about the tasks, by the names in `spawn_all`.
 #[derive(Debug, Clone, Default)]
 pub struct Overrides {
@@ -44,6 +46,14 @@ pub fn start(app: &Arc<App>, overrides: Overrides, shutdown: &CancellationToken)
         return Err(Error::invalid("task_period", format!("there is no periodic task {name:?}")));
     }
     Ok(())
+}
+
+/// A replaced control plane only shows its own nodes and delivers its alert. A heartbeat would hide a failure of the leading one.
+pub fn start_replaced(app: &Arc<App>, shutdown: &CancellationToken) {
+    tokio::spawn(monitoring::deliver::run(app.clone(), shutdown.clone()));
+    for task in periodic(app).into_iter().filter(|task| task.name == OBSERVE) {
+        tokio::spawn(every(task, shutdown.clone(), app.clone()));
+    }
 }
 
 /// The first ones also run when they are woken, so they have their own loops around [`supervisor::activate`].
@@ -69,6 +79,9 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
         Box::pin(nodes::fail_over::all(app, outages))
     });
     tasks.every("hosts", Duration::from_secs(1), |app| async move { hosts::all(&app).await });
+    tasks.every("replaced", Duration::from_millis(500), |app| async move { hosts::claims::restart_if_replaced(&app).await });
+    tasks.every("claims", Duration::from_secs(15), |app| async move { hosts::claims::check_storages(&app).await });
+    tasks.every("clones", Duration::from_secs(5), |app| async move { hosts::host_alerts::clones(&app).await });
     tasks.every("leaders", Duration::from_secs(1), |app| async move { failover(&app).await });
     tasks.with_state("unreachable_hosts", Duration::from_secs(1), |app, pending| Box::pin(hosts::host_alerts::unreachable(app, pending)));
     tasks.with_state("disk_use", Duration::from_secs(1), |app, rounds| Box::pin(hosts::disk_use::all(app, rounds)));
@@ -83,7 +96,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.with_state("shards", Duration::from_secs(2), |app, unspread| Box::pin(nodes::shards::all(app, unspread)));
     tasks.every("pooling", Duration::from_secs(3), |app| async move { clusters::pooling::all(&app).await });
     tasks.every("firewalls", Duration::from_secs(3), |app| async move { hosts::providers::firewalls(&app).await });
-    tasks.every("observe", Duration::from_secs(3), |app| async move { monitoring::observe::all(&app).await });
+    tasks.every(OBSERVE, Duration::from_secs(3), |app| async move { monitoring::observe::all(&app).await });
     tasks.every("read_only", Duration::from_secs(3), |app| async move { nodes::read_only::all(&app).await });
     tasks.every("settings", Duration::from_secs(3), |app| async move { clusters::settings::all(&app).await });
     tasks.with_state("health", Duration::from_secs(5), |app, memory| Box::pin(monitoring::health::all(app, memory)));

@@ -50,6 +50,15 @@ Example:
         /// Host names or IDs [default: all hosts]
         hosts: Vec<String>,
     },
+    /// Make this Mainstay lead again after another one has replaced it, such as after a trial recovery
+    #[command(after_help = "\
+Run it on the machine that has the alert control_plane_replaced. Mainstay restarts there, and takes the hosts and the
+storages back. The other Mainstay then changes nothing. Its settings, and writes to the databases on its machine, are
+not carried over.
+
+Example:
+  mainstay host take-over")]
+    TakeOver,
     /// Print the public SSH key with which Mainstay signs in to machines
     #[command(after_help = "Example:\n  mainstay host ssh-key | ssh root@10.0.0.2 'cat >> .ssh/authorized_keys'")]
     SshKey,
@@ -216,6 +225,30 @@ Databases keep running when the agent stops; `mainstay down --engines` stops the
 Example:
   mainstay agent run")]
     Run(Run),
+    /// Print the URL and the password of a node on this machine, and start the node if it is stopped
+    #[command(after_help = "\
+Use it to save the data of a replaced Mainstay, or of a cluster that a recovered Mainstay does not know. The URL has
+the node's own address, which only hosts reach. A replaced Mainstay closes the cluster's endpoint before it starts a node.
+
+Example:
+  mainstay agent open-node shop-1")]
+    OpenNode(LocalNode),
+    /// Stop a node on this machine that Mainstay does not manage; its data stays
+    #[command(after_help = "\
+A leading Mainstay starts the nodes of its own clusters again; use `mainstay cluster stop` for those.
+
+Example:
+  mainstay agent stop-node shop-1")]
+    StopNode(LocalNode),
+}
+
+#[derive(Debug, Args)]
+pub struct LocalNode {
+    /// Name or ID of the node
+    pub node: String,
+    /// Data directory [default: $XDG_DATA_HOME/mainstay, or /var/lib/mainstay for root]
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]

@@ -59,6 +59,10 @@ fn primary(ReportedPrimary { name, address, is_open, replaced }: &ReportedPrimar
 impl Show for HostReport {
     fn people(&self) -> String {
         let first = match self.first_host_silent_seconds {
+            _ if let Some(address) = self.missing_address => format!(
+                "This machine lacks its host's address, {address}, so it takes no part in failover. If it is a clone of that host, run \
+                 `mainstay down --engines`. If the host has a new address, join it again."
+            ),
             ..SILENT_SECONDS => {
                 "This host is an agent. Run `mainstay status` on the first host for all clusters, backups and alerts.".into()
             }

@@ -1,6 +1,6 @@
 //! `mainstay host …`
 
-use super::{host_gateways, host_setup};
+use super::{host_gateways, host_setup, host_take_over};
 use crate::{
     args::host::Verb,
     exit::{Exit, Failure, Outcome},
@@ -21,6 +21,7 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Add(a) => host_setup::add(s, *a).await?,
         Verb::Upgrade { hosts } => host_setup::upgrade(s, &hosts).await?,
         Verb::ReplaceGateway { hosts } => host_gateways::replace(s, &hosts).await?,
+        Verb::TakeOver => host_take_over::run(s).await?,
         Verb::SshKey => s.show(&s.get(routes::show_ssh_key()).await?)?,
         Verb::Token { region, labels } => {
             let ask = routes::create_host_token(&CreateHostToken { region, labels: labels.into_iter().collect() });

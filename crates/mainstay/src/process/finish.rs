@@ -90,9 +90,10 @@ pub(crate) async fn run(data_dir: &Path) -> Result<()> {
         ..up::Config::local(data_dir.clone(), started.engine_dirs)
     };
     let shutdown = shutdown_on_signals()?;
-    let agent = up::serve_agent(&config, &data_dir, None).await?;
+    let agent = super::serving::serve_agent(&config, &data_dir, None).await?;
     let store = Store::open(&mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?, data_dir::sealer(&data_dir)?).await?;
-    let app = up::open_app(&config, &data_dir, config.listen, None, store.clone(), agent.socket.clone(), None).await?;
+    let app = up::open_app(&config, &data_dir, config.listen, None, store.clone(), &agent, None).await?;
+    app.leadership.require()?;
     super::network::open(app.clone(), agent.agent.clone(), data_dir.clone(), shutdown.clone()).await?;
     tracing::info!("clients are waiting and Mainstay is not running; finishing the operation that holds them");
     let finished = keep_running::until_let_in(&app, &shutdown).await;

@@ -1,6 +1,6 @@
 //! `mainstay agent join` and `mainstay agent run`: a machine that runs nodes for a control plane elsewhere.
 
-use super::{data_dir, down, late_address, network, orphans, tls, up};
+use super::{clones, data_dir, down, late_address, network, orphans, tls, up};
 use crate::{
     args::host::Join,
     output::{self, note},
@@ -73,6 +73,7 @@ pub(crate) async fn join(asked: Join, data_dir: &Path) -> Result<()> {
     identity.install(&joined.chain)?;
     // It may be of another installation. A standby gets it again.
     let _ = std::fs::remove_file(data_dir.join(mainstay_agent::STANDBY));
+    let _ = std::fs::remove_file(data_dir.join(mainstay_agent::CLAIM));
     let membership = Membership { host: joined.host, name: joined.name, address, listen_address, first_host: server.ip() };
     data_dir::write_secret(&file(&data_dir), &serde_json::to_vec(&membership).map_err(Error::internal)?)?;
     let _ = output::write(&format!("This machine is now the host {}, at {address}.", membership.name));
@@ -133,6 +134,11 @@ pub fn require_joined(data_dir: &Path) -> Result<()> {
 /// A connection to the control plane. `silent` is the error if it cannot be reached.
 pub(super) fn first_host(data_dir: &Path, silent: &str) -> Result<mainstay_rpc::Agent> {
     let membership: Membership = serde_json::from_slice(&std::fs::read(file(data_dir))?).map_err(Error::internal)?;
+    let address = membership.listen_address.unwrap_or(membership.address);
+    if mainstay_agent::lacks_address(address) {
+        let why = format!("this machine lacks the address {address} of host {}, and may be a clone of it", membership.name);
+        return Err(Error::conflict(ErrorCode::OtherHost, why));
+    }
     Ok(mainstay_rpc::Agent::dialing(mainstay_agent::dial_first(data_dir, (membership.first_host, AGENT_PORT).into()), silent))
 }
 
@@ -159,8 +165,8 @@ pub(super) async fn run(data_dir: &Path, config: &up::Config, shutdown: tokio_ut
     let _ = std::fs::remove_file(data_dir.join("server.json"));
     let local = listen_address.unwrap_or(address);
     let way_out = "if this machine has another address now, join again";
-    let listener = if late_address::is_missing(local) {
-        tracing::warn!("other hosts cannot reach this one at {local}; {way_out}");
+    let listener = if mainstay_agent::lacks_address(local) {
+        tracing::warn!("this machine lacks the address {local} of host {name}, so it takes no part in failover; {way_out}");
         late_address::listen((local, AGENT_PORT).into())?
     } else {
         network::listen(local, way_out).await?
@@ -169,11 +175,13 @@ pub(super) async fn run(data_dir: &Path, config: &up::Config, shutdown: tokio_ut
     TlsNotes { names: vec![], given: Some((chain, key)), clients: tls::of_clients() }.write(&tls::authority_dir(&data_dir))?;
     let silent = format!("host {name} cannot reach the first host on port {AGENT_PORT}");
     let first = mainstay_rpc::Agent::dialing(mainstay_agent::dial_first(&data_dir, (first_host, AGENT_PORT).into()), &silent);
-    let serving = up::serve_agent_of(Some(first), &data_dir, config, None).await?;
+    tokio::spawn(shutdown.clone().run_until_cancelled_owned(clones::watch_as_member(first.clone(), name.clone(), local)));
+    let serving = super::serving::serve_agent_of(Some(first), &data_dir, config, None).await?;
     let agent = serving.agent.clone();
     let admit = move |peer: &Peer, _| {
         let other = || agent.peers().into_iter().find(|id| peer.is(Role::Host(id))).map(|host| Arc::new(ForHost(agent.clone(), host)) as _);
-        let performer: Option<Arc<dyn Performer>> = if peer.is(Role::ControlPlane) { Some(agent.clone()) } else { other() };
+        let performer: Option<Arc<dyn Performer>> =
+            if peer.is(Role::ControlPlane) { Some(Arc::new(ForControlPlane(agent.clone()))) } else { other() };
         performer.map(|performer| (performer, None::<Duration>))
     };
     let _ = output::write(&format!("Mainstay is running as the host {name}, at {address}."));
@@ -185,6 +193,17 @@ pub(super) async fn run(data_dir: &Path, config: &up::Config, shutdown: tokio_ut
     };
     serving.end().await;
     served
+}
+
+/// A control plane, and the agent beside it, may ask for everything unless that control plane was replaced.
+struct ForControlPlane(Arc<mainstay_agent::Agent>);
+
+#[async_trait]
+impl Performer for ForControlPlane {
+    async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String> {
+        self.0.check_claim(&call).await?;
+        self.0.perform(call, progress, out).await
+    }
 }
 
 /// What the agent of another host may ask for.

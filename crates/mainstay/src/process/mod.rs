@@ -1,6 +1,8 @@
 //! The processes: `up` (control plane and agent in one), `agent run` on other hosts, `gateway`, and `down`, which ends them.
 
 pub mod acme;
+mod claim;
+mod clones;
 pub mod data_dir;
 pub mod data_disk;
 pub mod down;
@@ -17,6 +19,7 @@ pub mod recover;
 pub mod recover_advice;
 pub mod role;
 mod seat;
+mod serving;
 pub mod tls;
 pub mod up;
 

@@ -6,7 +6,7 @@ use mainstay_agent::dial;
 use mainstay_control::{
     App,
     app::agents::{Network, silence},
-    requests::hosts::join,
+    requests::hosts::{clones, join},
     state::hosts,
 };
 use mainstay_drivers::progress::Progress;
@@ -17,7 +17,7 @@ use mainstay_model::{
 };
 use mainstay_rpc::{
     Agent, Call, Io, Out, Performer, Verb,
-    verbs::peers::{self, HandOver, Join},
+    verbs::peers::{self, HandOver, Join, ReportMissingAddress},
 };
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -151,7 +151,8 @@ fn open_at(first: Host, app: Arc<App>, agent: Arc<mainstay_agent::Agent>, data_d
     let admit = move |peer: &Peer, from| {
         let host = app.agent.others().into_iter().map(|known| known.host.id).find(|id| peer.is(Role::Host(id)));
         let limit = host.is_none().then_some(TO_JOIN);
-        Some((Arc::new(ForPeer { app: app.clone(), agent: agent.clone(), host, from }) as Arc<dyn Performer>, limit))
+        let is_control_plane = peer.is(Role::ControlPlane);
+        Some((Arc::new(ForPeer { app: app.clone(), agent: agent.clone(), host, is_control_plane, from }) as Arc<dyn Performer>, limit))
     };
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(async move {
         loop {
@@ -175,6 +176,8 @@ struct ForPeer {
     app: Arc<App>,
     agent: Arc<mainstay_agent::Agent>,
     host: Option<HostId>,
+    /// Another machine with the certificate of a first host.
+    is_control_plane: bool,
     from: IpAddr,
 }
 
@@ -183,12 +186,14 @@ impl Performer for ForPeer {
     /// Asked for each call, as a connection outlasts the removal of its host.
     fn admits(&self, verb: &str) -> bool {
         verb == Join::NAME
+            || verb == ReportMissingAddress::NAME && self.is_control_plane
             || (peers::ALL.contains(&verb) || peers::OF_EVERY_HOST.contains(&verb))
                 && self.host.as_ref().is_some_and(|host| self.app.agent.known(host).is_some())
     }
 
     async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String> {
         match &self.host {
+            host if call.verb == ReportMissingAddress::NAME => Ok(clones::report(&self.app, host.as_ref(), self.from).await?.to_string()),
             Some(host) if call.verb == HandOver::NAME => hand_over::perform(&self.app, Some(host.clone())).await,
             Some(host) if call.verb != Join::NAME => self.agent.perform_for(host, call, progress, out).await,
             _ => serde_json::to_string(&join::join(&self.app, call.read()?, self.from).await?).map_err(Error::internal),

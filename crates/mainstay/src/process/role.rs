@@ -34,13 +34,19 @@ pub(crate) async fn run(config: up::Config) -> Result<()> {
     };
     let dir = data_dir::resolve(&config.data_dir)?;
     let (why, begun) = match (seat, term) {
-        (None, _) if !member::has_joined(&dir) => return up::run(config, None, shutdown).await,
+        (None, _) if !member::has_joined(&dir) => match up::run(config, None, shutdown).await? {
+            up::Ended::Stopped => return Ok(()),
+            up::Ended::ToRestart(why) => (why, String::new()),
+        },
         (Some(seat), Some(Begun { term, at })) => {
             let lost = tokio::spawn(keep(Lease::at(seat.shared.url.reveal())?, term, at));
             tokio::select! {
                 // After an error another host gets its turn.
                 served = up::run(seat.lead(config, &dir)?, Some((seat, term)), shutdown) => {
-                    return served.inspect_err(|_| drop(std::fs::remove_file(term_file(&dir))));
+                    match served.inspect_err(|_| drop(std::fs::remove_file(term_file(&dir))))? {
+                        up::Ended::Stopped => return Ok(()),
+                        up::Ended::ToRestart(why) => (why, String::new()),
+                    }
                 }
                 lost = lost => (lost.map_err(Error::internal)?, String::new()),
             }
@@ -143,6 +149,7 @@ async fn stand_by(data_dir: &Path) -> Begun {
         let last = std::fs::read_to_string(term_file(data_dir)).unwrap_or_default();
         if let Some((beat, since)) = &seen
             && (beat.term().to_string() == last || boot_time() > since + STALE_AFTER)
+            && !mainstay_agent::lacks_address(own.address)
             && matches!(timeout(ATTEMPT, lease.is_standby(&own.host)).await, Ok(Ok(true)))
             && let Some(begun) = take(lease, beat, data_dir).await
         {

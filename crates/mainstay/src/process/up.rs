@@ -2,15 +2,17 @@
 //! reached through it, as one on another host would be.
 
 use super::{
-    acme, data_dir, data_disk, finish, gateway, hand_over, listeners, network, orphans,
-    seat::{BothKeys, Seat},
+    acme,
+    claim::{self, Standing},
+    data_dir, data_disk, finish, hand_over, listeners, network, orphans,
+    seat::Seat,
+    serving::{Serving, serve_agent},
     tls,
 };
 use crate::{
     args::engine::Source,
     output::{self, note},
 };
-use mainstay_agent::{Agent, BorrowedStorages, Gateway, GatewayProcesses};
 use mainstay_builds::Catalogue;
 use mainstay_control::{
     App, Options, Parts,
@@ -22,9 +24,9 @@ use mainstay_control::{
     },
     tasks,
 };
-use mainstay_drivers::{runtime::Runtime, storage::Storages};
+use mainstay_drivers::runtime::Runtime;
 use mainstay_gateway::Authority;
-use mainstay_model::{Error, Result, Secret, fleet};
+use mainstay_model::{Error, ErrorCode, Result, Secret, fleet};
 use mainstay_operations::{RunnerOptions, SystemClock};
 use mainstay_store::Store;
 use std::{
@@ -108,21 +110,33 @@ pub fn catalogue(source: &Source) -> Result<Catalogue> {
 }
 
 /// How long after a signal the process waits for what it is doing before it leaves it to be adopted.
-const LINGER: Duration = Duration::from_secs(5);
+pub(super) const LINGER: Duration = Duration::from_secs(5);
+
+#[derive(PartialEq)]
+pub(super) enum Ended {
+    Stopped,
+    /// The process has to start again, for this reason.
+    ToRestart(&'static str),
+}
+
+const RESTARTS: Ended = Ended::ToRestart("Mainstay restarts, because it was replaced or takes over again; databases keep their data");
 
 /// Serves until a signal. Engines and the gateway go on after it.
-pub(super) async fn run(config: Config, leading: Option<(Seat, i64)>, shutdown: CancellationToken) -> Result<()> {
+pub(super) async fn run(config: Config, leading: Option<(Seat, i64)>, shutdown: CancellationToken) -> Result<Ended> {
     let data_dir = config.data_dir.clone();
     let on_ready = |ready: Ready<'_>| {
         data_disk::remember(&data_dir);
         announce(ready);
     };
-    serve_as(config, leading, shutdown, on_ready).await?;
+    let ended = serve_as(config, leading, shutdown.child_token(), on_ready).await?;
+    if ended != Ended::Stopped && !shutdown.is_cancelled() {
+        return Ok(ended);
+    }
     note(format!(
         "Mainstay stopped. Databases and their endpoints keep running; to stop them: mainstay down --engines --data-dir {}",
         data_dir.display()
     ));
-    Ok(())
+    Ok(Ended::Stopped)
 }
 
 /// What is told once it serves.
@@ -139,7 +153,11 @@ pub struct Ready<'a> {
 
 /// Serves until `shutdown`; says once where.
 pub(crate) async fn serve(config: Config, shutdown: CancellationToken, ready: impl FnOnce(Ready<'_>) + Send) -> Result<()> {
-    serve_as(config, None, shutdown, ready).await
+    let replaced = "another Mainstay has replaced this one; run `mainstay up`, and `mainstay status` then says what to do";
+    match serve_as(config, None, shutdown, ready).await? {
+        Ended::Stopped => Ok(()),
+        Ended::ToRestart(_) => Err(Error::conflict(ErrorCode::ControlPlaneReplaced, replaced)),
+    }
 }
 
 async fn open_store(data_dir: &Path, leading: Option<&(Seat, i64)>) -> Result<Store> {
@@ -158,7 +176,7 @@ async fn serve_as(
     leading: Option<(Seat, i64)>,
     shutdown: CancellationToken,
     ready: impl FnOnce(Ready<'_>) + Send,
-) -> Result<()> {
+) -> Result<Ended> {
     let data_dir = data_dir::prepare(&config.data_dir)?;
     orphans::refuse(&data_dir).await?;
     let lock = data_dir::Lock::take(&data_dir)?;
@@ -175,16 +193,18 @@ async fn serve_as(
     finish::note(&config, &data_dir)?;
     let store = open_store(&data_dir, leading.as_ref()).await?;
     let certificate = tls.as_ref().map(|t| Certificate { until: t.until, file: config.tls.as_ref().map(|(file, _)| file.clone()) });
-    let app = open_app(&config, &data_dir, listener.local_addr()?, certificate, store.clone(), agent.socket.clone(), seat).await?;
-    if let Err(e) = stale_database::check(&app).await {
-        tracing::warn!(inside = e.inside, "could not check whether the database of Mainstay was set back to an older state: {e}");
-    }
-    network::open(app.clone(), agent.agent.clone(), data_dir.clone(), shutdown.clone()).await?;
-    let runner = app.runner.start(shutdown.clone()).await;
+    let app = open_app(&config, &data_dir, listener.local_addr()?, certificate, store.clone(), &agent, seat).await?;
+    let runner = match claim::settle(&app, &agent, &data_dir, &shutdown).await? {
+        Standing::Leads => Some(lead(&app, &agent, &data_dir, &shutdown).await?),
+        Standing::Replaced => None,
+        Standing::MustRestart => return Ok(RESTARTS),
+    };
     let fatal = stop_without_data(&app, lock.lost(&data_dir), &shutdown);
     acme::start(&app, &config, tls.as_ref(), &data_dir, &shutdown);
-    tasks::start(&app, config.tasks.clone(), &shutdown)?;
-    hand_over::serve(app.clone(), &data_dir, &shutdown)?;
+    match runner {
+        Some(_) => tasks::start(&app, config.tasks.clone(), &shutdown)?,
+        None => tasks::start_replaced(&app, &shutdown),
+    }
     write_token(&app, &data_dir).await?;
     let address = listener.local_addr()?;
     let url = url_here(address, tls.is_some());
@@ -194,40 +214,55 @@ async fn serve_as(
     let base = config.public_url.clone().unwrap_or(url);
     ready(Ready { address, url: base, data_dir: &data_dir, fingerprint, has_acme: config.acme.is_some(), first_link });
     if config.endpoint_address.is_some() {
-        for cluster in clusters::elsewhere(&app).await? {
-            note(format!(
-                "the endpoint of {name} is still {}; to move it: mainstay cluster move-endpoint {name}",
-                cluster.read_write,
-                name = cluster.name
-            ));
-        }
+        note_endpoints_elsewhere(&app).await?;
     }
     let options = mainstay_api::Options { public_url: config.public_url.clone(), tls: tls.map(|t| t.config) };
     let served = mainstay_api::serve(listener, app.clone(), options, shutdown.clone()).await;
     shutdown.cancel();
-    let _ = tokio::time::timeout(LINGER, runner).await;
+    let _ = tokio::time::timeout(LINGER, futures::future::join_all(runner)).await;
     // Steps that are ended by the shutdown still speak to the agent, so it outlives them.
     agent.end().await;
     store.close().await;
     match fatal.await {
         Ok(Some(fatal)) => Err(fatal),
-        _ => served,
+        _ if app.leadership.restart.is_cancelled() => Ok(RESTARTS),
+        _ => served.map(|()| Ended::Stopped),
     }
 }
 
+/// Starts what only a leading control plane does. Returns the runner of operations.
+async fn lead(app: &Arc<App>, agent: &Serving, data_dir: &Path, shutdown: &CancellationToken) -> Result<JoinHandle<()>> {
+    if let Err(e) = stale_database::check(app).await {
+        tracing::warn!(inside = e.inside, "could not check whether the database of Mainstay was set back to an older state: {e}");
+    }
+    network::open(app.clone(), agent.agent.clone(), data_dir.into(), shutdown.clone()).await?;
+    hand_over::serve(app.clone(), data_dir, shutdown)?;
+    Ok(app.runner.start(shutdown.clone()).await)
+}
+
+async fn note_endpoints_elsewhere(app: &App) -> Result<()> {
+    for cluster in clusters::elsewhere(app).await? {
+        let name = &cluster.name;
+        note(format!("the endpoint of {name} is still {}; to move it: mainstay cluster move-endpoint {name}", cluster.read_write));
+    }
+    Ok(())
+}
+
 /// Without a journal nothing may be acknowledged: when its disk fails or the data directory is `lost`, the process
-/// ends. Databases and their endpoints go on.
+/// ends. Databases and their endpoints go on. A restart ends it too.
 fn stop_without_data(
     app: &Arc<App>,
     lost: impl Future<Output = Error> + Send + 'static,
     shutdown: &CancellationToken,
 ) -> JoinHandle<Option<Error>> {
     let (runner, shutdown) = (app.runner.clone(), shutdown.clone());
+    let restart = app.leadership.restart.clone();
     tokio::spawn(async move {
         let fatal = async {
             tokio::select! {
                 died = runner.died() => died,
                 lost = lost => Some(lost),
+                () = restart.cancelled() => None,
             }
         };
         let fatal = shutdown.run_until_cancelled(fatal).await.flatten();
@@ -244,94 +279,6 @@ fn url_here(address: SocketAddr, tls: bool) -> String {
         ip => ip,
     };
     format!("{}://{}", if tls { "https" } else { "http" }, SocketAddr::new(ip, address.port()))
-}
-
-/// The agent as it is served.
-pub(super) struct Serving {
-    pub(super) socket: PathBuf,
-    pub(super) agent: Arc<Agent>,
-    stop: CancellationToken,
-    task: JoinHandle<()>,
-}
-
-impl Serving {
-    /// Nothing here watches over engines afterwards.
-    pub(super) async fn end(mut self) {
-        self.stop.cancel();
-        if tokio::time::timeout(LINGER, &mut self.task).await.is_err() {
-            self.task.abort();
-        }
-    }
-}
-
-impl Drop for Serving {
-    fn drop(&mut self) {
-        self.stop.cancel();
-    }
-}
-
-/// Opens the agent and serves it; what runs already is found again, never restarted.
-pub(super) async fn serve_agent(config: &Config, data_dir: &Path, seat: Option<&Seat>) -> Result<Serving> {
-    serve_agent_of(None, data_dir, config, seat).await
-}
-
-/// With `first`, that of a host that joined.
-pub(super) async fn serve_agent_of(
-    first: Option<mainstay_rpc::Agent>,
-    data_dir: &Path,
-    config: &Config,
-    seat: Option<&Seat>,
-) -> Result<Serving> {
-    let runtime = open_runtime(data_dir)?;
-    let gateways = GatewayProcesses::open(runtime.clone(), std::env::current_exe()?, data_dir, gateway::socket(data_dir)?).await?;
-    let stop = CancellationToken::new();
-    tokio::spawn(stop.clone().run_until_cancelled_owned(gateways.clone().keep()));
-    let borg = mainstay_storages::Borg::new(runtime.clone(), data_dir.join("agent/borg"));
-    let own = mainstay_storages::OpenStorages::new().with_borg(borg).with_nodes(data_dir.join("nodes"));
-    let own = own.with_elsewhere(seat.and_then(Seat::elsewhere));
-    let storages: Arc<dyn Storages> = match &first {
-        None => Arc::new(own.with_uploads(data_dir.join("agent/uploads")).with_scratch(data_dir.join("agent"))),
-        Some(first) => Arc::new(BorrowedStorages(first.clone())),
-    };
-    let agent = Agent::open(mainstay_agent::Parts {
-        data_dir: data_dir.into(),
-        engines: mainstay_engines::with_buckets(mainstay_storages::open_bucket),
-        runtime,
-        storages,
-        endpoint: Arc::new(Gateway(gateways)),
-        sealer: Arc::new(BothKeys {
-            own: data_dir::sealer(data_dir)?,
-            store: seat.map_or_else(|| data_dir::sealer(data_dir), Seat::sealer)?,
-        }),
-        sockets_root: data_dir::sockets_root()?,
-        engine_dirs: config.engine_dirs.clone(),
-        catalogue: config.catalogue.clone(),
-        engine_user: config.engine_user.clone(),
-        clock: now,
-        version: env!("CARGO_PKG_VERSION").into(),
-    })
-    .await?;
-    first.into_iter().for_each(|first| agent.belongs_to(first));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().keep_rules_and_limits()));
-    let leading = tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().lead()));
-    // An agent that answers, but takes no part in failover any more, is worse than one that is restarted.
-    tokio::spawn(async move {
-        if leading.await.is_err_and(|e| e.is_panic()) {
-            std::process::abort();
-        }
-    });
-    for found in agent.adopt().await? {
-        tracing::info!("found node {} ({:?}, wanted {:?})", found.name, found.state, found.wanted);
-    }
-    let socket = data_dir::socket(data_dir, "agent.sock")?;
-    let (path, served, stopped) = (socket.clone(), agent.clone(), stop.clone().cancelled_owned());
-    let task = tokio::spawn(async move {
-        if let Err(e) = mainstay_rpc::serve(&path, served, stopped).await {
-            tracing::error!("the agent can no longer be reached: {e}");
-            std::process::exit(1);
-        }
-    });
-    Ok(Serving { socket, agent, stop, task })
 }
 
 /// The runtime of a data directory, also for `down`.
@@ -365,7 +312,7 @@ pub(super) async fn open_app(
     listen: SocketAddr,
     certificate: Option<Certificate>,
     store: Store,
-    socket: PathBuf,
+    serving: &Serving,
     seat: Option<&Seat>,
 ) -> Result<Arc<App>> {
     let options = Options {
@@ -387,7 +334,7 @@ pub(super) async fn open_app(
         for_standbys: seat.map(|seat| seat.own.shared.clone()),
         ..Options::default()
     };
-    let agent = mainstay_rpc::Agent::on_socket(socket)?;
+    let agent = mainstay_rpc::Agent::on_socket(serving.socket.clone())?;
     let notifiers = Arc::new(mainstay_notifiers::OpenNotifiers);
     let (providers, ssh) = (Arc::new(mainstay_providers::OpenProviders), Arc::new(mainstay_providers::OpenSsh));
     let (clock, runner_options) = (Arc::new(SystemClock), RunnerOptions::default());
@@ -400,6 +347,7 @@ pub(super) async fn open_app(
         config.host_listen_address,
     )
     .await?;
+    hosts::claims::open(&app, serving.claims.clone()).await?;
     Ok(app)
 }
 

@@ -169,6 +169,9 @@ pub struct HostReport {
     pub etcd_answers: Option<bool>,
     pub nodes: Vec<ReportedNode>,
     pub primaries: Vec<ReportedPrimary>,
+    /// The host's address, while this machine lacks it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_address: Option<IpAddr>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -395,4 +398,7 @@ pub struct EtcdHealth {
     pub is_set_back: bool,
     /// Why it cannot be relied on though it answers.
     pub doubt: Option<String>,
+    /// The life of etcd that this host is in. An older host does not say.
+    #[serde(default)]
+    pub life: Option<i64>,
 }

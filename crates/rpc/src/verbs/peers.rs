@@ -14,6 +14,8 @@ verbs! {
     Join { secret: Secret, public_key: String, name: String, address: IpAddr, #[serde(default)] listen_address: Option<IpAddr>, has_nodes: bool, #[serde(default = "super::first_protocol")] protocol: u32 } -> Joined;
     /// The caller is about to shut down: replicas on other hosts take over from its primaries. The reply says what happened.
     HandOver {} -> Vec<String>;
+    /// The caller has the identity of a host, but not its address. The reply says whether that host runs elsewhere.
+    ReportMissingAddress {} -> bool;
     /// Work in the repository that the ticket stands for. Input and chunks are the frames of the agent's `relay`.
     UseRepository { ticket: Secret, work: RepositoryWork, #[serde(default)] compress_reply: bool } -> Done;
     /// A capture on another host takes part in a group's barrier, for as long as its input is open.

@@ -68,6 +68,15 @@ fn row(app: &App, asked: &Join, token: &Kept, all: &[Host]) -> Result<Host> {
         return Err(Error::conflict(ErrorCode::AddressTaken, why));
     }
     if let Some(before) = before {
+        let has_clone = app.leadership.clones.lock().contains_key(&before.id);
+        if has_clone && before.address != address && !app.agent.is_silent(own) {
+            let why = format!(
+                "this machine is a clone of host {}, which still runs; to add it as a new host, run `mainstay down --engines`, delete its \
+                 data directory and join again",
+                before.name
+            );
+            return Err(Error::conflict(ErrorCode::HostInUse, why));
+        }
         return Ok(Host { address, listen_address, ..before.clone() });
     }
     if asked.has_nodes {

@@ -5,10 +5,11 @@ use crate::{
     plan::hosts::tunnels::{peers, table},
     state::{
         clusters::topology::census,
-        hosts::{self, engines},
+        hosts::{self, engines, unknown_nodes},
     },
 };
 use futures::future::join_all;
+use mainstay_drivers::engine::Clients;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Result,
     fleet::{Host, TunnelProblems, Tunnels},
@@ -32,7 +33,7 @@ pub(crate) async fn update_if_changed(app: &App) -> Result<()> {
         confirmed.retain(|host, _| !app.agent.is_silent(host.as_ref()));
         app.agent.answering().iter().all(|host| confirmed.contains_key(host))
     };
-    if !are_told || *app.agent.tunnels_of.lock() != made_of {
+    if !are_told || !unknown_nodes::unasked_hosts(app).is_empty() || *app.agent.tunnels_of.lock() != made_of {
         update(app).await?;
         *app.agent.tunnels_of.lock() = made_of;
     }
@@ -53,6 +54,12 @@ pub(crate) async fn update(app: &App) -> Result<Vec<Trouble>> {
         let clusters =
             census.clusters().filter(|cluster| facts.get(&cluster.engine).is_some_and(|facts| engines::has_peers(cluster, facts)));
         with_peers.extend(clusters.map(|cluster| (cluster.id.clone(), cluster.engine.clone())));
+        for (row, node) in unknown_nodes::list(app, &nodes).await? {
+            if node.has_own_failover || facts.get(&node.engine).is_some_and(|facts| facts.votes || facts.clients != Clients::ByRole) {
+                with_peers.insert(node.cluster, node.engine);
+            }
+            nodes.push(row);
+        }
     }
     for host in all.iter().filter(|host| !app.agent.is_silent(host.key().as_ref())) {
         let (floating, peers) = (app.options.shared_address.floating, peers(host, &nodes, &with_peers));

@@ -2,12 +2,15 @@
 
 use crate::{App, plan::monitoring::notices::Draft, state::monitoring::notices};
 use mainstay_model::{
-    AlertId, NotifierId, Result, Time,
+    AlertId, HostId, NodeId, NotifierId, OptionalExtension, Result, Time,
     alert::{Alert, AlertKind, Condition},
     notice::NoticeKind,
 };
 use mainstay_operations::Tx;
-use mainstay_store as store;
+use mainstay_store::{
+    self as store,
+    outbox::{Delivery, DeliveryStatus},
+};
 use std::collections::{HashMap, HashSet};
 
 /// The name of an alert in the dashboard and in notifications.
@@ -54,6 +57,24 @@ pub async fn hold(tx: &mut Tx, now: Time, condition: &Condition) -> Result<()> {
     }
 }
 
+/// Raises the alert in place of all others. Those end without a notification, and notifications that still wait are dropped.
+pub(crate) async fn hold_only(tx: &mut Tx, now: Time, condition: &Condition) -> Result<()> {
+    let (same, others): (Vec<_>, Vec<_>) =
+        store::alerts::all_open(tx).await?.into_iter().partition(|a| key(&a.condition) == key(condition));
+    for alert in others {
+        store::alerts::update(tx, &Alert { cleared_at: Some(now), ..alert }).await?;
+    }
+    for notifier in store::notifiers::waiting(tx).await? {
+        let is_kept = |delivery: &Delivery| same.iter().any(|alert| alert.id.as_str() == delivery.notice.object);
+        let undelivered = store::outbox::undelivered(tx, &notifier.id, i64::MAX).await?;
+        for delivery in undelivered.into_iter().filter(|delivery| delivery.status == DeliveryStatus::Pending && !is_kept(delivery)) {
+            let error = Some(format!("dropped, because of the alert \"{}\"", title(condition.kind)));
+            store::outbox::update(tx, &Delivery { status: DeliveryStatus::Dead, ended_at: Some(now), error, ..delivery }).await?;
+        }
+    }
+    hold(tx, now, condition).await
+}
+
 /// Clears the alert, if it is open.
 pub async fn over(tx: &mut Tx, now: Time, kind: AlertKind, object: &str) -> Result<()> {
     let Some(alert) = store::alerts::open(tx, kind, object).await? else { return Ok(()) };
@@ -68,7 +89,7 @@ async fn notify(tx: &mut Tx, alert: &Alert, kind: NoticeKind, now: Time) -> Resu
     let good = kind == NoticeKind::AlertCleared;
     let what = title(c.kind);
     let (title, text) = match good {
-        true => (format!("{}: {what} (resolved)", c.object_name), resolved(alert, &what)),
+        true => (format!("{}: {what} (resolved)", c.object_name), resolved(tx, alert, &what).await?),
         false => (format!("{}: {what}", c.object_name), c.sentence.clone()),
     };
     let draft = Draft { kind, cluster: c.cluster_name.clone(), object_kind: "alert", object: alert.id.to_string(), good, title, text };
@@ -76,13 +97,25 @@ async fn notify(tx: &mut Tx, alert: &Alert, kind: NoticeKind, now: Time) -> Resu
 }
 
 /// Without the advice of the alert, which is of no use now.
-fn resolved(alert: &Alert, what: &str) -> String {
+async fn resolved(tx: &mut Tx, alert: &Alert, what: &str) -> Result<String> {
     let (name, since) = (&alert.condition.object_name, alert.raised_at);
-    match alert.condition.kind {
+    Ok(match alert.condition.kind {
+        AlertKind::NodeDown | AlertKind::HostUnreachable if is_removed(tx, &alert.condition).await? => format!("{name} was removed."),
         AlertKind::NodeDown => format!("{name} is up again."),
         AlertKind::HostUnreachable => format!("Host {name} answers again."),
         _ => format!("The alert \"{what}\" for {name}, raised at {since}, is resolved."),
-    }
+    })
+}
+
+/// Whether the node or the host that the condition is about no longer exists.
+async fn is_removed(tx: &mut Tx, condition: &Condition) -> Result<bool> {
+    // The ID of a host follows that of a project.
+    let id = condition.object.rsplit(':').next().unwrap_or_default();
+    Ok(match (HostId::parse(id), NodeId::parse(id)) {
+        (Some(host), _) => store::hosts::get(tx, &host).await.optional()?.is_none(),
+        (_, Some(node)) => store::nodes::get(tx, &node).await.optional()?.is_none(),
+        _ => false,
+    })
 }
 
 /// Two conditions with the same key are the same alert.

@@ -13,9 +13,10 @@ use crate::{
     },
 };
 use futures::future::{join_all, try_join_all};
-use mainstay_model::{OptionalExtension, Result, fleet::Host, leader::Coordination};
+use mainstay_model::{NodeId, OptionalExtension, Result, fleet::Host, leader::Coordination};
 use mainstay_rpc::verbs::{CheckEtcd, Leaders, SetCoordination};
 use mainstay_store as store;
+use std::collections::BTreeSet;
 
 /// A host that has just failed must not delay the news of it.
 const ANSWERS: std::time::Duration = std::time::Duration::from_secs(2);
@@ -72,14 +73,34 @@ async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<(
     Ok(())
 }
 
+/// Takes in the keys of the latest life that any host is in. Returns that life, and the primaries of clusters without a row, which
+/// are newer than Mainstay's own database and must keep serving.
+async fn collect_keys(app: &App, all: &[Host]) -> Result<(i64, Vec<NodeId>)> {
+    let life_of = |host: &Host| app.leaders.etcd.lock().get(&host.id).and_then(|etcd| etcd.life);
+    let last_life = all.iter().filter_map(life_of).max().unwrap_or(0);
+    // A first host that takes over again has missed a life. Its keys are older, although their revisions may be higher.
+    let current: Vec<&Host> = all.iter().filter(|host| life_of(host).is_none_or(|life| life == last_life)).collect();
+    let seen = try_join_all(current.iter().map(|host| async { app.agent.on(host.key().as_ref()).look(&Leaders {}).await })).await?;
+    let mut clusters = BTreeSet::new();
+    for (cluster, value) in seen.into_iter().flatten() {
+        app.leaders.note(&cluster, value);
+        clusters.insert(cluster);
+    }
+    let mut primaries = vec![];
+    for cluster in clusters {
+        if store::clusters::get(&mut *app.store.read().await?, &cluster).await.optional()?.is_none() {
+            primaries.extend(app.leaders.key(&cluster).map(|value| value.key.by));
+        }
+    }
+    Ok((last_life, primaries))
+}
+
 async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Result<()> {
     leaders::change(app, |stored| stored.is_rebuilding = true).await?;
     let stopped = Stored { coordination: Coordination { etcd: vec![], external: vec![], ..before.coordination.clone() }, ..before.clone() };
     join_all(all.iter().map(|host| tell(app, host, all, &stopped))).await.into_iter().collect::<Result<()>>()?;
-    let seen = try_join_all(all.iter().map(|host| async { app.agent.on(host.key().as_ref()).look(&Leaders {}).await })).await?;
-    seen.into_iter().flatten().for_each(|(cluster, value)| app.leaders.note(&cluster, value));
+    let (last_life, mut unknown) = collect_keys(app, all).await?;
     let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
-    let mut unknown = vec![];
     for cluster in &clusters {
         let _turn = app.leaders.locks.acquire(&cluster.id).await;
         if let Some(value) = app.leaders.key(&cluster.id).filter(|value| !value.key.paused) {
@@ -91,7 +112,7 @@ async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Re
     let etcd = if external.is_empty() { etcd_members(able, &before.coordination.etcd) } else { vec![] };
     let hosts = all.iter().filter(|host| etcd.contains(&host.id)).filter_map(|host| Some((host.id.clone(), host.address?))).collect();
     let lease_ms = if before.coordination.life == 0 { app.options.lease_ms } else { before.coordination.lease_ms };
-    let life = app.now().micros().max(before.coordination.life + 1);
+    let life = app.now().micros().max(before.coordination.life.max(last_life) + 1);
     let mut tx = app.store.begin_write().await?;
     let primaries = store::clusters::all_alive(&mut tx).await?.into_iter().filter_map(|cluster| cluster.primary).chain(unknown).collect();
     let begin = |stored: &mut Stored| {

@@ -1,9 +1,10 @@
-//! Alerts about hosts: those that do not answer, and nodes on them that belong to no cluster. Apart from the other alerts, whose
+//! Alerts about hosts: those that do not answer, their clones, and nodes on them that belong to no cluster. Apart from the other alerts, whose
 //! checks may wait for such a host.
 
 use crate::{
     App,
     plan::monitoring::{alert_delays::Pending, health},
+    requests::restores::reconcile::RECOVERED_AT,
     state::{clusters::topology::census, hosts, monitoring::alerts, people::projects},
 };
 use mainstay_model::{
@@ -17,6 +18,8 @@ use mainstay_store as store;
 use std::{collections::HashSet, time::Duration};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// A clone reports every 10 s while it runs.
+const CLONE_SECONDS: f64 = 45.0;
 
 pub(crate) async fn unreachable(app: &App, pending: &mut Pending) -> Result<()> {
     pending.forget(app.now());
@@ -42,10 +45,32 @@ pub(crate) async fn unreachable(app: &App, pending: &mut Pending) -> Result<()> 
     alerts::settle(app, &[AlertKind::HostUnreachable], &holding).await
 }
 
+pub async fn clones(app: &App) -> Result<()> {
+    app.leadership.clones.lock().retain(|_, (_, heard_at)| app.now().seconds_since(*heard_at).abs() < CLONE_SECONDS);
+    let clones = app.leadership.clones.lock().clone();
+    let mut holding = vec![];
+    for host in if clones.is_empty() { vec![] } else { hosts::all(app).await? } {
+        let Some((address, _)) = clones.get(&host.id) else { continue };
+        let project = projects::resolve(app, projects::DEFAULT).await?.id;
+        let sentence = format!(
+            "the machine at {address} runs with a copy of the data directory of host {}. It takes no part in failover, but it has the \
+             data and the keys of that host. On that machine, run `mainstay down --engines` and delete the data directory",
+            host.name
+        );
+        holding.push(Condition::of_object(&project, AlertKind::HostCloned, ("host", host.id.as_str(), &host.name), sentence));
+    }
+    alerts::settle(app, &[AlertKind::HostCloned], &holding).await
+}
+
 /// Such nodes are left when Mainstay's own database was lost, or set back to an older copy.
 pub async fn unknown_nodes(app: &App) -> Result<()> {
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let (project, mut holding) = (projects::resolve(app, projects::DEFAULT).await?.id, vec![]);
+    let was_recovered = store::kv::get(&mut *app.store.read().await?, RECOVERED_AT).await?.is_some();
+    let cause = match was_recovered {
+        true => "They are newer than the backup from which Mainstay was recovered",
+        false => "If Mainstay's own database was lost, stop Mainstay, move mainstay.db away and run `mainstay recover --control-plane`",
+    };
     for host in hosts::all(app).await? {
         let before = open.iter().map(|alert| &alert.condition).find(|c| c.is(AlertKind::UnknownNodes, host.id.as_str()));
         let Ok(Ok(Some(names))) = tokio::time::timeout(TIMEOUT, strangers(app, &host)).await else {
@@ -53,9 +78,10 @@ pub async fn unknown_nodes(app: &App) -> Result<()> {
             continue;
         };
         let sentence = format!(
-            "nodes that belong to no cluster that Mainstay knows run on host {}: {}. They are not backed up or watched. If Mainstay's own \
-             database was lost, stop Mainstay, move mainstay.db away and run `mainstay recover --control-plane`. If they are not needed, \
-             end their processes and delete their directories",
+            "nodes that belong to no cluster that Mainstay knows run on host {}: {}. They keep serving, without backups or failover. \
+             {cause}. To save their data, run `mainstay agent open-node NODE` on the host of the primary, which prints a URL and a \
+             password. Create a new cluster, and copy the data with `mainstay migration start NEW --from URL --password-file FILE --tls off \
+             --cutover`. When the clients use the new cluster, run `mainstay agent stop-node NODE` for each old node on its host",
             host.name,
             names.join(", ")
         );

@@ -1,0 +1,68 @@
+//! The control plane that this host obeys, and the first host after its control plane was replaced.
+
+use crate::{
+    agent::{Act, Agent},
+    host::{
+        claim_state::CLAIM,
+        files::{blocking, write_json},
+    },
+    node::registry::served,
+};
+use mainstay_drivers::{progress::Progress, runtime::StopMode};
+use mainstay_model::{
+    Result,
+    claim::{Claim, Replaced},
+};
+use mainstay_rpc::{
+    Call, Out, Verb,
+    verbs::{SetTunnels, ShowClaim},
+};
+
+impl Agent {
+    /// Refuses a call from a control plane, or from the agent beside it, if that control plane was replaced.
+    pub async fn check_claim(&self, call: &Call) -> Result<()> {
+        if call.claim > self.claims.highest.get() {
+            let _saving = self.claims.saving.lock().await;
+            self.set_claim(call.claim.clone().max(self.claims.highest.get())).await;
+        }
+        let highest = self.claims.highest.get();
+        if call.claim < highest && call.verb != ShowClaim::NAME {
+            return Err(Replaced::By { claim: highest, source: "another host".into() }.refusal());
+        }
+        Ok(())
+    }
+
+    /// On a full disk the claim holds only until the agent restarts, and the next call brings it again.
+    pub async fn set_claim(&self, claim: Claim) {
+        if claim == self.claims.highest.get() {
+            return;
+        }
+        tracing::info!("this host now obeys the Mainstay on machine {}", claim.machine);
+        self.claims.highest.set(claim.clone());
+        let file = self.parts.data_dir.join(CLAIM);
+        if let Err(e) = blocking(move || write_json(&file, &claim)).await {
+            tracing::warn!("the claim of the control plane could not be saved: {e}");
+        }
+    }
+
+    pub(crate) async fn show_claim(&self, _: ShowClaim, _: &Act) -> Result<Claim> {
+        Ok(self.claims.highest.get())
+    }
+
+    /// Cuts this host off from the others, which know another machine by its identity. Call it in place of [`Agent::lead`].
+    pub async fn retire(&self) -> Result<()> {
+        self.claims.retire();
+        if self.leads.setup.lock().coordination.hosts.len() < 2 {
+            return Ok(());
+        }
+        self.stop_etcd().await?;
+        for record in self.registry.all() {
+            // Nobody renews the lease of such a primary, and another node takes over.
+            if !self.leads.kept(&record.plan.id)?.heirs.is_empty() {
+                self.parts.runtime.stop(&served(&record.plan.id), StopMode::Kill).await?;
+            }
+        }
+        let act = Act { generation: 0, progress: Progress::default(), out: Out::pair().0 };
+        self.set_tunnels(SetTunnels { tunnels: Default::default() }, &act).await.map(drop)
+    }
+}

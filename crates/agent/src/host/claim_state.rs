@@ -1,0 +1,36 @@
+//! The highest claim that this host knows, and whether its own control plane was replaced.
+
+use crate::host::files::read_json;
+use mainstay_rpc::SharedClaim;
+use std::{
+    path::Path,
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+/// In the data directory of a host that knows of a recovery.
+pub const CLAIM: &str = "agent/claim.json";
+
+pub(crate) struct Claims {
+    pub highest: SharedClaim,
+    /// Held while a higher claim is taken.
+    pub saving: tokio::sync::Mutex<()>,
+    is_retired: AtomicBool,
+}
+
+impl Claims {
+    /// A damaged file must not keep the nodes from their agent. The next call of the control plane replaces it.
+    pub fn open(data_dir: &Path) -> Claims {
+        let saved = read_json(&data_dir.join(CLAIM)).inspect_err(|e| tracing::warn!("the claim of the control plane is unknown: {e}"));
+        let highest = SharedClaim::default();
+        highest.set(saved.ok().flatten().unwrap_or_default());
+        Claims { highest, saving: Default::default(), is_retired: AtomicBool::new(false) }
+    }
+
+    pub fn retire(&self) {
+        self.is_retired.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_retired(&self) -> bool {
+        self.is_retired.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,40 @@
+//! Whether this machine has its host's address. One that lacks it may be a clone, so it must not act as that host.
+
+use crate::{agent::Agent, lead::state::Setup};
+use mainstay_rpc::Dial;
+use std::{
+    io::{self, ErrorKind},
+    net::{IpAddr, UdpSocket},
+    sync::Arc,
+};
+
+/// No packet is sent. With `ip_nonlocal_bind`, which keepalived often needs, only the connect fails.
+pub fn lacks_address(address: IpAddr) -> bool {
+    let connected = UdpSocket::bind((address, 0)).and_then(|socket| socket.connect(socket.local_addr()?));
+    connected.is_err_and(|e| matches!(e.kind(), ErrorKind::AddrNotAvailable | ErrorKind::NetworkUnreachable | ErrorKind::InvalidInput))
+}
+
+impl Setup {
+    /// Where this host listens for the others.
+    pub fn own_address(&self) -> Option<IpAddr> {
+        self.coordination.listen.or(self.coordination.hosts.get(self.own.as_ref()?).copied())
+    }
+}
+
+impl Agent {
+    /// The address of this host, while this machine lacks it.
+    pub(crate) fn missing_address(&self) -> Option<IpAddr> {
+        let address = self.leads.setup.lock().own_address();
+        address.filter(|address| lacks_address(*address))
+    }
+
+    /// Makes `dial` fail while this machine must not act as its host. For failover, the machine is then like one that is cut off.
+    pub(crate) fn only_as_own_host(&self, dial: Dial) -> Dial {
+        let address = self.leads.setup.lock().own_address();
+        let is_retired = self.claims.is_retired();
+        Arc::new(move || match is_retired || address.is_some_and(lacks_address) {
+            true => Box::pin(std::future::ready(Err(io::Error::other("this machine does not act as its host")))),
+            false => dial(),
+        })
+    }
+}

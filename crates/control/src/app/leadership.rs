@@ -1,0 +1,42 @@
+//! Whether this control plane leads its installation, and which clones of hosts it has heard of.
+
+use mainstay_drivers::claims::StorageClaims;
+use mainstay_model::{HostId, Result, Time, claim::Replaced};
+use mainstay_rpc::SharedClaim;
+use parking_lot::Mutex;
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::{Arc, OnceLock},
+};
+use tokio_util::sync::CancellationToken;
+
+#[derive(Default)]
+pub struct Leadership {
+    /// It is sent with every call to another host.
+    pub claim: SharedClaim,
+    /// Cancelled when the process has to start again, because it was replaced or takes over.
+    pub restart: CancellationToken,
+    pub(crate) storages: OnceLock<Arc<dyn StorageClaims>>,
+    replaced: Mutex<Option<Replaced>>,
+    /// The address of each host's clone, and when it was last heard of.
+    pub(crate) clones: Mutex<BTreeMap<HostId, (IpAddr, Time)>>,
+}
+
+impl Leadership {
+    /// Once it is set, it stays so for as long as the process runs.
+    pub fn replaced(&self) -> Option<Replaced> {
+        let known = self.replaced.lock().clone();
+        known.or_else(|| self.storages.get()?.replaced())
+    }
+
+    pub fn require(&self) -> Result<()> {
+        self.replaced().map_or(Ok(()), |replaced| Err(replaced.refusal()))
+    }
+
+    /// From now on no other host is called and no storage is used.
+    pub fn step_down(&self, replaced: Replaced) {
+        self.storages.get().inspect(|storages| storages.refuse_all(replaced.clone()));
+        self.replaced.lock().get_or_insert(replaced);
+    }
+}

@@ -1,0 +1,68 @@
+//! Which claim a control plane makes when it starts.
+
+use mainstay_model::{
+    Time,
+    claim::{Claim, Replaced},
+};
+
+/// What has happened to Mainstay's own database since its claim was made.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Start {
+    Usual,
+    /// The first host has another address. It may be a copy of a machine that comes back.
+    Moved,
+    Recovered,
+    /// A version without claims recovered it at this time, and has run since. It may have been replaced in turn.
+    RecoveredEarlier(Time),
+}
+
+/// A claim that is higher than `highest`. The clock also puts it above those that could not be read, as far as clocks agree.
+pub fn outrank(highest: &Claim, now: Time, machine: &str) -> Claim {
+    Claim::new(highest.number.saturating_add(1).max(now.micros()), now, machine)
+}
+
+/// The claim to lead with. `found` is the highest one of the hosts and storages that answered, with its source.
+pub fn decide(start: Start, own: &Claim, found: Option<(Claim, String)>, now: Time, machine: &str) -> Result<Claim, Replaced> {
+    let claim = match start {
+        Start::Recovered => return Ok(outrank(found.as_ref().map_or(own, |(claim, _)| claim.max(own)), now, machine)),
+        Start::RecoveredEarlier(at) => outrank(own, at, machine),
+        Start::Usual | Start::Moved => own.clone(),
+    };
+    match found {
+        Some((found, source)) if found > claim => Err(Replaced::By { claim: found, source }),
+        // Without the clock, so that it stays below a recovery that is not known here.
+        _ if start == Start::Moved => Ok(Claim::new(claim.number.saturating_add(1), now, machine)),
+        _ => Ok(claim),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_recovery_outranks_the_claims_that_it_finds() {
+        let now = Time(100);
+        let claim = |number| Claim::new(number, Time(1), "old");
+        let rows = [
+            (Start::Usual, 0, None, Some(0)),
+            (Start::Usual, 50, Some(50), Some(50)),
+            (Start::Usual, 50, Some(40), Some(50)),
+            (Start::Usual, 50, Some(60), None),
+            (Start::Recovered, 0, None, Some(100)),
+            // The backup is older than the last recovery, whose clock was right or ahead.
+            (Start::Recovered, 0, Some(60), Some(100)),
+            (Start::Recovered, 0, Some(900), Some(901)),
+            (Start::Recovered, 900, None, Some(901)),
+            (Start::Recovered, 900, Some(60), Some(901)),
+            (Start::Moved, 50, Some(50), Some(51)),
+            (Start::Moved, 0, Some(1), None),
+            (Start::RecoveredEarlier(Time(70)), 0, Some(60), Some(70)),
+            (Start::RecoveredEarlier(Time(70)), 0, Some(80), None),
+        ];
+        for (start, own, found, expected) in rows {
+            let decided = decide(start, &claim(own), found.map(|number| (claim(number), "host b".into())), now, "new");
+            assert_eq!(decided.ok().map(|claim| claim.number), expected, "{start:?} {own} {found:?}");
+        }
+    }
+}

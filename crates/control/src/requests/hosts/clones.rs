@@ -1,0 +1,21 @@
+//! Machines that have the identity of a host, but not its address.
+
+use crate::{App, state::hosts};
+use mainstay_model::{HostId, Result};
+use std::net::IpAddr;
+
+/// A machine at `from` says that it lacks the address of `host`. It is a clone if that host answers. `None` is the first host.
+pub async fn report(app: &App, host: Option<&HostId>, from: IpAddr) -> Result<bool> {
+    let id = match host.and_then(|id| app.agent.known(id)) {
+        None => hosts::first(app).await?.id,
+        Some(known) => {
+            hosts::look(app, &known).await;
+            if app.agent.is_silent(host) {
+                return Ok(false);
+            }
+            known.host.id
+        }
+    };
+    app.leadership.clones.lock().insert(id, (from, app.now()));
+    Ok(true)
+}

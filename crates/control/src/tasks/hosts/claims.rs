@@ -1,0 +1,28 @@
+//! Notices that this control plane was replaced while it runs.
+
+use crate::{App, requests::hosts::claims::record_replacement, state::hosts::claims};
+use mainstay_model::Result;
+use mainstay_operations::{Filter, Status};
+use std::time::Duration;
+
+/// Every use of a storage checks it. These periods are for an idle one, and for one that a long backup or prune is using.
+const WHEN_IDLE: Duration = Duration::from_secs(600);
+const DURING_OPERATIONS: Duration = Duration::from_secs(60);
+
+pub async fn check_storages(app: &App) -> Result<()> {
+    if app.leadership.storages.get().is_none() {
+        return Ok(());
+    }
+    let running = app.runner.list(Filter { status: Some(Status::Running), ..Filter::default() }, None, 1).await?;
+    let max_age = if running.items.is_empty() { WHEN_IDLE } else { DURING_OPERATIONS };
+    claims::refresh_storages(app, max_age, Duration::ZERO).await
+}
+
+/// The restart ends everything that is under way, as a crash would.
+pub async fn restart_if_replaced(app: &App) -> Result<()> {
+    let Some(replaced) = app.leadership.replaced() else { return Ok(()) };
+    let recorded = record_replacement(app, &replaced).await;
+    // On a full disk, the next start finds the higher claim again.
+    app.leadership.restart.cancel();
+    recorded
+}

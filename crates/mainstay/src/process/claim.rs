@@ -1,0 +1,64 @@
+//! What `mainstay up` does about the claim of its control plane: lead, or serve as a replaced one that changes nothing.
+
+use super::{clones, data_dir, serving::Serving};
+use mainstay_control::{App, requests::hosts::claims, state::hosts};
+use mainstay_model::{Result, claim::Replaced};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+use tokio_util::sync::CancellationToken;
+
+pub(super) enum Standing {
+    Leads,
+    Replaced,
+    /// It was replaced, and its agent has already begun to take part in failover.
+    MustRestart,
+}
+
+/// The agent starts before Mainstay's own database is open, and has to know at once.
+fn marker(data_dir: &Path) -> PathBuf {
+    data_dir.join("agent/replaced")
+}
+
+pub(super) fn is_marked_replaced(data_dir: &Path) -> bool {
+    marker(data_dir).exists()
+}
+
+pub(super) async fn settle(app: &Arc<App>, serving: &Serving, data_dir: &Path, shutdown: &CancellationToken) -> Result<Standing> {
+    let first = hosts::first(app).await?;
+    let missing = first.address.filter(|_| first.local_address().is_some_and(mainstay_agent::lacks_address));
+    if let Some(address) = claims::former_address(app).await?.or(missing)
+        && clones::is_original_at(data_dir, address).await
+    {
+        app.leadership.step_down(Replaced::CloneOf { address });
+    }
+    claims::start(app).await?;
+    if missing.is_some() {
+        tokio::spawn(shutdown.clone().run_until_cancelled_owned(clones::watch_as_first_host(app.clone(), first, data_dir.into())));
+    }
+    match app.leadership.replaced() {
+        Some(replaced) => step_down(app, &replaced, serving, data_dir).await,
+        None => {
+            serving.agent.set_claim(app.leadership.claim.get()).await;
+            if is_marked_replaced(data_dir) {
+                std::fs::remove_file(marker(data_dir))?;
+                serving.start_failover();
+            }
+            Ok(Standing::Leads)
+        }
+    }
+}
+
+async fn step_down(app: &App, replaced: &Replaced, serving: &Serving, data_dir: &Path) -> Result<Standing> {
+    claims::record_replacement(app, replaced).await?;
+    if !is_marked_replaced(data_dir) {
+        data_dir::write_secret(&marker(data_dir), b"")?;
+        return Ok(Standing::MustRestart);
+    }
+    tracing::error!("{}; `mainstay status` says how to save its data and stop it", replaced.refusal());
+    if let Err(e) = serving.agent.retire().await {
+        tracing::error!(inside = e.inside, "nodes of this machine may still reach other hosts; run `mainstay down --engines`: {e}");
+    }
+    Ok(Standing::Replaced)
+}

@@ -1,0 +1,49 @@
+//! A machine that lacks its host's address tells the first host so. If that host runs elsewhere, this machine is a clone of it.
+
+use mainstay_agent::lacks_address;
+use mainstay_control::App;
+use mainstay_model::{
+    claim::Replaced,
+    fleet::{AGENT_PORT, Host},
+};
+use mainstay_rpc::{Agent, verbs::peers::ReportMissingAddress};
+use std::{
+    net::IpAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::time::{sleep, timeout};
+
+const REPORT_EVERY: Duration = Duration::from_secs(10);
+const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+
+/// For a host that joined. Returns when the machine has the address.
+pub(super) async fn watch_as_member(first: Agent, name: String, address: IpAddr) {
+    let mut is_logged = false;
+    while lacks_address(address) {
+        if matches!(timeout(REPORT_EVERY, first.look(&ReportMissingAddress {})).await, Ok(Ok(true))) && !is_logged {
+            is_logged = true;
+            tracing::error!("this machine is a clone of host {name}, which runs at {address}; stop it with `mainstay down --engines`");
+        }
+        sleep(REPORT_EVERY).await;
+    }
+}
+
+/// Whether a control plane of this installation answers at the address.
+pub(super) async fn is_original_at(data_dir: &Path, address: IpAddr) -> bool {
+    let original = Agent::dialing(mainstay_agent::dial(data_dir, (address, AGENT_PORT).into(), None), "no answer");
+    matches!(timeout(ANSWERS_WITHIN, original.look(&ReportMissingAddress {})).await, Ok(Ok(true)))
+}
+
+/// Returns when the machine has the address.
+pub(super) async fn watch_as_first_host(app: Arc<App>, first: Host, data_dir: PathBuf) {
+    let Some((address, local)) = first.address.zip(first.local_address()) else { return };
+    while lacks_address(local) {
+        // If the address has come meanwhile, the answer is this machine's own.
+        if is_original_at(&data_dir, address).await && lacks_address(local) {
+            app.leadership.step_down(Replaced::CloneOf { address });
+        }
+        sleep(REPORT_EVERY).await;
+    }
+}

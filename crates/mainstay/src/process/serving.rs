@@ -1,0 +1,120 @@
+//! The agent of this process: it is opened with its runtime, gateway and storages, and served on a Unix socket.
+
+use super::{
+    claim, data_dir, gateway,
+    seat::{BothKeys, Seat},
+    up,
+};
+use mainstay_agent::{Agent, BorrowedStorages, Gateway, GatewayProcesses};
+use mainstay_drivers::{claims::StorageClaims, storage::Storages};
+use mainstay_model::Result;
+use mainstay_storages::claim_guard::ClaimGuard;
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+/// The agent as it is served.
+pub(super) struct Serving {
+    pub(super) socket: PathBuf,
+    pub(super) agent: Arc<Agent>,
+    /// `None` on a host that joined, which uses no storage itself.
+    pub(super) claims: Option<Arc<dyn StorageClaims>>,
+    stop: CancellationToken,
+    task: JoinHandle<()>,
+}
+
+impl Serving {
+    pub(super) fn start_failover(&self) {
+        start_failover(&self.agent, &self.stop);
+    }
+
+    /// Nothing here watches over engines afterwards.
+    pub(super) async fn end(mut self) {
+        self.stop.cancel();
+        if tokio::time::timeout(up::LINGER, &mut self.task).await.is_err() {
+            self.task.abort();
+        }
+    }
+}
+
+impl Drop for Serving {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+/// Opens the agent and serves it; what runs already is found again, never restarted.
+pub(super) async fn serve_agent(config: &up::Config, data_dir: &Path, seat: Option<&Seat>) -> Result<Serving> {
+    serve_agent_of(None, data_dir, config, seat).await
+}
+
+/// With `first`, that of a host that joined.
+pub(super) async fn serve_agent_of(
+    first: Option<mainstay_rpc::Agent>,
+    data_dir: &Path,
+    config: &up::Config,
+    seat: Option<&Seat>,
+) -> Result<Serving> {
+    let runtime = up::open_runtime(data_dir)?;
+    let gateways = GatewayProcesses::open(runtime.clone(), std::env::current_exe()?, data_dir, gateway::socket(data_dir)?).await?;
+    let stop = CancellationToken::new();
+    tokio::spawn(stop.clone().run_until_cancelled_owned(gateways.clone().keep()));
+    let borg = mainstay_storages::Borg::new(runtime.clone(), data_dir.join("agent/borg"));
+    let own = mainstay_storages::OpenStorages::new().with_borg(borg).with_nodes(data_dir.join("nodes"));
+    let own = own.with_elsewhere(seat.and_then(Seat::elsewhere));
+    let (storages, claims): (Arc<dyn Storages>, Option<Arc<dyn StorageClaims>>) = match &first {
+        None => {
+            let guard = Arc::new(ClaimGuard::new(own.with_uploads(data_dir.join("agent/uploads")).with_scratch(data_dir.join("agent"))));
+            (guard.clone(), Some(guard))
+        }
+        Some(first) => (Arc::new(BorrowedStorages(first.clone())), None),
+    };
+    let agent = Agent::open(mainstay_agent::Parts {
+        data_dir: data_dir.into(),
+        engines: mainstay_engines::with_buckets(mainstay_storages::open_bucket),
+        runtime,
+        storages,
+        endpoint: Arc::new(Gateway(gateways)),
+        sealer: Arc::new(BothKeys {
+            own: data_dir::sealer(data_dir)?,
+            store: seat.map_or_else(|| data_dir::sealer(data_dir), Seat::sealer)?,
+        }),
+        sockets_root: data_dir::sockets_root()?,
+        engine_dirs: config.engine_dirs.clone(),
+        catalogue: config.catalogue.clone(),
+        engine_user: config.engine_user.clone(),
+        clock: up::now,
+        version: env!("CARGO_PKG_VERSION").into(),
+    })
+    .await?;
+    first.into_iter().for_each(|first| agent.belongs_to(first));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().keep_rules_and_limits()));
+    if claims.is_none() || !claim::is_marked_replaced(data_dir) {
+        start_failover(&agent, &stop);
+    }
+    for found in agent.adopt().await? {
+        tracing::info!("found node {} ({:?}, wanted {:?})", found.name, found.state, found.wanted);
+    }
+    let socket = data_dir::socket(data_dir, "agent.sock")?;
+    let (path, served, stopped) = (socket.clone(), agent.clone(), stop.clone().cancelled_owned());
+    let task = tokio::spawn(async move {
+        if let Err(e) = mainstay_rpc::serve(&path, served, stopped).await {
+            tracing::error!("the agent can no longer be reached: {e}");
+            std::process::exit(1);
+        }
+    });
+    Ok(Serving { socket, agent, claims, stop, task })
+}
+
+fn start_failover(agent: &Arc<Agent>, stop: &CancellationToken) {
+    let leading = tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().lead()));
+    // An agent that answers, but takes no part in failover any more, is worse than one that is restarted.
+    tokio::spawn(async move {
+        if leading.await.is_err_and(|e| e.is_panic()) {
+            std::process::abort();
+        }
+    });
+}
