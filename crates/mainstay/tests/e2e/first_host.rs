@@ -1,17 +1,43 @@
 //! The first host dies: somebody is told, the other hosts can be asked, and a new machine takes them back.
 
+mod its_loss_and_return;
+mod replaced;
+
 use crate::{
     checked::{Checked, is_ready, open_with},
     fleet::{FIRST, Fleet, placed},
     notices::Receiver,
     recover::{Kept, copied},
-    support::{Mainstay, binary, lose, said},
+    support::{Mainstay, Said, binary, lose, said},
 };
 use mainstay_testkit::{saw, until};
+use serde_json::Value;
+use std::process::Command;
 
 fn alert(m: &Mainstay, kind: &str) -> Option<String> {
-    let all = m.cli(&["alert", "list"]);
+    sentence(&m.say(&["alert", "list"]), kind)
+}
+
+/// `None` also if the list failed, as it does while Mainstay restarts.
+fn sentence(alerts: &Said, kind: &str) -> Option<String> {
+    let all: Value = serde_json::from_str(&alerts.out).ok()?;
     Some(all.as_array()?.iter().find(|alert| alert["kind"] == kind)?["sentence"].as_str()?.into())
+}
+
+/// `mainstay agent VERB NODE` on the machine of `m`.
+fn on_node(m: &Mainstay, verb: &str, node: &str) -> Said {
+    said(Command::new(binary()).args(["agent", verb, node, "--output", "json", "--data-dir"]).arg(m.data()).output().unwrap())
+}
+
+/// Asks at the URL that `agent open-node` has printed.
+fn query(opened: &Said, sql: &str) -> String {
+    assert_eq!(opened.code, 0, "{opened:?}");
+    let login = opened.json();
+    let mut psql = Command::new("psql");
+    psql.args(["-XAtq", login["url"].as_str().unwrap(), "-c", sql]).env("PGPASSWORD", login["password"].as_str().unwrap());
+    let answer = said(psql.output().unwrap());
+    assert_eq!(answer.code, 0, "{answer:?}");
+    answer.out.trim().into()
 }
 
 #[test]
@@ -51,7 +77,7 @@ fn its_loss_is_told_and_a_recovery_restarts_no_database() {
     m.up();
     let primary = checked.primary();
     until("etcd runs anew", || saw(m.cli(&["coordination", "show"]))["sentence"] == "etcd runs on three hosts");
-    until("the alert is resolved", || alerts.count("hears from Mainstay on") == 1);
+    until("the alert is resolved", || alerts.count("hears from a new Mainstay on") == 1);
     until("the takeover is recorded", || !placed(m, "postgres").contains("@a*"));
     for (cluster, node) in [("postgres", "postgres-1"), ("second", "second-3")] {
         assert!(placed(m, cluster).contains(&format!("{node}@a")), "{}", placed(m, cluster));
@@ -74,4 +100,24 @@ fn nodes_that_run_without_a_known_cluster_are_an_alert() {
     m.up();
     let sentence = until("it is told", || alert(&m, "unknown_nodes"));
     assert!(sentence.contains("memo-1") && sentence.contains("recover --control-plane"), "{sentence}");
+}
+
+#[test]
+fn a_replica_that_became_writable_is_not_resynced() {
+    let m = Mainstay::start();
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"]);
+    let replica = m.nodes("shop").into_iter().find(|node| node["role"] == "replica").unwrap();
+    let data = m.data().join("nodes").join(replica["id"].as_str().unwrap()).join("data");
+    // This is what `pg_ctl promote` does.
+    std::fs::write(data.join("promote"), "").unwrap();
+    let pid = std::fs::read_to_string(data.join("postmaster.pid")).unwrap().lines().next().unwrap().parse().unwrap();
+    rustix::process::kill_process(rustix::process::Pid::from_raw(pid).unwrap(), rustix::process::Signal::USR1).unwrap();
+    let opened = on_node(&m, "open-node", "shop-2");
+    until("the replica is writable", || query(&opened, "select pg_is_in_recovery()") == "f");
+    query(&opened, "create table only_here as select 1 n");
+
+    let refused = m.say(&["cluster", "resync", "shop", "--yes"]);
+    assert!(refused.code != 0 && refused.err.contains("agent open-node shop-2"), "{refused:?}");
+    assert_eq!(query(&opened, "select n from only_here"), "1");
+    m.cli(&["node", "remove", "shop", "shop-2", "--yes"]);
 }

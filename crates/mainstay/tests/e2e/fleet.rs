@@ -91,16 +91,23 @@ impl Machine {
     }
 
     pub fn start_with(&mut self, m: &Mainstay, environment: &[(&str, &str)]) {
+        self.spawn(&["agent", "run"], environment);
+        until("the host answers", || self.shown(m)["status"] != "unreachable");
+    }
+
+    /// Starts `agent run` or `up`, and does not wait for it.
+    pub fn spawn(&mut self, verb: &[&str], environment: &[(&str, &str)]) {
         let log = File::options().create(true).append(true).open(self.data.with_extension("log")).unwrap();
         let mut command = self.namespace.command("setsid");
         command
-            .args([&self.program, "agent", "run", "--data-dir"])
+            .arg(&self.program)
+            .args(verb)
+            .arg("--data-dir")
             .arg(&self.data)
             .args(&self.flags)
             .stdout(log.try_clone().unwrap())
             .stderr(log);
         self.agent = Some(command.envs(environment.iter().copied()).spawn().unwrap());
-        until("the host answers", || self.shown(m)["status"] != "unreachable");
     }
 
     pub fn command(&self, program: &str) -> Command {
@@ -236,6 +243,11 @@ impl Fleet {
         machine(&self.m, &self.entered.1, (name, n, "eu"), &self.flags, None)
     }
 
+    /// A machine at `10.77.0.n` that has not joined. Drop it before the fleet.
+    pub fn add_empty(&self, name: &'static str, n: u8) -> Machine {
+        empty_machine(&self.m, &self.entered.1, (name, n), &self.flags, None)
+    }
+
     /// The data directory of `b` is below `disk`, if there is one.
     pub fn of_program(program: &str, flags: &[&str], for_up: &[&str], disk: Option<PathBuf>) -> Option<Fleet> {
         let first = Namespace::new(disk.as_deref()).filter(|first| first.ip("link add br0 type bridge"));
@@ -263,16 +275,20 @@ impl Fleet {
 }
 
 fn machine(m: &Mainstay, first: &Namespace, (name, n, region): (&'static str, u8, &str), flags: &[String], disk: Option<&Path>) -> Machine {
+    let mut machine = empty_machine(m, first, (name, n), flags, disk);
+    let joined = machine.join(&token(m, region));
+    assert_eq!(joined.code, 0, "{}", joined.err);
+    machine.start(m);
+    machine
+}
+
+fn empty_machine(m: &Mainstay, first: &Namespace, (name, n): (&'static str, u8), flags: &[String], disk: Option<&Path>) -> Machine {
     let namespace = Namespace::new(disk).unwrap();
     assert!(first.ip(&format!("link add to-{name} type veth peer name eth0 netns {}", namespace.0.id())));
     assert!(first.ip(&format!("link set to-{name} master br0 up")));
     assert!(namespace.ip(&format!("address add 10.77.0.{n}/24 dev eth0")) && namespace.ip("link set eth0 up"));
     let data = disk.filter(|_| name == "b").unwrap_or(&m.dir).join(name);
-    let mut machine = Machine { name, data, program: m.program.clone(), flags: flags.into(), namespace, agent: None };
-    let joined = machine.join(&token(m, region));
-    assert_eq!(joined.code, 0, "{}", joined.err);
-    machine.start(m);
-    machine
+    Machine { name, data, program: m.program.clone(), flags: flags.into(), namespace, agent: None }
 }
 
 pub fn token(m: &Mainstay, region: &str) -> String {
