@@ -92,7 +92,7 @@ async fn run(args: Args) -> Outcome {
         }
         Command::Agent(a) => {
             alone(&common, "agent")?;
-            agent(a.verb, common.data_dir).await?;
+            agent(a.verb, &common).await?;
         }
         Command::Gateway(a) => {
             process::log_to_stderr("info")?;
@@ -119,9 +119,11 @@ async fn run(args: Args) -> Outcome {
     Ok(Exit::Done)
 }
 
-async fn agent(verb: AgentVerb, data_dir: Option<PathBuf>) -> Result<(), Error> {
-    let chosen = |own: Option<PathBuf>| own.or(data_dir).unwrap_or_else(data_dir::default_path);
-    match verb {
+async fn agent(verb: AgentVerb, common: &Common) -> Outcome<()> {
+    let chosen = |own: Option<PathBuf>| own.or(common.data_dir.clone()).unwrap_or_else(data_dir::default_path);
+    let ended = match verb {
+        AgentVerb::OpenNode(a) => return cli::node_on_host::open(common, &a).await,
+        AgentVerb::StopNode(a) => return cli::node_on_host::stop(common, &a).await,
         AgentVerb::Join(a) => {
             let data_dir = chosen(a.data_dir.clone());
             member::join(a, &data_dir).await
@@ -141,7 +143,8 @@ async fn agent(verb: AgentVerb, data_dir: Option<PathBuf>) -> Result<(), Error> 
             })
             .await
         }
-    }
+    };
+    Ok(ended?)
 }
 
 /// What only means something to a server is refused rather than ignored.

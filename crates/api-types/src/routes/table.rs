@@ -244,6 +244,9 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
             "Replace a host by another one", ADMINISTRATOR dry => replace;
         remove_host(id) with RemoveHost -> reply<HostRemoved>: Delete "/hosts/{id}", "Remove a host", ADMINISTRATOR dry => remove;
     }
+    "hosts" in take_over {
+        take_over() with Confirm -> no_content: Post "/system/take-over", "Make a replaced Mainstay lead again", ADMINISTRATOR => run;
+    }
     "hosts" in host_setup {
         add_host() with AddHost -> operation(OfHost): Post "/hosts", "Set up a machine as a host", ADMINISTRATOR dry => add;
         upgrade_hosts() with UpgradeHosts -> operation: Post "/host-upgrades",

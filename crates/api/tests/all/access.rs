@@ -131,7 +131,7 @@ fn the_table_says_what_was_agreed() {
         (
             Need::Administrator,
             "createHostToken changeHost drainHost replaceHost removeHost changeCoordination rebuildCoordination attachCluster \
-             replaceGateway removeEngine uploadEngine importEngine",
+             replaceGateway takeOver removeEngine uploadEngine importEngine",
         ),
         (Need::Known, "showMe patchMe changePassword listSessions endSession endOtherSessions signOut listProjects showCaCertificate"),
         (Need::Role(Role::Viewer), "listDbUsers listDatabases listSlots listDbSessions showTopQueries showLargest showLogs downloadLogs"),

@@ -196,6 +196,9 @@ fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, (since, now): (Tim
         (NodeRole::Primary, _) if let Some((better, _)) = replicas.iter().find(|(n, _)| node.seen.held_back_for.contains(&n.id)) => {
             ("the primary", format!(". {}", better_copy::way_out(cluster.as_str(), &better.name)))
         }
+        (role, _) if better_copy::is_writable_replica(role, &node.node, &node.seen) => {
+            ("a replica", format!(". {}", better_copy::writable_way_out(cluster.as_str(), name)))
+        }
         (NodeRole::Replica, _) if node.seen.is_ahead => ("a replica with writes that the primary lacks", format!("{logs}. {start}")),
         (NodeRole::Primary, Some((replica, _))) => {
             let promote = format!("to promote a replica, run `mainstay node promote {cluster} {}`", replica.name);
