@@ -74,7 +74,16 @@ it('asks for no replicas of a single node', () => {
 it('says when the daily backup runs, and asks for the same', () => {
   const daily = { hour: 4, zone: 'Europe/Berlin', storages: ['local', 'far'], pitr: false };
   expect(dailyText(daily)).toBe('Backed up every day at 04:00 (Europe/Berlin), kept 7 days in local, far.');
-  expect(scheduleOf(daily)).toEqual({ name: 'default', times: ['04:00'], time_zone: 'Europe/Berlin', storages: ['local', 'far'] });
+  expect(scheduleOf(daily)).toEqual({ name: 'default', times: ['04:00'], time_zone: 'Europe/Berlin' });
+});
+
+it('gives the cluster local and an off-site storage, unless others were chosen', () => {
+  const choice = chosen({}, [engine('postgres')])!;
+  const sent = (storages?: string[], offsite?: string[]) => bodyOf(choice, 'shop', true, keptOf({ storages }, choice, offsite)).storages;
+  expect(sent(undefined, ['cloud', 'apac'])).toEqual(['local', 'cloud']);
+  expect(sent(undefined, [])).toEqual(['local']);
+  expect(sent(['nas'], ['cloud'])).toEqual(['nas']);
+  expect(sent(), 'the server chooses while the storages are not loaded').toBeUndefined();
 });
 
 it('asks for point-in-time recovery where the service can and nobody said no', () => {
@@ -82,7 +91,7 @@ it('asks for point-in-time recovery where the service can and nobody said no', (
     const choice = chosen({ engine: name }, [engine(name)])!;
     return bodyOf(choice, 'shop', true, keptOf({ storages: ['far'], pitr }, choice)).point_in_time;
   };
-  expect(ask('postgres')).toEqual({ on: true, storages: ['far'] });
+  expect(ask('postgres')).toEqual({ on: true });
   expect([ask('postgres', false), ask('valkey')]).toEqual([undefined, undefined]);
 });
 

@@ -3,6 +3,7 @@ import type { Rented } from '~/features/providers';
 import { count, engineBytes } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 import { MAX_SHARD_REPLICAS, USUAL_SHARDS } from '~/shared/lib/shards';
+import { defaultStorages } from '~/shared/lib/storageList';
 import type { CreateSearch } from '~/search';
 import { canAddNodes, canChoose, isAttached, isCommon, missingBuild, modeLabel, modesOf, ordered, pickVersion, POSTGIS, postgisBuild } from './catalogue';
 
@@ -79,8 +80,9 @@ export function planOf(choice: Choice, failover: boolean): Omit<CreateCluster, '
 export const bodyOf = (choice: Choice, name: string, failover: boolean, kept: Kept): CreateCluster => ({
   name,
   ...planOf(choice, failover),
+  ...(kept.storages.length > 0 ? { storages: [...kept.storages] } : {}),
   schedule: scheduleOf(kept),
-  ...(kept.pitr ? { point_in_time: { on: true, storages: [...kept.storages] } } : {}),
+  ...(kept.pitr ? { point_in_time: { on: true } } : {}),
 });
 
 /** Empty fields are left out: the server would read an empty setting as one to remove. */
@@ -96,25 +98,27 @@ export const attachmentOf = (engine: string, name: string, settings: Readonly<Re
 export interface Kept {
   hour: number;
   zone: string;
+  /** Empty while the project's storages are not loaded. The server then chooses. */
   storages: readonly string[];
   pitr: boolean;
 }
 
 export const canPitr = ({ engine, mode }: Choice): boolean => mode !== 'multi-primary' && engine.capabilities.includes('point_in_time');
 
-export const keptOf = (search: CreateSearch, choice: Choice): Kept => ({
+/** `offsite` are the project's off-site storages, oldest first, once they are loaded. */
+export const keptOf = (search: CreateSearch, choice: Choice, offsite?: readonly string[]): Kept => ({
   hour: search.hour ?? 3,
   zone: Intl.DateTimeFormat().resolvedOptions().timeZone || 'UTC',
-  storages: search.storages ?? ['local'],
+  storages: search.storages ?? (offsite ? defaultStorages(offsite) : []),
   pitr: search.pitr !== false && canPitr(choice),
 });
 
 export const hourText = (hour: number): string => `${String(hour).padStart(2, '0')}:00`;
 
-/** The schedule that each cluster begins with, at the hour that was chosen. */
-export const scheduleOf = (d: Kept): SetSchedule => ({ name: 'default', times: [hourText(d.hour)], time_zone: d.zone, storages: [...d.storages] });
+/** The schedule that each cluster begins with, at the hour that was chosen. It uses the cluster's storages. */
+export const scheduleOf = (d: Kept): SetSchedule => ({ name: 'default', times: [hourText(d.hour)], time_zone: d.zone });
 
-export const dailyText = (d: Kept): string => `Backed up every day at ${hourText(d.hour)} (${d.zone}), kept 7 days in ${d.storages.join(', ')}.`;
+export const dailyText = (d: Kept): string => `Backed up every day at ${hourText(d.hour)} (${d.zone}), kept 7 days${d.storages.length > 0 ? ` in ${d.storages.join(', ')}` : ''}.`;
 
 /** What the nodes of the mode `multi-primary` are called: those that vote are no primaries. */
 export const peersWord = ({ engine, mode }: Choice): string => (modeLabel(engine, mode) === 'cluster' ? 'nodes' : 'primaries');

@@ -1,10 +1,12 @@
 export {
+  addToStorages,
   clusterQuery,
   clustersQuery,
   deletePlanQuery,
   enginesQuery,
   plansQuery,
   loadCredentials,
+  offsiteStoragesQuery,
   schedulesQuery,
   snapshotStoragesQuery,
   storageNamesQuery,
@@ -23,4 +25,5 @@ export { pageLabel } from './tabs';
 export { CaCertificateLink } from './ui/CaCertificateLink';
 export { DialogContext, useDialog, type Dialog } from './ui/dialogContext';
 export { HostFailoverLine } from './ui/HostFailoverLine';
+export { NoOffsiteWarning } from './ui/NoOffsiteWarning';
 export { useEngine, useEngineTitle } from './ui/useEngine';

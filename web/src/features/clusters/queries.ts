@@ -6,6 +6,7 @@ import { newestPages, wholeList } from '~/api/pages';
 import type { AttachCluster, Backup, Cluster, CopyCluster, CreateBackup, CreateCluster, DeleteCluster, Operation, PatchCluster, Plan, Schedule, SetShards, UpgradeCluster } from '~/api/schema';
 import { began } from '~/features/operations';
 import { serverNow } from '~/shared/lib/now';
+import { offsiteNames } from '~/shared/lib/storageList';
 
 const NOUN = 'clusters';
 const pace = () => (connection().link === 'live' ? (false as const) : 3000);
@@ -265,6 +266,57 @@ export function useBackUp(project: string, name: string) {
   });
 }
 
+export const startEmptyPlanQuery = (project: string, name: string) =>
+  queryOptions({
+    queryKey: keys.plan(project, NOUN, name, 'start-empty'),
+    queryFn: async (): Promise<Planned> => {
+      const tag = await tagOf(project, name);
+      const params = { path: { id: name }, query: { project, dry_run: 'true' } };
+      return { plan: (await ask(api.POST('/api/v1/clusters/{id}/start-empty', { params, body: {} }))) as Plan, tag };
+    },
+    gcTime: 0,
+    staleTime: 0,
+    retry: false,
+  });
+
+export function useStartEmpty(project: string, name: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: ({ key, tag }: { key: string; tag?: string }) =>
+      ask(
+        api.POST('/api/v1/clusters/{id}/start-empty', {
+          params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key, 'If-Match': tag } },
+          body: { confirm: name },
+        }),
+      ),
+    onSuccess: (operation) => began(client, project, operation as Operation),
+  });
+}
+
+export const addToStoragesPlanQuery = (project: string, name: string, storage: string) =>
+  queryOptions({
+    queryKey: keys.plan(project, NOUN, name, 'storages', { storage }),
+    queryFn: async () => (await ask(api.POST('/api/v1/clusters/{id}/storages', { params: { path: { id: name }, query: { project, dry_run: 'true' } }, body: { storage } }))) as Plan,
+    gcTime: 0,
+    staleTime: 0,
+    retry: false,
+  });
+
+/** Adds a storage to the cluster's storages, its schedule and its WAL archive, and starts the first backup there. */
+export const addToStorages = async (project: string, name: string, storage: string, key: string) =>
+  (await ask(api.POST('/api/v1/clusters/{id}/storages', { params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key } }, body: { storage } }))) as Operation;
+
+export function useAddToStorages(project: string, name: string, storage: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: (key: string) => addToStorages(project, name, storage, key),
+    onSuccess: (operation) => {
+      began(client, project, operation);
+      return Promise.all([NOUN, 'schedules'].map((noun) => client.invalidateQueries({ queryKey: keys.all(project, noun) })));
+    },
+  });
+}
+
 export const storageNamesQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'storages'),
@@ -274,6 +326,9 @@ export const storageNamesQuery = (project: string) =>
 
 /** Those that keep snapshots of the disk: what lies in them alone is no copy that stays. */
 export const snapshotStoragesQuery = (project: string) => queryOptions({ ...storageNamesQuery(project), select: (page) => page.items.filter((s) => s.kind === 'snapshot').map((s) => s.name) });
+
+/** The off-site storages that take backups, oldest first. */
+export const offsiteStoragesQuery = (project: string) => queryOptions({ ...storageNamesQuery(project), select: (page) => offsiteNames(page.items) });
 
 /** Those that failed their last check. */
 export const unhealthyStoragesQuery = (project: string) =>

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { BackupPolicy, PointInTime } from '~/api/schema';
-import { assertionFaults, expectOf, expectText, keepingDraft, keepingFaults, keepingTone, placed, policyBody, policyDraft, policyFaults, policyText, same } from './model';
+import { assertionFaults, expectOf, expectText, keepingBody, keepingDraft, keepingFaults, keepingTone, placed, policyBody, policyDraft, policyFaults, policyText, same } from './model';
 
 const kept = (part: Partial<PointInTime> = {}): PointInTime => ({ on: true, keep_days: 14, from: '2026-11-20T03:00:00Z', to: '2026-11-20T14:00:00Z', gaps: [], breaks: [], storages: [{ storage: 'local' }], ...part }) as PointInTime;
 const policy: BackupPolicy = { cluster: 'shop', from: 'replica', manual_limit: false, min_keep: 2 };
@@ -10,10 +10,17 @@ it('says how the log is kept, trouble first', () => {
 });
 
 it('begins a change with what stands', () => {
-  expect(keepingDraft(kept())).toEqual({ on: true, days: 14, storages: ['local'] });
-  expect(keepingDraft(kept({ on: false, keep_days: null, storages: [] }))).toEqual({ on: true, days: 7, storages: ['local'] });
+  expect(keepingDraft(kept(), ['local', 'far'])).toEqual({ on: true, days: 14, storages: ['local'] });
+  expect(keepingDraft(kept({ on: false, keep_days: null, storages: [] }), ['local', 'far'])).toEqual({ on: true, days: 7, storages: ['local', 'far'] });
   expect(keepingFaults({ on: true, days: '', storages: [] })).toEqual({ days: 'Use 1 to 3650 days.', storages: 'Choose at least one storage.' });
   expect(keepingFaults({ on: true, days: 3650, storages: ['local'] })).toEqual({});
+});
+
+it('names the storages of the WAL archive only if they were changed', () => {
+  const usual = ['local', 'far'];
+  const sent = (storages: string[], on: boolean) => keepingBody({ on: true, days: 7, storages }, kept({ on }), usual).storages;
+  expect([sent(usual, false), sent(['local'], false)]).toEqual([undefined, ['local']]);
+  expect([sent(usual, true), sent(['local'], true)]).toEqual([usual, undefined]);
 });
 
 it('reads and writes the rules', () => {

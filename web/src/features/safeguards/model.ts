@@ -1,7 +1,8 @@
-import type { Assertion, BackupPolicy, PointInTime, SetBackupPolicy } from '~/api/schema';
+import type { Assertion, BackupPolicy, PointInTime, SetBackupPolicy, SetPointInTime } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 import type { Tone } from '~/shared/lib/statuses';
+import { storagesUnlessDefault } from '~/shared/lib/storageList';
 
 // ---- points in time ----
 
@@ -18,7 +19,11 @@ export interface Keeping {
   storages: readonly string[];
 }
 
-export const keepingDraft = (p: PointInTime): Keeping => ({ on: true, days: p.keep_days ?? 7, storages: p.on ? p.storages.map((s) => s.storage) : ['local'] });
+/** `usual` are the cluster's storages. */
+export const keepingDraft = (p: PointInTime, usual: readonly string[]): Keeping => ({ on: true, days: p.keep_days ?? 7, storages: p.on ? p.storages.map((s) => s.storage) : usual });
+
+export const keepingBody = (draft: Keeping, p: PointInTime, usual: readonly string[]): SetPointInTime =>
+  draft.on ? { on: true, keep_days: Number(draft.days), ...storagesUnlessDefault(draft.storages, keepingDraft(p, usual).storages) } : { on: false };
 
 export function keepingFaults(k: Keeping): { days?: string; storages?: string } {
   const days = Number(k.days);

@@ -32,6 +32,17 @@ export function useSetKeeping(project: string, cluster: string) {
   });
 }
 
+// ---- the cluster's storages ----
+
+/** Schedules and the WAL archive may follow the change. */
+export function useSetStorages(project: string, cluster: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: (storages: string[]) => ask(api.PATCH('/api/v1/clusters/{id}', { params: of(project, cluster), body: { storages } })),
+    onSuccess: () => Promise.all([NOUN, 'schedules'].map((noun) => client.invalidateQueries({ queryKey: keys.all(project, noun) }))),
+  });
+}
+
 // ---- the rules for backups ----
 
 export const policyQuery = (project: string, cluster: string) =>

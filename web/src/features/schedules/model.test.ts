@@ -64,6 +64,15 @@ it('finds each fault under its field', () => {
   expect(faults(good, ['nightly']).name).toContain('already');
 });
 
+it('begins a new schedule with the storages of its cluster, and names only others', () => {
+  const usual = ['local', 'far'];
+  const draft = draftOf(undefined, 'UTC', usual);
+  expect(draft.storages).toEqual(usual);
+  expect(bodyOf(draft, undefined, usual)).not.toHaveProperty('storages');
+  expect(bodyOf({ ...draft, storages: ['far'] }, undefined, usual).storages).toEqual(['far']);
+  expect(bodyOf(draft, { storages: ['local'], retention: {} } as Schedule, usual).storages).toEqual(usual);
+});
+
 it('sends what the form says, and keeps generations it does not show', () => {
   const before = { name: 'x', every_day: true, every_hour: false, days: [], hours: [3], time_zone: 'UTC', storages: ['local'], overlap: 'skip', retention: { days: 7, gfs: { weekly: 4 } } } as unknown as Schedule;
   const draft = { ...draftOf(before, 'UTC', []), keepDays: 14 };

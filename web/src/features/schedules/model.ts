@@ -2,6 +2,7 @@ import type { Gfs, Overlap, Retention, Schedule, SetSchedule, Weekday } from '~/
 import { copyBodyOf, copyFaults, hasFaults, placesText, shortened, type DaysOf } from '~/features/copies';
 import { bytes, count } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
+import { storagesUnlessDefault } from '~/shared/lib/storageList';
 
 /** Whose backups are made: those of a cluster, or of a group at one point. */
 export interface Of {
@@ -124,8 +125,9 @@ export interface Draft extends When {
   overlap: Overlap;
 }
 
-export function draftOf(s: Schedule | undefined, zone: string, storages: readonly string[]): Draft {
-  if (!s) return { name: '', days: [...weekdays], hours: [3], timeZone: zone, keepDays: 7, keepLast: '', storages: storages.slice(0, 1), copyDays: {}, overlap: 'skip' };
+/** A new schedule begins with the `usual` storages of its cluster or group. */
+export function draftOf(s: Schedule | undefined, zone: string, usual: readonly string[]): Draft {
+  if (!s) return { name: '', days: [...weekdays], hours: [3], timeZone: zone, keepDays: 7, keepLast: '', storages: [...usual], copyDays: {}, overlap: 'skip' };
   return {
     ...whenOf(s),
     name: s.name,
@@ -174,7 +176,7 @@ export function faults(
 }
 
 /** What is sent. A retention that this form does not show, generations or a size, stays as it was. */
-export function bodyOf(d: Draft, before?: Schedule): SetSchedule {
+export function bodyOf(d: Draft, before?: Schedule, usual: readonly string[] = []): SetSchedule {
   const days = whole(d.keepDays);
   const keepLast = whole(d.keepLast);
   return {
@@ -183,7 +185,7 @@ export function bodyOf(d: Draft, before?: Schedule): SetSchedule {
     ...(d.hours.length === 24 && !d.between?.length ? { every_hour: true } : { times: [...d.hours.map(hourText), ...(d.between ?? [])] }),
     time_zone: d.timeZone,
     retention: { ...unseen(before), ...(days ? { days } : {}), ...(keepLast ? { keep_last: keepLast } : {}) } as Retention,
-    storages: d.storages,
+    ...(before ? { storages: d.storages } : storagesUnlessDefault(d.storages, usual)),
     copy_retention: copyBodyOf({ places: d.storages, days: d.copyDays }),
     overlap: d.overlap,
   };

@@ -2,6 +2,7 @@ import type { AddStorage, Backup, Check, Storage, StorageReads, StorageTraffic }
 import { bytes, count } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 import { READ_BUDGET_HELP } from './limits';
+import { LOCAL } from '~/shared/lib/storageList';
 
 const kinds: Record<string, { title: string; says: string }> = {
   local: { title: 'Local', says: 'A directory on a machine that runs Mainstay.' },
@@ -185,14 +186,11 @@ const ways: Record<string, string> = {
 
 export const wayOut = (row: Check): string | undefined => (Object.hasOwn(ways, row.name) ? ways[row.name] : undefined);
 
-/** The one that each project begins with, in Mainstay's own directory. */
-const OWN = 'local';
-
 /** Whether the storage is lost together with the machine that runs Mainstay. */
 export const isHere = (s: Storage): boolean => !s.offsite;
 
 /** Snapshots are on the disk of the databases, and the storage `local` is in the data directory. */
-export const mayBeOffsite = (s: Storage): boolean => s.kind !== 'snapshot' && s.name !== OWN;
+export const mayBeOffsite = (s: Storage): boolean => s.kind !== 'snapshot' && s.name !== LOCAL;
 
 /**
  * Its directory was made when the storage was added: a path with a typing error, or a disk that is not mounted, looks just like
@@ -200,7 +198,7 @@ export const mayBeOffsite = (s: Storage): boolean => s.kind !== 'snapshot' && s.
  */
 export function madeDirectory(s: Storage): boolean {
   const { last_check: last } = s;
-  const whenAdded = s.name !== OWN && last && Math.abs(Date.parse(last.at) - Date.parse(s.created_at)) < 5000;
+  const whenAdded = s.name !== LOCAL && last && Math.abs(Date.parse(last.at) - Date.parse(s.created_at)) < 5000;
   return Boolean(whenAdded && last.rows.some((r) => r.name === 'directory_created'));
 }
 

@@ -5,6 +5,7 @@ import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { CopyDays, copyBodyOf, copyFaults, hasFaults, type DaysOf } from '~/features/copies';
+import { sharedStorages, storagesUnlessDefault } from '~/shared/lib/storageList';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -16,7 +17,10 @@ export function BackUpDialog({ project, cluster, onClose }: { project: string; c
   const [description, setDescription] = useState('');
   const [days, setDays] = useState<number | string>(7);
   const [keep, setKeep] = useState(false);
-  const [storages, setStorages] = useState<string[]>([]);
+  const usual = sharedStorages([cluster]);
+  const [chosen, setChosen] = useState<string[]>();
+  const storages = chosen ?? usual;
+  const noStorage = storages.length === 0 ? 'Choose at least one storage.' : undefined;
   const [copyDays, setCopyDays] = useState<DaysOf>({});
   const { data } = useQuery(storageNamesQuery(project));
   const { data: snapshots } = useQuery(snapshotStoragesQuery(project));
@@ -34,21 +38,21 @@ export function BackUpDialog({ project, cluster, onClose }: { project: string; c
         body: {
           description: description.trim() || undefined,
           ...(keep ? { keep: true } : { retention_days: Number(days) }),
-          ...(storages.length > 0 ? { storages } : {}),
+          ...storagesUnlessDefault(storages, usual),
           ...(Object.keys(shorter).length > 0 ? { copy_retention: shorter } : {}),
         },
       },
       { onSuccess: onClose },
     );
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Back up ${cluster.name}`} action="Back up now" busy={act.isPending} error={refused ? undefined : act.error} blocked={wrong ? 'Enter the number of days to keep the backup.' : hasFaults(copies) ? 'Enter a valid number of days for each storage, or leave its field empty.' : undefined} onConfirm={confirm} focus="action">
+    <ConfirmDialog opened onClose={onClose} title={`Back up ${cluster.name}`} action="Back up now" busy={act.isPending} error={refused ? undefined : act.error} blocked={wrong ? 'Enter the number of days to keep the backup.' : hasFaults(copies) ? 'Enter a valid number of days for each storage, or leave its field empty.' : noStorage} onConfirm={confirm} focus="action">
       <Stack gap="md">
         {note ? <Sentence tone={cluster.status === 'stopped' ? 'idle' : 'warn'}>{note}</Sentence> : null}
         <TextInput label="Description" placeholder="before the migration" value={description} onChange={(e) => setDescription(e.currentTarget.value)} maxLength={200} />
         <DaysInput label="Keep for" description="In days. The last good backup is never deleted automatically" value={days} onChange={setDays} disabled={keep} error={wrong ? 'Enter at least 1 day.' : undefined} />
         <Checkbox label="Keep until deleted" checked={keep} onChange={(e) => setKeep(e.currentTarget.checked)} />
         {data && data.length > 1 ? (
-          <MultiSelect label="Storages" description="Leave empty to use the storage “local”" data={data} value={storages} onChange={setStorages} comboboxProps={{ withinPortal: true }} />
+          <MultiSelect label="Storages" data={data} value={storages} onChange={setChosen} error={noStorage} comboboxProps={{ withinPortal: true }} />
         ) : null}
         <CopyDays places={storages} days={copyDays} onChange={setCopyDays} faults={copies} refused={refused} />
       </Stack>

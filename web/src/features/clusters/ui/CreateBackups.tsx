@@ -4,6 +4,7 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { canPitr, hourText, type Kept } from '../create';
 import { storageNamesQuery, unhealthyStoragesQuery } from '../queries';
 import type { Part } from './createParts';
+import { NoOffsiteWarning } from './NoOffsiteWarning';
 
 const hours = Array.from({ length: 24 }, (_, hour) => ({ value: String(hour), label: hourText(hour) }));
 
@@ -18,6 +19,7 @@ export function CreateBackups({ project, kept, choice, change }: Part & { projec
         <Select label="Daily backup at" description={kept.zone} data={hours} value={String(kept.hour)} onChange={(hour) => change({ hour: Number(hour) })} allowDeselect={false} w={180} />
         <MultiSelect label="Backup storage" description="You can add more backup times and storages later." data={storages ?? []} value={[...kept.storages]} onChange={(next) => change({ storages: next.length > 0 ? next : undefined })} flex={1} miw={220} />
       </Group>
+      <NoOffsiteWarning project={project} chosen={kept.storages} />
       {failing.length > 0 ? (
         <Sentence tone="warn">
           {failing.join(', ')}: the last check of this storage failed. You can create the cluster, but it is not backed up there until the storage works.

@@ -16,7 +16,7 @@ import { modeLabel, modesOf } from '../catalogue';
 import { bodyOf, isSpread, keptOf, modeNotes, nameFault, peersWord, rentBlocked } from '../create';
 import { failoverText, SENT_PAST, shardFailoverText } from '../failover';
 import { modeTitle } from '../model';
-import { clustersQuery, useCreateCluster } from '../queries';
+import { clustersQuery, offsiteStoragesQuery, useCreateCluster } from '../queries';
 import { CreateBackups } from './CreateBackups';
 import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
@@ -24,7 +24,8 @@ import classes from './CreateWizard.module.css';
 /** What it is called and how it stands; then it is made. */
 export function CreateName({ project, choice, search, change, isReachable }: Part & { project: string; search: CreateSearch; isReachable: boolean }) {
   const { data: clusters } = useQuery(clustersQuery(project));
-  const kept = keptOf(search, choice);
+  const { data: offsite } = useQuery(offsiteStoragesQuery(project));
+  const kept = keptOf(search, choice, offsite);
   const [key] = useState(newKey);
   const [checked, setChecked] = useState(false);
   const [failover, setFailover] = useState(true);

@@ -10,7 +10,7 @@ import { Waiting } from '~/shared/ui/Skeletons';
 import { clean, type CreateSearch } from '~/search';
 import { isAttached } from '../catalogue';
 import { chosen, keptOf } from '../create';
-import { catalogueQuery, plansQuery } from '../queries';
+import { catalogueQuery, offsiteStoragesQuery, plansQuery } from '../queries';
 import { AttachDialog } from './AttachDialog';
 import { CreateName } from './CreateName';
 import { CreatePlace } from './CreatePlace';
@@ -29,6 +29,7 @@ export function CreateWizard() {
   const query = useQuery(catalogueQuery(project));
   const engines = query.data?.items ?? [];
   const plans = useQuery(plansQuery(project)).data?.items;
+  const { data: offsite } = useQuery(offsiteStoragesQuery(project));
   const hostList = useQuery({ ...hostsQuery(project), refetchInterval: 15_000 });
   const hosts = hostList.data?.items ?? [];
   const rented = useRented(project, search.rent && { provider: search.provider, region: search.region, plan: search.machine });
@@ -63,7 +64,7 @@ export function CreateWizard() {
               <span>Attach a cluster that already runs. Mainstay only backs it up.</span>
             </section>
           ) : (
-            <CreateSummary project={project} choice={choice} kept={keptOf(search, choice)} name={search.name} isLast={step === 3} />
+            <CreateSummary project={project} choice={choice} kept={keptOf(search, choice, offsite)} name={search.name} isLast={step === 3} />
           )}
           {attached && (search.step ?? 1) > 1 ? <AttachDialog project={project} engine={choice.engine} onClose={() => change({ step: undefined })} /> : null}
         </div>

@@ -2,8 +2,8 @@ import { useState } from 'react';
 import { MultiSelect, Radio, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { isProblem } from '~/api/problem';
-import type { PointInTime, SetPointInTime } from '~/api/schema';
-import { storageNamesQuery } from '~/features/clusters';
+import type { PointInTime } from '~/api/schema';
+import { NoOffsiteWarning, storageNamesQuery } from '~/features/clusters';
 import { useSettled } from '~/shared/lib/settled';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
@@ -11,26 +11,28 @@ import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
-import { keepingDraft, keepingFaults } from '../model';
+import { keepingBody, keepingDraft, keepingFaults } from '../model';
 import { keepingPlanQuery, useSetKeeping } from '../queries';
 
 interface Props {
   project: string;
   cluster: string;
   kept: PointInTime;
+  /** The cluster's storages. */
+  usual: readonly string[];
   tag?: string;
   onStale: () => void;
   onClose: () => void;
 }
 
 /** On, off, how far back, and where to. */
-export function PointInTimeDialog({ project, cluster, kept, tag, onStale, onClose }: Props) {
-  const [draft, setDraft] = useState(() => keepingDraft(kept));
+export function PointInTimeDialog({ project, cluster, kept, usual, tag, onStale, onClose }: Props) {
+  const [draft, setDraft] = useState(() => keepingDraft(kept, usual));
   const { data: storages } = useQuery(storageNamesQuery(project));
   const set = useSetKeeping(project, cluster);
   const wrong = draft.on ? keepingFaults(draft) : {};
   const ready = Object.keys(wrong).length === 0;
-  const body: SetPointInTime = draft.on ? { on: true, keep_days: Number(draft.days), storages: [...draft.storages] } : { on: false };
+  const body = keepingBody(draft, kept, usual);
   const { settled, current } = useSettled(body);
   const { data: plan, error, isFetching } = useQuery(keepingPlanQuery(project, cluster, settled, ready && current));
   const action = draft.on ? (kept.on ? 'Apply' : 'Enable PITR') : 'Disable PITR';
@@ -62,6 +64,7 @@ export function PointInTimeDialog({ project, cluster, kept, tag, onStale, onClos
           <>
             <DaysInput label="Keep at least" value={draft.days} onChange={(days) => setDraft({ ...draft, days })} error={wrong.days} maw={200} />
             <MultiSelect label="Storages" data={storages ?? []} value={[...draft.storages]} onChange={(next) => setDraft({ ...draft, storages: next })} error={wrong.storages} />
+            <NoOffsiteWarning project={project} chosen={draft.storages} />
           </>
         ) : (
           <Sentence tone="warn">From now on you can restore only to the time of a backup.</Sentence>

@@ -7,6 +7,7 @@ import { count } from '~/shared/lib/bytes';
 import { useClock } from '~/shared/lib/clock';
 import { asSentence } from '~/shared/lib/localTimes';
 import { serverNow, useNow } from '~/shared/lib/now';
+import { sharedStorages } from '~/shared/lib/storageList';
 import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -40,7 +41,7 @@ export function PointInTimeLine({ project, cluster }: { project: string; cluster
           {p.on ? 'Change PITR…' : 'Enable PITR…'}
         </ActButton>
       ) : null}
-      {open && p ? <PointInTimeDialog project={project} cluster={cluster.name} kept={p} tag={p.tag} onStale={() => void query.refetch()} onClose={() => setOpen(false)} /> : null}
+      {open && p ? <PointInTimeDialog project={project} cluster={cluster.name} kept={p} usual={sharedStorages([cluster])} tag={p.tag} onStale={() => void query.refetch()} onClose={() => setOpen(false)} /> : null}
     </section>
   );
 }

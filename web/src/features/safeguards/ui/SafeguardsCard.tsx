@@ -2,6 +2,7 @@ import { Card } from '@mantine/core';
 import type { Cluster } from '~/api/schema';
 import { AssertionsRow } from './AssertionsRow';
 import { PolicyRow } from './PolicyRow';
+import { StoragesRow } from './StoragesRow';
 import classes from './Safeguards.module.css';
 
 /** What holds for all backups of a cluster: where they are read, what they have to prove. */
@@ -10,6 +11,7 @@ export function SafeguardsCard({ project, cluster }: { project: string; cluster:
     <Card withBorder padding="md" radius="md" component="section" className={classes.card} aria-label="Backup settings">
       <h2 className={classes.title}>Backup settings</h2>
       <ul className={classes.list}>
+        <StoragesRow project={project} cluster={cluster} />
         <PolicyRow project={project} cluster={cluster} />
         {cluster.attached ? null : <AssertionsRow project={project} cluster={cluster} />}
       </ul>

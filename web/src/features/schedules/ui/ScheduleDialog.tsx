@@ -5,9 +5,10 @@ import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Overlap, Schedule } from '~/api/schema';
-import { snapshotStoragesQuery, storageNamesQuery } from '~/features/clusters';
+import { clustersQuery, snapshotStoragesQuery, storageNamesQuery } from '~/features/clusters';
 import { CopyDays } from '~/features/copies';
 import { count } from '~/shared/lib/bytes';
+import { sharedStorages } from '~/shared/lib/storageList';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
 import { Message } from '~/shared/ui/Message';
@@ -23,6 +24,8 @@ import classes from './Schedules.module.css';
 interface Props {
   project: string;
   of: Of;
+  /** The names of the clusters that the schedule backs up. */
+  members: readonly string[];
   all: readonly Schedule[];
   /** Absent for a new one. */
   schedule?: Schedule;
@@ -33,14 +36,15 @@ const here = Intl.DateTimeFormat().resolvedOptions().timeZone || 'UTC';
 const zones = () => [...new Set([here, 'UTC', ...Intl.supportedValuesOf('timeZone')])];
 
 /** Days, hours, how long and where to; below, what comes of it, before it is saved. */
-export function ScheduleDialog({ project, of, all, schedule, onClose }: Props) {
-  const { data: storages } = useQuery(storageNamesQuery(project));
-  if (!storages) return null;
-  return <Inside project={project} of={of} all={all} schedule={schedule} onClose={onClose} storages={storages} />;
+export function ScheduleDialog(props: Props) {
+  const { data: storages } = useQuery(storageNamesQuery(props.project));
+  const { data: clusters } = useQuery(clustersQuery(props.project));
+  if (!storages || !clusters) return null;
+  return <Inside {...props} storages={storages} usual={sharedStorages(clusters.items.filter((c) => props.members.includes(c.name)))} />;
 }
 
-function Inside({ project, of, all, schedule, onClose, storages }: Props & { storages: readonly string[] }) {
-  const [draft, setDraft] = useState<Draft>(() => draftOf(schedule, here, storages));
+function Inside({ project, of, all, schedule, onClose, storages, usual }: Props & { storages: readonly string[]; usual: readonly string[] }) {
+  const [draft, setDraft] = useState<Draft>(() => draftOf(schedule, here, usual));
   const [tried, setTried] = useState(false);
   const [key] = useState(newKey);
   const set = useSetSchedule(project, of);
@@ -51,7 +55,7 @@ function Inside({ project, of, all, schedule, onClose, storages }: Props & { sto
   const shown = tried ? wrong : {};
   const save = () => {
     setTried(true);
-    if (Object.keys(wrong).length === 0) set.mutate({ key, body: bodyOf(draft, schedule) }, { onSuccess: onClose });
+    if (Object.keys(wrong).length === 0) set.mutate({ key, body: bodyOf(draft, schedule, usual) }, { onSuccess: onClose });
   };
   const refused = draft.storages.length > 1 && isProblem(set.error, 422) && set.error.field === 'copy_retention' ? set.error.detail : undefined;
   const title = schedule ? `Edit the schedule ${schedule.name}` : `Add a schedule to ${of.name}`;

@@ -30,7 +30,7 @@ interface Props {
 export function Schedules({ cluster, ...props }: Props & { cluster: string }) {
   return (
     <section aria-label="Schedules">
-      <List of={{ kind: 'clusters', id: cluster, name: cluster }} {...props} />
+      <List of={{ kind: 'clusters', id: cluster, name: cluster }} members={[cluster]} {...props} />
     </section>
   );
 }
@@ -40,12 +40,12 @@ export function GroupSchedules({ group, ...props }: Props & { group: Grouped }) 
   return (
     <section aria-label={`Schedules of ${group.name}`}>
       <h3 className={classes.title}>Schedules</h3>
-      <List of={{ kind: 'groups', id: group.id, name: group.name }} {...props} />
+      <List of={{ kind: 'groups', id: group.id, name: group.name }} members={group.members} {...props} />
     </section>
   );
 }
 
-function List({ project, of, opened, onOpen }: Props & { of: Of }) {
+function List({ project, of, members, opened, onOpen }: Props & { of: Of; members: readonly string[] }) {
   const query = useQuery(schedulesOf(project, of));
   const [removing, setRemoving] = useState<Schedule>();
   const grouped = of.kind === 'groups';
@@ -68,7 +68,7 @@ function List({ project, of, opened, onOpen }: Props & { of: Of }) {
                 />
               ))}
             </ul>
-            {opened ? <ScheduleDialog key={opened} project={project} of={of} all={items} schedule={items.find((s) => s.name === opened)} onClose={() => onOpen(undefined)} /> : null}
+            {opened ? <ScheduleDialog key={opened} project={project} of={of} members={members} all={items} schedule={items.find((s) => s.name === opened)} onClose={() => onOpen(undefined)} /> : null}
           </>
         )}
       </Loaded>
