@@ -8,6 +8,7 @@ it('reads actions and actors as words', () => {
   expect(['addProvider', 'destroyMachine', 'upgradeHosts'].map(actionTitle)).toEqual(['Add provider', 'Destroy machine', 'Upgrade hosts']);
   expect(actionTitle('rebuildCoordination')).toBe('Rebuild etcd');
   expect(['patchMe', 'drillBackup', 'addNotifier'].map(actionTitle)).toEqual(['Change profile', 'Test a restore of a backup', 'Add notification channel']);
+  expect(['useStorage', 'startClusterEmpty'].map(actionTitle)).toEqual(['Add storage to cluster', 'Start cluster without data']);
   expect(actionTitle('sign_in')).toBe('Sign in');
   expect(actorName('token:administrator')).toBe('administrator (token)');
   expect(actorName('user:ann@example.org')).toBe('ann@example.org');

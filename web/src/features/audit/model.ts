@@ -11,9 +11,21 @@ export function resultLook(result: string): Look {
   return lookOf('operation', result);
 }
 
+/** Actions whose names do not read well as words. */
+const actions: Record<string, string> = {
+  deleteEarlierControlPlaneBackups: 'Delete Mainstay’s earlier backups',
+  rebuildCoordination: 'Rebuild etcd',
+  retireStorage: 'Retire lost storage',
+  scheduleRehearsals: 'Schedule recovery rehearsals',
+  startClusterEmpty: 'Start cluster without data',
+  startRehearsal: 'Start recovery rehearsal',
+  takeOver: 'Take over as control plane',
+  useStorage: 'Add storage to cluster',
+};
+
 /** `setSchedule` reads "Set schedule". */
 export function actionTitle(action: string): string {
-  if (action === 'rebuildCoordination') return 'Rebuild etcd';
+  if (Object.hasOwn(actions, action)) return actions[action] ?? action;
   const words = action
     .replace(/([a-z0-9])([A-Z])/g, '$1 $2')
     .replaceAll('_', ' ')

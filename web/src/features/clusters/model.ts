@@ -98,5 +98,8 @@ export function protection(c: Cluster): string | undefined {
   return c.protected ? `${c.name} is protected. Turn off termination protection first.` : undefined;
 }
 
+/** Whether its data may be lost. Only the hosts know for sure, and the server asks them. */
+export const mayStartEmpty = (c: Cluster): boolean => !c.attached && ['failed', 'unreachable', 'stopped'].includes(c.status);
+
 /** A backup that a deletion of its cluster leaves behind, or takes with it. */
 export const isKept = (b: Backup): boolean => b.status === 'completed' || b.status === 'partial';

@@ -40,6 +40,7 @@ const BY_KIND: Partial<Record<string, Remedy[]>> = {
   drill_failed: [TEST],
   drill_overdue: [TEST],
   storage_unwell: [STORAGES],
+  offsite_behind: [STORAGES, BACKUPS],
   backups_on_first_host: [STORAGES],
   data_damaged: [act('Restore…', { what: 'restore', backup: 'newest' }, 'operator'), NODES],
   settings_refused: [SETTINGS],

@@ -19,7 +19,7 @@ const HOSTS: Place = { label: 'View hosts', to: '{project}/hosts' };
 
 const PLACES: Record<Finding['code'], Place> = {
   no_offsite_storage: { label: 'Add storage', to: '{project}/storages', opens: true },
-  backups_only_local: BACKUPS,
+  backups_only_local: { label: 'View recovery status', to: '{cluster}' },
   no_schedule: BACKUPS,
   restore_not_tested: BACKUPS,
   recovery_kit_not_saved: { label: 'Export kit', to: '{project}/recovery', opens: true },

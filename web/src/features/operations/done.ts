@@ -50,6 +50,7 @@ const words: Record<string, [doing: string, done: string, object?: string]> = {
   set_pooling: ['Changing', 'Changed', 'the connection pooling of'],
   set_tls: ['Changing', 'Changed', 'the TLS requirement of'],
   start_cluster: ['Starting', 'Started'],
+  start_empty: ['Starting', 'Started', 'an empty database in'],
   stop_cluster: ['Stopping', 'Stopped'],
   undelete_cluster: ['Restoring', 'Restored'],
   undo_restore: ['Undoing', 'Undid', 'the restore of'],

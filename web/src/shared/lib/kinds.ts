@@ -57,6 +57,7 @@ const kinds: Record<string, string> = {
   set_log: 'Change PITR',
   set_recovery_keys: 'Change recovery keys',
   start_cluster: 'Start',
+  start_empty: 'Start empty',
   stop_cluster: 'Stop',
   undelete_cluster: 'Restore cluster',
   undo_restore: 'Undo restore',

@@ -2,7 +2,7 @@ import { Group } from '@mantine/core';
 import type { Cluster } from '~/api/schema';
 import { resyncBlocked } from '~/shared/lib/nodes';
 import { ActButton } from '~/shared/ui/RoleGate';
-import { protection } from '../model';
+import { mayStartEmpty, protection } from '../model';
 import { useDialog } from './dialogContext';
 import { Section } from './Section';
 
@@ -26,6 +26,11 @@ export function CareCard({ cluster: c }: { project: string; cluster: Cluster }) 
             Stop…
           </ActButton>
         )}
+        {mayStartEmpty(c) ? (
+          <ActButton needs="admin" variant="default" onClick={() => open({ what: 'start-empty' })}>
+            Start empty…
+          </ActButton>
+        ) : null}
         <ActButton needs="owner" variant="default" c={c.protected ? undefined : 'var(--ms-bad-text-ink)'} blocked={protection(c)} onClick={() => open({ what: 'delete' })}>
           Delete cluster…
         </ActButton>

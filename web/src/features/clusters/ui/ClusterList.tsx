@@ -3,6 +3,7 @@ import { IconPlus } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { Link, useNavigate, useParams, useSearch } from '@tanstack/react-router';
 import { useCallback, useMemo, useRef, useState } from 'react';
+import { polled } from '~/api/pace';
 import type { Cluster } from '~/api/schema';
 import { DoctorCard } from '~/features/doctor';
 import { Checklist } from '~/features/setup';
@@ -20,8 +21,9 @@ import { RowsSkeleton, Waiting } from '~/shared/ui/Skeletons';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { clean, sortOf, sortText, type ClustersSearch } from '~/search';
 import { byTrouble, filtered, needsAttention } from '../model';
+import { mayOffsiteMove, needsOffsite } from '../offsite';
 import { clustersQuery } from '../queries';
-import { clusterColumns, CopyNote, RecoverableTo } from './clusterColumns';
+import { clusterColumns, CopyNote, OffsiteTo, RecoverableTo } from './clusterColumns';
 import { useClusterMenu } from './useClusterMenu';
 import classes from './ClusterList.module.css';
 import { useEngineTitle } from './useEngine';
@@ -32,6 +34,7 @@ export function ClusterList() {
   useTitle('Clusters', project);
   const query = useQuery(clustersQuery(project));
   const clusters = query.data?.items;
+  useQuery({ ...clustersQuery(project), enabled: clusters?.some(mayOffsiteMove) === true, ...polled(30_000) });
   return (
     <>
       <PageHead title="Clusters" count={clusters?.length}>
@@ -157,6 +160,11 @@ function List({ project, clusters }: { project: string; clusters: readonly Clust
                 {c.recoverability.to ? 'Latest restore point: ' : ''}
                 <RecoverableTo cluster={c} />
               </span>
+              {needsOffsite(c) ? (
+                <span>
+                  Off-site to: <OffsiteTo cluster={c} />
+                </span>
+              ) : null}
             </>
           )}
         />

@@ -1,5 +1,6 @@
 import { Button, Group, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
+import { polled } from '~/api/pace';
 import type { Backup, Cluster } from '~/api/schema';
 import { useClock } from '~/shared/lib/clock';
 import { serverNow, useNow } from '~/shared/lib/now';
@@ -12,12 +13,14 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { StatusIcon } from '~/shared/ui/StatusBadge';
 import { Time } from '~/shared/ui/Time';
 import { pitrStart, recoverabilityOf } from '../model';
+import { mayOffsiteMove, needsOffsite } from '../offsite';
 import { clusterBackupsQuery, clusterQuery, schedulesQuery } from '../queries';
 import { useDialog } from './dialogContext';
+import { OffsiteLine } from './OffsiteLine';
 import { Section } from './Section';
 import classes from './Overview.module.css';
 
-/** The stream of events does not bring how archiving goes. */
+/** The stream of events does not bring how archiving goes, or the off-site restore point. */
 const LOOK_AGAIN = 10_000;
 const DAYS = 7;
 const WEEK = DAYS * 86_400_000;
@@ -30,7 +33,7 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
   const { tone, text, way } = recoverabilityOf(cluster, serverNow(), clock);
   const deleted = cluster.status === 'deleted';
   const starting = deleted ? undefined : pitrStart(cluster);
-  useQuery({ ...clusterQuery(project, cluster.name), enabled: starting !== undefined, refetchInterval: LOOK_AGAIN });
+  useQuery({ ...clusterQuery(project, cluster.name), enabled: starting !== undefined || mayOffsiteMove(cluster), ...polled(LOOK_AGAIN) });
   const { data: backups } = useQuery(clusterBackupsQuery(project, deleted ? cluster.id : cluster.name));
   // A deleted cluster keeps its schedules for when it is restored; until then none of them runs.
   const { data: schedules } = useQuery({ ...schedulesQuery(project, cluster.name), enabled: !deleted });
@@ -55,6 +58,7 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
           ) : null}
         </Sentence>
         {starting ? <Sentence tone={starting.tone}>{starting.text}</Sentence> : null}
+        {needsOffsite(cluster) ? <OffsiteLine project={project} cluster={cluster} isBackingUp={isRunning === true} /> : null}
         {backups && backups.items.length > 0 ? <Week backups={backups.items} loadedAfter={backups.loadedAfter} /> : null}
         <Group gap="sm">
           <RoleGate needs="operator">

@@ -14,6 +14,7 @@ import { Duration } from '~/shared/ui/Duration';
 import { StatusBadge, StatusIcon } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
 import { heardAt, nodesSentence, recoverabilityOf, toneOf, type EngineTitle } from '../model';
+import { isOffsiteBehind, needsOffsite } from '../offsite';
 import classes from './ClusterList.module.css';
 
 export function clusterColumns(link: (c: Cluster) => ReactNode, engineTitle: EngineTitle): Column<Cluster>[] {
@@ -56,6 +57,7 @@ export function clusterColumns(link: (c: Cluster) => ReactNode, engineTitle: Eng
         ),
     },
     { id: 'recoverable', head: 'Latest restore point', sort: (c) => parse(c.recoverability.to), cell: (c) => <RecoverableTo cluster={c} copies /> },
+    { id: 'offsite', head: 'Off-site to', sort: (c) => parse(c.offsite?.to), cell: (c) => <OffsiteTo cluster={c} /> },
     { id: 'drill', head: 'Last restore test', sort: (c) => parse(c.recoverability.last_drill_at), cell: (c) => <LastDrill cluster={c} /> },
     { id: 'alerts', head: 'Alerts', number: true, sort: (c) => open(c), cell: (c) => open(c) },
   ];
@@ -108,6 +110,19 @@ export function RecoverableTo({ cluster: c, copies }: { cluster: Cluster; copies
       <Time at={r.to} />
       {copies && r.copies_verified < r.copies ? <span>({r.copies_verified} of {count(r.copies, 'copy', 'copies')} verified)</span> : null}
       {tone === 'bad' || tone === 'warn' || tone === 'unknown' ? <Mark tone={tone === 'bad' ? 'failed' : 'degraded'} text={text} /> : null}
+    </span>
+  );
+}
+
+/** The restore point that survives the loss of this machine. */
+export function OffsiteTo({ cluster: c }: { cluster: Cluster }) {
+  if (!needsOffsite(c)) return <span>Not needed</span>;
+  const to = c.offsite?.to;
+  const warning = to ? isOffsiteBehind(c) && 'Off-site uploads are behind.' : asSentence(c.offsite?.sentence ?? 'No off-site restore point.');
+  return (
+    <span className={classes.name}>
+      {to ? <Time at={to} /> : 'None'}
+      {warning ? <Mark tone="degraded" text={warning} /> : null}
     </span>
   );
 }

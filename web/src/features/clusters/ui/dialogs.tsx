@@ -9,7 +9,9 @@ import type { Dialog } from './dialogContext';
 import { NetworkDialog } from './NetworkDialog';
 import { ReleaseDialog } from './ReleaseDialog';
 import { ShardsDialog } from './ShardsDialog';
+import { StartEmptyDialog } from './StartEmptyDialog';
 import { UndoUpgradeDialog, UpgradeDialog } from './UpgradeDialog';
+import { UseStorageDialog } from './UseStorageDialog';
 import { VerbDialog } from './VerbDialog';
 
 export function ClusterDialogs({ project, cluster, dialog, onClose }: { project: string; cluster: Cluster; dialog: Exclude<Dialog, { what: 'restore' }>; onClose: () => void }) {
@@ -17,6 +19,10 @@ export function ClusterDialogs({ project, cluster, dialog, onClose }: { project:
   switch (dialog.what) {
     case 'backup':
       return <BackUpDialog {...common} />;
+    case 'use-storage':
+      return <UseStorageDialog {...common} storage={dialog.storage} />;
+    case 'start-empty':
+      return <StartEmptyDialog {...common} />;
     case 'add':
       return <NodeDialog {...common} verb="add" />;
     case 'move':
