@@ -1,2 +1,2 @@
 export { storagesQuery } from './queries';
-export { isHere, kindTitleOf, unwell } from './model';
+export { checkName, isHere, kindTitleOf, unwell } from './model';

@@ -1,13 +1,19 @@
-import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askResult, askTagged } from '~/api/client';
+import { queryOptions, useMutation, useQueryClient, type QueryClient } from '@tanstack/react-query';
+import { api, ask, askResult, askTagged, newKey } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
 import { wholeList } from '~/api/pages';
 import type { AddStorage, Backup, Operation, PatchStorage, Plan, StorageCheck } from '~/api/schema';
+import { addToStorages } from '~/features/clusters';
 import { began } from '~/features/operations';
 import type { User } from './use';
 
 const NOUN = 'storages';
+
+const invalidate = (client: QueryClient, project: string, nouns: readonly string[]) => Promise.all(nouns.map((noun) => client.invalidateQueries({ queryKey: keys.all(project, noun) })));
+
+/** A change of a storage can change the off-site restore point of every cluster, without an event. */
+const storagesChanged = (client: QueryClient, project: string) => Promise.all([client.invalidateQueries({ queryKey: keys.lists(project, NOUN) }), invalidate(client, project, ['clusters'])]);
 
 export const storagesQuery = (project: string) =>
   queryOptions({
@@ -50,7 +56,7 @@ export function useAddStorage(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: AddStorage }) => askResult(api.POST('/api/v1/storages', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
-    onSuccess: () => client.invalidateQueries({ queryKey: keys.lists(project, NOUN) }),
+    onSuccess: () => storagesChanged(client, project),
     gcTime: 0,
   });
 }
@@ -75,7 +81,32 @@ export function useUseStorage(project: string, storage: string) {
       for (const b of backups) await ask(api.POST('/api/v1/backups/{id}/copies', { params: { path: { id: b.id }, query }, body: { storage } }));
       return { names: users.map((u) => u.name), copies: backups.length };
     },
-    onSettled: () => Promise.all(['schedules', 'backups', 'operations'].map((noun) => client.invalidateQueries({ queryKey: keys.all(project, noun) }))),
+    onSettled: () => invalidate(client, project, ['schedules', 'backups', 'operations']),
+  });
+}
+
+export interface ClusterOutcome {
+  cluster: string;
+  /** Why the cluster does not use the storage. */
+  error?: string;
+}
+
+/** Adds the storage to each cluster, and starts its first backup there. The refusal of one cluster stops no other. */
+export function useUseForClusters(project: string, storage: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: async (clusters: readonly string[]) => {
+      const outcomes: ClusterOutcome[] = [];
+      for (const cluster of clusters) {
+        const error = await addToStorages(project, cluster, storage, newKey()).then(
+          () => undefined,
+          (refusal: Error) => refusal.message,
+        );
+        outcomes.push({ cluster, error });
+      }
+      return outcomes;
+    },
+    onSettled: () => invalidate(client, project, ['clusters', 'schedules', 'backups', 'operations']),
   });
 }
 
@@ -104,7 +135,24 @@ export function useRemoveStorage(project: string, name: string) {
       const { tag } = await askTagged(api.GET('/api/v1/storages/{id}', { params }));
       await ask(api.DELETE('/api/v1/storages/{id}', { params: { ...params, header: { 'If-Match': tag } } }));
     },
-    onSuccess: () => client.invalidateQueries({ queryKey: keys.lists(project, NOUN) }),
+    onSuccess: () => storagesChanged(client, project),
+  });
+}
+
+export const retirePlanQuery = (project: string, name: string) =>
+  queryOptions({
+    queryKey: keys.plan(project, NOUN, name, 'retire'),
+    queryFn: async () => (await ask(api.POST('/api/v1/storages/{id}/retire', { params: { path: { id: name }, query: { project, dry_run: 'true' } }, body: {} }))) as Plan,
+    gcTime: 0,
+    staleTime: 0,
+    retry: false,
+  });
+
+export function useRetireStorage(project: string, name: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: () => ask(api.POST('/api/v1/storages/{id}/retire', { params: { path: { id: name }, query: { project } }, body: { confirm: name } })),
+    onSuccess: () => Promise.all([storagesChanged(client, project), invalidate(client, project, ['schedules', 'backups']), client.invalidateQueries({ queryKey: storedQuery(project).queryKey })]),
   });
 }
 
@@ -117,7 +165,7 @@ export function useSetStorage(project: string, name: string) {
       const { tag } = await askTagged(api.GET('/api/v1/storages/{id}', { params }));
       return ask(api.PATCH('/api/v1/storages/{id}', { params, headers: { 'If-Match': tag }, body }));
     },
-    onSuccess: () => Promise.all([keys.lists(project, NOUN), trafficQuery(project, name).queryKey].map((queryKey) => client.invalidateQueries({ queryKey }))),
+    onSuccess: () => Promise.all([storagesChanged(client, project), client.invalidateQueries({ queryKey: trafficQuery(project, name).queryKey })]),
     gcTime: 0,
   });
 }

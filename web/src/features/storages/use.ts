@@ -1,4 +1,4 @@
-import type { Backup, Schedule } from '~/api/schema';
+import type { Backup, Cluster, Schedule } from '~/api/schema';
 import { restorable } from '~/features/backups';
 
 /** Whose backups can go to a storage: a cluster or a group, with those of its schedules that do not use it yet. */
@@ -27,4 +27,13 @@ export function copyable(storage: string, clusters: readonly string[], backups: 
   return backups
     .filter((b) => clusters.includes(b.cluster) && restorable(b) && !isThere(b))
     .toSorted((a, b) => b.created_at.localeCompare(a.created_at));
+}
+
+/** The clusters that could use a storage and do not. Staging copies need no backups. */
+export const clustersWithout = (storage: string, all: readonly Cluster[]): Cluster[] =>
+  all.filter((c) => !c.copy && c.status !== 'deleted' && c.status !== 'deleting' && !c.storages?.includes(storage));
+
+/** "shop, cache, blog and 2 more". */
+export function someNames(names: readonly string[], most = 3): string {
+  return names.length > most ? `${names.slice(0, most).join(', ')} and ${names.length - most} more` : names.join(', ');
 }

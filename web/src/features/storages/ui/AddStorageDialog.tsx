@@ -1,4 +1,4 @@
-import type { AddStorage } from '~/api/schema';
+import type { AddStorage, Storage } from '~/api/schema';
 import { useState } from 'react';
 import { Stack, TextInput, UnstyledButton } from '@mantine/core';
 import { newKey } from '~/api/client';
@@ -11,7 +11,7 @@ import { FieldInput } from './FieldInput';
 import classes from './Storages.module.css';
 
 /** The kind first, then that kind's fields alone. The server looks at the place before it takes it. */
-export function AddStorageDialog({ project, onClose, onAdded }: { project: string; onClose: () => void; onAdded: (name: string) => void }) {
+export function AddStorageDialog({ project, onClose, onAdded }: { project: string; onClose: () => void; onAdded: (storage: Storage) => void }) {
   const [kind, setKind] = useState<AddStorage['kind']>('s3');
   const [draft, setDraft] = useState<Draft>({});
   const [tried, setTried] = useState(false);
@@ -31,7 +31,7 @@ export function AddStorageDialog({ project, onClose, onAdded }: { project: strin
   };
   const send = () => {
     setTried(true);
-    if (Object.keys(faults(chosen.fields, draft)).length === 0) add.mutate({ key, body: bodyOf(kind, chosen.fields, draft) }, { onSuccess: (s) => onAdded(s.name) });
+    if (Object.keys(faults(chosen.fields, draft)).length === 0) add.mutate({ key, body: bodyOf(kind, chosen.fields, draft) }, { onSuccess: (s) => onAdded(s) });
   };
   return (
     <ConfirmDialog opened onClose={onClose} title="Add storage" action="Check and add storage" size={640} busy={add.isPending} error={named ? undefined : add.error} focus="action" onConfirm={send}>

@@ -11,7 +11,7 @@ export function RemoveStorageDialog({ project, storage, onClose }: { project: st
   return (
     <ConfirmDialog opened onClose={onClose} title={`Remove ${storage.name}`} action="Remove storage" typed={storage.name} danger busy={remove.isPending} error={remove.error} onConfirm={() => remove.mutate(undefined, { onSuccess: onClose })}>
       <p style={{ margin: 0 }}>
-        Mainstay stops using {storage.location} and deletes the saved credentials. No files in the storage are deleted. A storage that still has backups cannot be removed: copy or delete them first.
+        Mainstay stops using {storage.location} and deletes the saved credentials. No files in the storage are deleted. A storage that still has backups cannot be removed: copy or delete them first. If the storage is lost, use “Retire”.
       </p>
       {held ? <LinkButton to={`/p/${project}/backups?storage=${storage.name}`}>Backups in {storage.name}</LinkButton> : null}
     </ConfirmDialog>

@@ -6,6 +6,7 @@ import type { Check, Storage } from '~/api/schema';
 import { bytes, count, engineBytes } from '~/shared/lib/bytes';
 import { plainText } from '~/shared/lib/localTimes';
 import { useMay } from '~/shared/lib/role';
+import { LOCAL } from '~/shared/lib/storageList';
 import { RowMenu, type MenuItem } from '~/shared/ui/DataTable';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { ActButton } from '~/shared/ui/RoleGate';
@@ -15,15 +16,25 @@ import { loginFields } from '../login';
 import { isHere, checkName, kindTitleOf, madeDirectory, mayBeOffsite, storedIn, storedText, wayOut, weaknesses } from '../model';
 import { lastCheckQuery, storedQuery, useCheckStorage } from '../queries';
 import { Traffic } from './Traffic';
+import { UnusedBy } from './UseForAll';
 import classes from './Storages.module.css';
 
 /** What is asked of a storage in a dialog of its own. */
-export type StorageAsk = 'use' | 'limits' | 'offsite' | 'login' | 'rekey' | 'repair' | 'remove';
+export type StorageAsk = 'use' | 'use-for-all' | 'limits' | 'offsite' | 'login' | 'rekey' | 'repair' | 'remove' | 'retire';
 
 const REKEYED = 'The encryption key was changed. New backups go to the storage that replaced this one; existing backups stay here until they expire.';
 
+interface Props {
+  project: string;
+  storage: Storage;
+  warn: boolean;
+  /** Whether the page already offers the storage to the clusters, above the cards. */
+  isOffered: boolean;
+  onAsk: (what: StorageAsk) => void;
+}
+
 /** One place, and what was found when it was looked at. */
-export function StorageCard({ project, storage: s, warn, onAsk }: { project: string; storage: Storage; warn: boolean; onAsk: (what: StorageAsk) => void }) {
+export function StorageCard({ project, storage: s, warn, isOffered, onAsk }: Props) {
   const check = useCheckStorage(project, s.name);
   const admin = useMay('admin');
   const owner = useMay('owner');
@@ -36,6 +47,7 @@ export function StorageCard({ project, storage: s, warn, onAsk }: { project: str
     ...(loginFields(s).length > 0 ? [{ label: 'Change credentials…', onClick: () => onAsk('login') }] : []),
     { label: 'Change encryption key…', blocked, onClick: () => onAsk('rekey') },
     { label: 'Remove…', danger: true, divided: true, onClick: () => onAsk('remove') },
+    ...(s.name === LOCAL ? [] : [{ label: 'Retire…', danger: true, onClick: () => onAsk('retire') }]),
   ];
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label={`Storage ${s.name}`}>
@@ -64,6 +76,7 @@ export function StorageCard({ project, storage: s, warn, onAsk }: { project: str
             The directory did not exist and was created. Check that the path is correct and the disk is mounted. If not, remove this storage and add it again.
           </Sentence>
         ) : null}
+        {isOffered ? null : <UnusedBy project={project} storage={s.name} onUse={() => onAsk('use-for-all')} />}
         <Limits storage={s} />
         {s.rekeyed ? <Sentence tone="unknown">{REKEYED}</Sentence> : null}
         {s.as_of ? (

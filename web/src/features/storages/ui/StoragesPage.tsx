@@ -24,7 +24,9 @@ import { OffsiteDialog } from './OffsiteDialog';
 import { RekeyDialog } from './RekeyDialog';
 import { RepairDialog } from './RepairDialog';
 import { RemoveStorageDialog } from './RemoveStorageDialog';
+import { RetireStorageDialog } from './RetireStorageDialog';
 import { StorageCard, type StorageAsk } from './StorageCard';
+import { UnusedBy, UseForAllDialog } from './UseForAll';
 import { UseStorage } from './UseStorage';
 import classes from './Storages.module.css';
 
@@ -43,10 +45,13 @@ export function StoragesPage() {
   const [asked, setAsked] = useState<{ what: StorageAsk; storage: Storage }>();
   /** The storage that is offered to schedules. */
   const [offered, setOffered] = useState<string>();
+  /** The off-site storage that was just added. Its card may be below the fold. */
+  const [newOffsite, setNewOffsite] = useState<Storage>();
   const close = () => setAsked(undefined);
-  const added = (name: string) => {
+  const added = (storage: Storage) => {
     setAdding(false);
-    setOffered(name);
+    setNewOffsite(storage.offsite ? storage : undefined);
+    setOffered(storage.offsite ? undefined : storage.name);
   };
   const add = (
     <ActButton needs="owner" leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => setAdding(true)}>
@@ -62,6 +67,7 @@ export function StoragesPage() {
             <EmptyState action={add}>No storages in {project}. Backups are saved in a storage. Add one to start making backups.</EmptyState>
           ) : (
             <Stack gap="md">
+              {newOffsite ? <UnusedBy project={project} storage={newOffsite.name} onUse={() => setAsked({ what: 'use-for-all', storage: newOffsite })} /> : null}
               {offered ? <UseStorage key={offered} project={project} storage={offered} onClose={() => setOffered(undefined)} /> : null}
               {items.every(isHere) ? (
                 <Sentence tone="warn" banner>
@@ -72,7 +78,7 @@ export function StoragesPage() {
                 {(shown) => (
                   <div className={classes.cards}>
                     {shown.map((s) => (
-                      <StorageCard key={s.id} project={project} storage={s} warn={!items.every(isHere)} onAsk={(what) => (what === 'use' ? setOffered(s.name) : setAsked({ what, storage: s }))} />
+                      <StorageCard key={s.id} project={project} storage={s} warn={!items.every(isHere)} isOffered={s.id === newOffsite?.id} onAsk={(what) => (what === 'use' ? setOffered(s.name) : setAsked({ what, storage: s }))} />
                     ))}
                   </div>
                 )}
@@ -88,6 +94,8 @@ export function StoragesPage() {
       {asked?.what === 'repair' ? <RepairDialog project={project} storage={asked.storage} onClose={close} /> : null}
       {asked?.what === 'rekey' ? <RekeyDialog project={project} storage={asked.storage} onClose={close} /> : null}
       {asked?.what === 'remove' ? <RemoveStorageDialog project={project} storage={asked.storage} onClose={close} /> : null}
+      {asked?.what === 'retire' ? <RetireStorageDialog project={project} storage={asked.storage} onClose={close} /> : null}
+      {asked?.what === 'use-for-all' ? <UseForAllDialog project={project} storage={asked.storage.name} onClose={close} /> : null}
     </>
   );
 }
