@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Backup } from '~/api/schema';
-import { freeName, line, nameFault, neighbour, newestGood, requestOf } from './model';
+import { freeName, line, nameFault, neighbour, newestGood, requestOf, withNewestMoment } from './model';
 
 const now = Date.parse('2026-11-20T14:00:00Z');
 const backup = (id: string, at: string, status: Backup['status'] = 'completed', proof: Backup['proof'] = 'verified'): Backup =>
@@ -66,4 +66,13 @@ it('only an existing cluster gets a delta restore', () => {
   expect(requestOf({ ...choice, where: 'this' })).toMatchObject({ to: 'shop', delta: true, skip_safety_backup: true });
   expect(requestOf({ ...choice, where: 'this', method: 'delta' })).not.toHaveProperty('skip_safety_backup');
   expect(requestOf({ ...choice, where: 'new' })).not.toHaveProperty('delta');
+});
+
+it('preselects the end of the PITR window only if it is newer than every backup, and nothing was chosen', () => {
+  const window = { from: Date.parse('2026-11-13T14:00:00Z'), to: now, gaps: [] };
+  const newest = { restore: 'newest' };
+  expect(withNewestMoment(newest, window, [old])).toEqual({ restore: 'newest', at: '2026-11-20T14:00:00Z', to: 'this' });
+  expect(withNewestMoment(newest, undefined, [old])).toEqual(newest);
+  expect(withNewestMoment(newest, window, [old, backup('later', '2026-11-20T14:00:05Z')])).toEqual(newest);
+  for (const asked of [{ restore: 'old' }, { ...newest, at: '2026-11-14T00:00:00Z' }, { ...newest, to: 'other' as const }]) expect(withNewestMoment(asked, window, [old])).toEqual(asked);
 });

@@ -1,9 +1,11 @@
-import type { Backup, Restore, RestoreRequest } from '~/api/schema';
+import type { Backup, Cluster, Restore, RestoreRequest } from '~/api/schema';
 import { asOf, restorable } from '~/features/backups';
 import { statusOf } from '~/shared/lib/failure';
 import { nameWrong } from '~/shared/lib/name';
 import { serverNow } from '~/shared/lib/now';
 import { parse } from '~/shared/lib/time';
+import type { RestoreSearch } from '~/search';
+import { written, type Window } from './moment';
 
 export type Where = 'new' | 'this' | 'other';
 
@@ -65,6 +67,18 @@ export const newestGood = (backups: readonly Backup[]): Backup | undefined => {
   const good = able.filter((b) => b.status === 'completed' && b.proof !== 'suspicious');
   return good.find((b) => b.kind !== 'pre_restore') ?? good[0] ?? able[0];
 };
+
+/** A cluster in such a state is restored to get it back, not to look at older data. */
+export const isDown = (c: Pick<Cluster, 'status'>): boolean => c.status === 'failed' || c.status === 'unreachable';
+
+/** For a cluster that is down: the end of its PITR window, into the cluster itself, unless something else was asked for. */
+export function withNewestMoment(asked: RestoreSearch, window: Window | undefined, backups: readonly Backup[]): RestoreSearch {
+  const newest = newestGood(backups);
+  if (asked.restore !== 'newest' || asked.at || asked.to || !window || !newest) return asked;
+  return window.to > (parse(asOf(newest)) ?? 0) ? { ...asked, at: written(window.to), to: 'this' } : asked;
+}
+
+export const isAboutNewerData = (warning: string): boolean => warning.startsWith('newer data is available');
 
 /** `orders-db-restored`, or the first of its like that is free. */
 export function freeName(cluster: string, taken: readonly string[]): string {

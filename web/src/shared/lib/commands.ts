@@ -36,7 +36,9 @@ const COMMANDS: Partial<Record<string, string>> = {
   'cluster shards': '“Shards” in the Overview tab',
   'cluster slots --delete': '“Delete slot”@',
   'cluster start': '“Start”',
+  'cluster start --empty': '“Start empty”',
   'cluster stop': '“Stop”',
+  'cluster storages': '“Change storages” in the Backups tab',
   'cluster tls': '“Network access”',
   'cluster undelete': '“Restore cluster”',
   'cluster upgrade': '“Upgrade”',
@@ -80,6 +82,8 @@ const COMMANDS: Partial<Record<string, string>> = {
   'provider add': '“Add provider”',
   'provider destroy-machine': '“Destroy machine”@',
   'provider machines': 'the Hosts page',
+  'rehearsal list': '“Recovery rehearsals” on the Recovery kit page',
+  'rehearsal show': '“Recovery rehearsals” on the Recovery kit page',
   'restore run --delta': '“Delta restore”',
   'restore run --to': '“Restore”@',
   'restore steps': '“Restore”',
@@ -90,10 +94,12 @@ const COMMANDS: Partial<Record<string, string>> = {
   'storage check': '“Check now”',
   'storage rekey': '“Change encryption key”@',
   'storage repair': '“Repair”',
+  'storage retire': '“Retire”@',
   'storage set --access-key --secret-key-file': '“Change credentials”@',
   'storage set --access-key --secret-key-file --session-token-file': '“Change credentials”@',
   'storage set --host-key': '“Change credentials”@',
   'storage set --ssh-key-file': '“Change credentials”@',
+  'storage use': '“Use for all clusters”@',
   'token list': 'the Tokens page',
 };
 
@@ -121,10 +127,13 @@ function nameOf(command: string): string | undefined {
   return Object.hasOwn(COMMANDS, key) ? COMMANDS[key]?.replace('@', target ? ` for ${target}` : '') : undefined;
 }
 
+/** These options only repeat the point in time that their sentence names. */
+const POINT_IN_TIME = / \(--from-cluster \S+ --until [^)]+\)/g;
+
 /** The server words its advice for the command line. This puts the names of buttons and pages in place of the commands. */
 export function withButtonNames(text: string): string {
   // A command without backticks follows a colon and ends its clause. It is matched as a whole, so that it keeps its options if it stays.
-  return text.replace(/(\b(?:[Rr]un|add) )?(`[^`]+`|--[a-z-]+|(?<=: )mainstay .*?(?=[.;] |\.?$))/gm, (all, verb: string | undefined, command: string) => {
+  return text.replace(POINT_IN_TIME, '').replace(/(\b(?:[Rr]un|add) )?(`[^`]+`|--[a-z-]+|(?<=: )mainstay .*?(?=[.;] |\.?$))/gm, (all, verb: string | undefined, command: string) => {
     const name = nameOf(command.replaceAll('`', ''));
     if (!name) return all;
     return verb || command.startsWith('mainstay') ? `${verb === 'Run ' ? 'Use' : 'use'} ${name}` : name;

@@ -68,3 +68,8 @@ it.each([
 it.each(['shop is stopped.', 'orders will be deleted.', 'blog has no backup.', 'It is stopped.', 'Clients will wait.', 'A stopped node stays.', 'Cluster shop is stopped.'])('gives no capital to a name: %s', (text) => {
   expect(asSentence(text.toLowerCase())).toBe(text);
 });
+
+it('tells of newer data without the options of the command line', () => {
+  const warning = 'newer data is available: the WAL archive reaches 2026-11-20T02:14:07Z. Choose that point in time (--from-cluster shop --until 2026-11-20T02:14:07Z)';
+  expect(asSentence(warning, now, clock)).toBe('Newer data is available: the WAL archive reaches 03:14 today. Choose that point in time.');
+});

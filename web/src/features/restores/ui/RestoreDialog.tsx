@@ -16,7 +16,7 @@ import { CountSelect } from '~/shared/ui/CountSelect';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { Loaded } from '~/shared/ui/Loaded';
 import type { RestoreSearch } from '~/search';
-import { freeName, nameFault, newestGood, requestOf, type Method } from '../model';
+import { freeName, isDown, nameFault, newestGood, requestOf, withNewestMoment, type Method } from '../model';
 import { momentFault, windowOf, written } from '../moment';
 import { momentsQuery, restorePlanQuery, useRestore } from '../queries';
 import { DeltaChoice } from './DeltaChoice';
@@ -42,13 +42,20 @@ export function RestoreDialog({ project, cluster, ...rest }: Props) {
   const query = useInfiniteQuery(backupsOfQuery(project, cluster.name));
   const backups = useOlderBackups(query, (loaded) => lacksBackup(loaded, rest.asked.restore));
   const clusters = useQuery(clustersQuery(project));
-  const moments = useQuery(momentsQuery(project, cluster.name));
+  const moments = useQuery(momentsQuery(project, cluster.name)).data ?? cluster.point_in_time ?? undefined;
+  // The preselection ends with the first choice, because the address does not record the choice of a backup and a new cluster.
+  const [isPreselected, setPreselected] = useState(() => isDown(cluster));
+  const asked = isPreselected ? withNewestMoment(rest.asked, windowOf(moments), backups) : rest.asked;
+  const change = (next: RestoreSearch) => {
+    setPreselected(false);
+    rest.onChange(next);
+  };
   return (
     <Modal opened onClose={rest.onClose} title={`Restore ${cluster.name}`} size={1240} centered={false} fullScreen={small} closeOnClickOutside={false} closeButtonProps={{ 'aria-label': 'Close' }} data-modal-content>
       <Loaded query={query} things="the backups">
         {() => (
           <Loaded query={clusters} things="the clusters">
-            {({ items }) => <Inside {...rest} project={project} cluster={cluster} backups={backups} hasMore={query.hasNextPage} clusters={items} moments={moments.data ?? cluster.point_in_time ?? undefined} />}
+            {({ items }) => <Inside asked={asked} onChange={change} onClose={rest.onClose} project={project} cluster={cluster} backups={backups} hasMore={query.hasNextPage} clusters={items} moments={moments} />}
           </Loaded>
         )}
       </Loaded>

@@ -9,6 +9,7 @@ import { ActError } from '~/shared/ui/ErrorCard';
 import { Sentence } from '~/shared/ui/Sentence';
 import { RowsSkeleton } from '~/shared/ui/Skeletons';
 import { Time } from '~/shared/ui/Time';
+import { isAboutNewerData } from '../model';
 import { inWords } from '../moment';
 import { Message } from '~/shared/ui/Message';
 import classes from './Restores.module.css';
@@ -39,6 +40,7 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
   const point = parse(plan.recovery_point);
   const until = parse(plan.until);
   const old = point === undefined ? undefined : duration(Math.max(0, Math.floor((serverNow() - point) / 60_000) * 60));
+  const otherWarnings = plan.warnings.filter((text) => !isAboutNewerData(text));
   const space = plan.space_needed_bytes > 0 ? `${bytes(plan.space_needed_bytes)} of disk space` : 'no additional disk space';
   return (
     <Stack gap="sm">
@@ -56,6 +58,11 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
         )}{' '}
         The restore needs {space}. {plan.action === 'new_cluster' ? 'The new cluster gets its own credentials.' : 'The current credentials are kept.'}
       </p>
+      {plan.warnings.filter(isAboutNewerData).map((text) => (
+        <Sentence key={text} tone="warn" banner>
+          <Message text={text} />
+        </Sentence>
+      ))}
       {plan.loses.length > 0 ? (
         <Sentence tone="bad" banner>
           <strong>What is lost</strong>
@@ -68,7 +75,7 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
       ) : (
         <Sentence tone="good">The backup is restored to a new cluster, so no data is overwritten.</Sentence>
       )}
-      {plan.warnings.map((text) => (
+      {otherWarnings.map((text) => (
         <Sentence key={text} tone="warn">
           <Message text={text} />
         </Sentence>
