@@ -187,7 +187,7 @@ const bin = createRoute({ getParentRoute: () => projectRoute, path: '/bin', comp
 
 const groups = createRoute({ getParentRoute: () => projectRoute, path: '/groups', validateSearch: groupsSearch, component: lazyRouteComponent(() => import('./routes/Groups'), 'Groups') });
 
-const recovery = createRoute({ getParentRoute: () => projectRoute, path: '/recovery', validateSearch: search.opening, component: lazyRouteComponent(() => import('./routes/Recovery'), 'Recovery') });
+const recovery = createRoute({ getParentRoute: () => projectRoute, path: '/recovery', validateSearch: search.recovery, component: lazyRouteComponent(() => import('./routes/Recovery'), 'Recovery') });
 
 const tokens = createRoute({ getParentRoute: () => projectRoute, path: '/tokens', component: lazyRouteComponent(() => import('./routes/Tokens'), 'Tokens') });
 

@@ -167,4 +167,7 @@ export function metrics(raw: Raw): MetricsSearch {
 /** A page whose dialog other pages lead to. */
 export const opening = (raw: Raw): { open?: true } => clean({ open: raw['open'] === true ? (true as const) : undefined });
 
+/** `open` is the export of the project's key, and `kit` that of the control-plane kit. */
+export const recovery = (raw: Raw): { open?: true; kit?: true } => clean({ ...opening(raw), kit: raw['kit'] === true ? (true as const) : undefined });
+
 export { clean, oneOf, text };

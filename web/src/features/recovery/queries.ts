@@ -2,7 +2,7 @@ import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query
 import { api, ask } from '~/api/client';
 import { keys } from '~/api/keys';
 import { polled } from '~/api/pace';
-import type { Operation } from '~/api/schema';
+import type { Operation, SetRehearsalSchedule } from '~/api/schema';
 import { began, operationQuery } from '~/features/operations';
 
 export const recoveryKeysQuery = (project: string) =>
@@ -117,3 +117,30 @@ export function useConfirmControlPlaneKit() {
     onSuccess: (now) => client.setQueryData(ownBackupsQuery.queryKey, now),
   });
 }
+
+export const rehearsalsQuery = queryOptions({
+  queryKey: ['system', 'rehearsals'],
+  queryFn: () => ask(api.GET('/api/v1/system/rehearsals', { params: { query: {} } })),
+  refetchInterval: ({ state: { data } }) => (data?.requested_at ? 2000 : 30_000),
+  staleTime: 0,
+  retry: false,
+});
+
+export function useStartRehearsal() {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: () => ask(api.POST('/api/v1/system/rehearsals', { params: { query: {} } })),
+    onSettled: () => client.invalidateQueries({ queryKey: rehearsalsQuery.queryKey }),
+  });
+}
+
+export function useScheduleRehearsals() {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: (body: SetRehearsalSchedule) => ask(api.PUT('/api/v1/system/rehearsal-schedule', { params: { query: {} }, body })),
+    onSuccess: () => client.invalidateQueries({ queryKey: rehearsalsQuery.queryKey }),
+  });
+}
+
+export const useRehearsalReport = (id: string) =>
+  useMutation({ mutationFn: () => ask(api.GET('/api/v1/system/rehearsals/{id}/report', { params: { path: { id }, query: {} } })) });

@@ -1,8 +1,8 @@
 import { useNavigate, useSearch } from '@tanstack/react-router';
 
-/** Whether the one dialog that a page is come to for is open. It stands in the address, so that other pages lead to it. */
-export function useOpened(): [boolean, (open: boolean) => void] {
-  const { open } = useSearch({ strict: false }) as { open?: true };
+/** Whether a dialog that a page is come to for is open. It stands in the address, so that other pages lead to it. */
+export function useOpened(parameter: 'open' | 'kit' = 'open'): [boolean, (open: boolean) => void] {
+  const search = useSearch({ strict: false }) as { open?: true; kit?: true };
   const navigate = useNavigate();
-  return [open === true, (next) => void navigate({ to: '.', search: (before: object) => ({ ...before, open: next || undefined }), replace: true } as never)];
+  return [search[parameter] === true, (next) => void navigate({ to: '.', search: (before: object) => ({ ...before, [parameter]: next || undefined }), replace: true } as never)];
 }

@@ -112,6 +112,13 @@ function About({ project, alert: a }: { project: string; alert: Alert }) {
       </Link>
     );
   }
+  if (a.kind === 'rehearsal_failed') {
+    return (
+      <Link to="/p/$project/recovery" params={{ project }} hash="rehearsals">
+        View rehearsals
+      </Link>
+    );
+  }
   if (a.object_kind === 'control_plane') {
     return (
       <Link to="/p/$project/recovery" params={{ project }}>

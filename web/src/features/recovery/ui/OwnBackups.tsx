@@ -1,6 +1,6 @@
-import { useState } from 'react';
 import { Card, Group } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
+import { useOpened } from '~/shared/lib/opened';
 import { Bytes } from '~/shared/ui/Bytes';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
@@ -16,7 +16,7 @@ import classes from './Recovery.module.css';
 export function OwnBackups() {
   const query = useQuery(ownBackupsQuery);
   const act = useBackUpOwn();
-  const [exporting, setExporting] = useState(false);
+  const [exporting, setExporting] = useOpened('kit');
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Mainstay’s own backups">
       <h2 className={classes.title}>Mainstay’s own backups</h2>

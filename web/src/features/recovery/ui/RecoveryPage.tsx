@@ -12,7 +12,9 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { ExportDialog } from './ExportDialog';
 import { KeysCard } from './KeysCard';
+import { LostMachineCard } from './LostMachineCard';
 import { OwnBackups } from './OwnBackups';
+import { Rehearsals } from './Rehearsals';
 import { RehearseCard } from './RehearseCard';
 import { StoragesCard } from './StoragesCard';
 import classes from './Recovery.module.css';
@@ -54,7 +56,9 @@ export function RecoveryPage() {
               <StoragesCard storages={storages?.items ?? []} />
               <RehearseCard project={project} storages={storages?.items ?? []} />
               {administrator ? <OwnBackups /> : null}
+              <LostMachineCard />
             </div>
+            {administrator ? <Rehearsals /> : null}
           </Stack>
         )}
       </Loaded>

@@ -1,4 +1,4 @@
-import { Card } from '@mantine/core';
+import { Card, Text } from '@mantine/core';
 import { IconCircleCheck, IconAlertTriangle } from '@tabler/icons-react';
 import type { Storage } from '~/api/schema';
 import { kindTitleOf } from '~/features/storages';
@@ -14,6 +14,9 @@ export function StoragesCard({ storages }: { storages: readonly Storage[] }) {
     <Card withBorder padding="md" radius="md" component="section" aria-label="Storages">
       <h2 className={classes.title}>2. Storages</h2>
       {storages.length > 0 && away.length === 0 ? <Sentence tone="bad">All storages are on this machine. If the machine is lost, the backups are lost too. Add off-site storage.</Sentence> : null}
+      <Text size="sm" c="dimmed">
+        Each command lists the backups that a recovery key opens in that storage.
+      </Text>
       <ul className={classes.list}>
         {storages.map((s) => {
           const off = offMachine(s);
