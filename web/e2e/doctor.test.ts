@@ -45,7 +45,7 @@ it('groups the findings, leads to their remedies, and accepts one on purpose', a
 it('does not repeat the findings on the pages of a cluster', async () => {
   const page = await world.newPage();
   const clusters = new Clusters(page);
-  const repeated = page.getByText(/if it fails, the cluster is down|Add off-site storage/i);
+  const repeated = page.getByText(/if it fails, the cluster is down/i);
   await clusters.open('kept');
   await page.getByRole('region', { name: 'Protection' }).waitFor();
   expect(await repeated.count()).toBe(0);

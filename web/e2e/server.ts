@@ -7,6 +7,9 @@ import { saw, until } from './wait';
 export const BINARY = process.env.MAINSTAY_BIN ?? join(import.meta.dirname, '../../target/debug/mainstay');
 /** No backup starts by the clock. Except in `make soak`, nothing else starts that a test did not ask for, and no backup starves. */
 const FLAGS = process.env.MAINSTAY_SOAK ? ['--disable-task=schedule'] : ['--disable-task=schedule,self_backup,scrub,refresh', '--task-period=archive_wal=3s', '--backup-priority=normal'];
+const disablesTasks = (flag: string) => flag.startsWith('--disable-task=');
+/** A test's own list of disabled tasks replaces the usual one. */
+const withDefaults = (flags: string[]) => [...FLAGS.filter((flag) => !disablesTasks(flag) || !flags.some(disablesTasks)), ...flags];
 const RUNNING = /Mainstay is running at (\S+) /;
 
 export const PERSON = { name: 'Ada', email: 'ada@example.org', password: 'correct horse battery' };
@@ -56,7 +59,7 @@ export class Server implements Address {
 
   /** Starts it, for the first time or again; what it prints holds its address and the first link. */
   async up(port = this.port) {
-    const server = spawn(...this.command('up', '--data-dir', this.dir, '--listen', `127.0.0.1:${port}`, ...FLAGS, ...this.flags), { stdio: ['ignore', 'pipe', 'pipe'] });
+    const server = spawn(...this.command('up', '--data-dir', this.dir, '--listen', `127.0.0.1:${port}`, ...withDefaults(this.flags)), { stdio: ['ignore', 'pipe', 'pipe'] });
     this.process = server;
     let said = '';
     const hear = (chunk: Buffer) => {

@@ -38,7 +38,7 @@ const bob = { id: 'bob', user: 'bob', name: 'Bob', email: 'bob@example.org', rol
 
 const CHANGED: Changes = {
   hosts: withItem({ id: 'second', name: 'second', first: false, nodes: [], node_count: 0, gateway: { outdated: 'it runs an older version', draining: [] } }),
-  storages: withItem({ id: 'bucket', name: 'bucket', kind: 's3', location: 's3://backups' }),
+  storages: withItem({ id: 'bucket', name: 'bucket', kind: 's3', location: 's3://backups', offsite: true }),
   users: withItem(bob),
   'projects/default/members': withItem(bob),
   sso: () => ({ provider: { name: 'Keycloak', issuer: 'https://login.example.com', client_id: 'mainstay', scopes: [], groups_claim: 'groups' }, mappings: [{ group: 'admins', administrator: true }] }),
@@ -73,6 +73,8 @@ export const STAGED_DIALOGS: Stop[] = [
   ...each('provider', 'hosts', ['Edit…', 'Remove…'], menu('provider cloud')),
   ['machine-destroy', 'hosts', menu('machine spare'), 'Destroy…'],
   ['storage-credentials', 'storages', menu('bucket'), 'Change credentials…'],
+  ['storage-retire', 'storages', menu('bucket'), 'Retire…', see('to confirm')],
+  ['storage-use-for-all', 'storages', 'Use for all clusters…'],
   ['recovery-key-rotated', 'recovery', 'Rotate key…', confirm('default'), 'Rotate key'],
   ...each('member', 'members', ['Reset password…', 'Remove…'], menu('Bob')),
   ['second-factor-reset', '/users', menu('Bob'), 'Reset second factor…'],
@@ -80,6 +82,7 @@ export const STAGED_DIALOGS: Stop[] = [
   ...each('sso', '/sso', ['Link to Keycloak', 'Edit provider', 'Require single sign-on', 'Remove provider', 'Map group']),
   ['sso-remove-mapping', '/sso', menu('.*admins.*'), 'Remove…'],
   ['cluster-start', 'clusters/staging', 'Start'],
+  ['cluster-start-empty', 'clusters/staging', 'Start empty…', see('to confirm')],
   ['cluster-attach', 'clusters/new?engine=rke2&step=2'],
   ['restore-moment', 'clusters/kept/restores', 'Restore…', /^This cluster/, (page) => page.getByText('Point in time', { exact: true }).click(), see('no additional disk space')],
   ['restore-steps', 'clusters/sessions/backups?restore=newest'],
