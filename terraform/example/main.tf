@@ -36,8 +36,8 @@ resource "mainstay_cluster" "shop" {
   replicas           = 1
   settings           = { work_mem = "16MB" }
   allow_list         = ["10.0.0.0/8", "127.0.0.0/8"]
+  storages           = [mainstay_storage.disk.name]
   pitr_days          = 7
-  pitr_storages      = [mainstay_storage.disk.name]
   maintenance_window = "sun 03:00-05:00"
   protected          = true
 }
@@ -59,7 +59,6 @@ resource "mainstay_schedule" "nightly" {
   name           = "default"
   times          = ["02:30"]
   retention_days = 14
-  storages       = [mainstay_storage.disk.name]
 }
 
 resource "mainstay_notifier" "team" {

@@ -51,6 +51,28 @@ class Changes(World):
         self.apply()
         self.assertEqual(self.names("storage") + self.names("notifier"), ["local"])
 
+    def storages_of_shop(self) -> list[list[str]]:
+        """Those of the cluster, of its schedule and of its WAL archive."""
+        cluster = self.mainstay("cluster", "show", "shop")
+        archive = [each["storage"] for each in cluster["point_in_time"]["storages"]]
+        return [sorted(names) for names in (cluster["storages"], self.mainstay("schedule", "show", "shop")["storages"], archive)]
+
+    def test_a_cluster_uses_the_offsite_storage_by_default(self) -> None:
+        far = resource("storage", "far", kind="local", path=str(self.folder / "backups/far"), offsite=True)
+        nightly = resource("schedule", "default", cluster_id=SHOP, times=["02:30"])
+
+        def apply_with(**arguments: object) -> None:
+            shop = resource("cluster", "shop", engine="postgres", pitr_days=7, depends_on=["mainstay_storage.far"], **arguments)
+            self.configure(far, shop.replace('"mainstay_storage.far"', "mainstay_storage.far"), nightly)
+            self.assertIn("0 destroyed", self.apply())
+
+        apply_with()
+        self.assertEqual(self.storages_of_shop(), [["far", "local"]] * 3)
+        apply_with(storages=["far"])
+        self.assertEqual(self.storages_of_shop(), [["far"]] * 3)
+        apply_with(storages=["local", "far"], pitr_storages=["far"])
+        self.assertEqual(self.storages_of_shop(), [["far", "local"], ["far", "local"], ["far"]])
+
     def test_a_plan_shows_the_warnings_of_the_server(self) -> None:
         self.configure(resource("cluster", "cache", engine="valkey", settings={"maxmemory-policy": "allkeys-lru"}))
         self.apply()

@@ -29,8 +29,9 @@ var clusterAttributes = inProject(attributes{
 	"require_tls":        {types.BoolType, defaulted, "Whether clients without TLS are refused."},
 	"auto_failover":      {types.BoolType, defaulted, "Whether a replica takes over if the primary fails."},
 	"protected":          {types.BoolType, defaulted, "Whether termination protection is on."},
+	"storages":           {stringSet, defaulted | normalized, "Names of the storages for backups and the WAL archive. Default: local and an off-site one."},
 	"pitr_days":          {types.Int64Type, defaulted, "Days of point-in-time recovery. 0 turns it off."},
-	"pitr_storages":      {stringSet, defaulted | normalized, "Names of the storages for the WAL archive."},
+	"pitr_storages":      {stringSet, defaulted | normalized, "Names of the storages for the WAL archive. Default: the cluster's storages."},
 	"maintenance_window": {types.StringType, defaulted | normalized | ignoresCase, "Weekly window, such as sun 03:00-05:00, or off."},
 	"time_zone":          {types.StringType, defaulted | normalized | ignoresCase, "Time zone of the maintenance window."},
 	"auto_upgrade":       {types.BoolType, defaulted, "Whether patch releases are applied in the window."},
@@ -55,6 +56,7 @@ type cluster struct {
 	RequireTLS     types.Bool   `tfsdk:"require_tls"`
 	AutoFailover   types.Bool   `tfsdk:"auto_failover"`
 	Protected      types.Bool   `tfsdk:"protected"`
+	Storages       types.Set    `tfsdk:"storages"`
 	PITRDays       types.Int64  `tfsdk:"pitr_days"`
 	PITRStorages   types.Set    `tfsdk:"pitr_storages"`
 	Window         types.String `tfsdk:"maintenance_window"`
@@ -66,6 +68,9 @@ type cluster struct {
 }
 
 func (c *cluster) validate() error {
+	if isSet(c.Storages) && len(c.Storages.Elements()) == 0 {
+		return errors.New("storages cannot be empty; name a storage, or leave storages out")
+	}
 	if isSet(c.PITRStorages) && c.PITRDays.IsNull() {
 		return errors.New("pitr_storages does not turn on point-in-time recovery; set pitr_days too")
 	}
@@ -94,6 +99,7 @@ func (c *cluster) creation() api.CreateCluster {
 		AllowList:         new(c.allowList(nil)),
 		RequireTls:        toBool(c.RequireTLS),
 		AutoFailover:      toBool(c.AutoFailover),
+		Storages:          toStrings[string](c.Storages),
 		PointInTime:       new(c.pitr()),
 		MaintenanceWindow: new(c.windowChange(&cluster{})),
 	}
@@ -167,6 +173,7 @@ func (c *cluster) observe(found api.Cluster) {
 		networks = append(networks, entry.Cidr)
 	}
 	c.AllowList = fromStrings(networks)
+	c.Storages = fromStrings(orZero(found.Storages))
 
 	pitr := orZero(found.PointInTime)
 	var storages []string

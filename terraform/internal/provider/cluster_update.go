@@ -36,6 +36,14 @@ func (c *cluster) planChange(prior *cluster) error {
 	return nil
 }
 
+// planDefaults lets the server choose the storages of a WAL archive that names none, if it starts or the cluster's storages change.
+func (c *cluster) planDefaults(config, prior *cluster) {
+	mayBeOn := c.PITRDays.IsUnknown() || c.pitr().On
+	if config.PITRStorages.IsNull() && mayBeOn && (!prior.pitr().On || !c.Storages.Equal(prior.Storages)) {
+		c.PITRStorages = types.SetUnknown(types.StringType)
+	}
+}
+
 // describes reports whether a version such as 18+postgis fits the running one, and names the same extensions as before.
 func describes(version, before, running string) bool {
 	number, extensions, _ := strings.Cut(version, "+")
@@ -46,7 +54,8 @@ func describes(version, before, running string) bool {
 // update changes the settings before the size, so that one restart serves both. The window is last, as its work may start at once.
 func (c *cluster) update(ctx context.Context, s session, prior *cluster) error {
 	for _, step := range []func(context.Context, session, *cluster) error{
-		c.updateFlags, c.updateAllowList, c.updateTLS, c.updateSettings, c.updatePlan, c.updateReplicas, c.updatePITR, c.updateWindow,
+		c.updateFlags, c.updateAllowList, c.updateTLS, c.updateSettings, c.updatePlan, c.updateReplicas,
+		c.updateStorages, c.updatePITR, c.updateWindow,
 	} {
 		if err := step(ctx, s, prior); err != nil {
 			return err
@@ -139,6 +148,15 @@ func (c *cluster) updatePlan(ctx context.Context, s session, prior *cluster) err
 	})
 }
 
+func (c *cluster) updateStorages(ctx context.Context, s session, prior *cluster) error {
+	storages := toStrings[string](changed(c.Storages, prior.Storages))
+	if storages == nil {
+		return nil
+	}
+	_, err := s.PatchCluster(ctx, c.id(), nil, api.PatchCluster{Storages: storages})
+	return err
+}
+
 func (c *cluster) pitr() api.SetPointInTime {
 	if c.PITRDays.ValueInt64() == 0 {
 		return api.SetPointInTime{}
@@ -146,8 +164,10 @@ func (c *cluster) pitr() api.SetPointInTime {
 	return api.SetPointInTime{On: true, KeepDays: toInt64(c.PITRDays), Storages: toStrings[string](c.PITRStorages)}
 }
 
+// updatePITR also sends pitr_storages after a change of the cluster's storages, because the WAL archive may have followed that.
 func (c *cluster) updatePITR(ctx context.Context, s session, prior *cluster) error {
-	if c.PITRDays.Equal(prior.PITRDays) && (c.PITRStorages.Equal(prior.PITRStorages) || !c.pitr().On) {
+	mayDiffer := !c.PITRStorages.Equal(prior.PITRStorages) || !c.Storages.Equal(prior.Storages)
+	if c.PITRDays.Equal(prior.PITRDays) && (c.pitr().Storages == nil || !mayDiffer) {
 		return nil
 	}
 	return s.Run(ctx, func() (*http.Response, error) { return s.SetPointInTime(ctx, c.id(), nil, c.pitr()) })

@@ -72,7 +72,7 @@ func (c *cluster) dryRun(ctx context.Context, s session, prior *cluster) error {
 	pitr.Storages = nil
 	if prior.id() == "" {
 		body := c.creation()
-		body.PointInTime = &pitr
+		body.Storages, body.PointInTime = nil, &pitr
 		return invalidValue(s.CreateCluster(ctx, &api.CreateClusterParams{DryRun: yes}, body))
 	}
 	var refusals []error

@@ -27,6 +27,11 @@ type changePlanner[M any] interface {
 	planChange(prior *M) error
 }
 
+// defaultPlanner is a changePlanner with an argument that, if it is left out, follows the change of another one.
+type defaultPlanner[M any] interface {
+	planDefaults(config, prior *M)
+}
+
 // ModifyPlan runs in the plan, and again before each change is applied. Values that are unknown at first are checked then.
 func (l *lifecycle[M, P]) ModifyPlan(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
 	_, holdsData := any(new(M)).(dataHolder)
@@ -109,6 +114,11 @@ func (l *lifecycle[M, P]) planChange(ctx context.Context, req resource.ModifyPla
 	}
 	if resp.Diagnostics.Append(resp.Plan.Get(ctx, planner)...); resp.Diagnostics.HasError() {
 		return
+	}
+	if follower, ok := planner.(defaultPlanner[M]); ok {
+		config := new(M)
+		resp.Diagnostics.Append(req.Config.Get(ctx, config)...)
+		follower.planDefaults(config, prior)
 	}
 	if err := planner.planChange(prior); err != nil {
 		resp.Diagnostics.AddError("Cannot change "+l.title(prior), err.Error())

@@ -118,6 +118,7 @@ func TestValuesThatWouldNeverSettleAreRefused(t *testing.T) {
 		"upgrades":    {Window: off, AutoUpgrade: types.BoolValue(true)},
 		"restarts":    {Window: off, WeeklyRestart: types.BoolValue(true)},
 		"time zone":   {Window: off, TimeZone: types.StringValue("UTC")},
+		"empty list":  {Storages: fromStrings([]string{})},
 		"no storages": {PITRDays: types.Int64Value(7), PITRStorages: fromStrings([]string{})},
 	} {
 		if refused.validate() == nil {

@@ -19,7 +19,7 @@ var scheduleAttributes = inProject(attributes{
 	"days":           {stringSet, defaulted | normalized, "Days of the week, mon to sun, or weekdays."},
 	"times":          {stringSet, defaulted | normalized, "Times of day, such as 02:30."},
 	"time_zone":      {types.StringType, defaulted | normalized | ignoresCase, "Time zone, such as Europe/Berlin."},
-	"storages":       {stringSet, defaulted | normalized, "Names of the storages that get a copy."},
+	"storages":       {stringSet, defaulted | normalized, "Names of the storages that get a copy. Default: the cluster's storages."},
 	"retention_days": {types.Int64Type, defaulted, "Days to keep backups."},
 	"keep_last":      {types.Int32Type, defaulted, "Number of recent backups to keep, regardless of age."},
 	"enabled":        {types.BoolType, defaulted, "Whether the schedule runs."},
