@@ -56,6 +56,11 @@ impl FoundLog {
 
 /// All parts of the cluster's log in its repository. What is no part of it, or is known to be damaged, is left out.
 pub async fn found_in(storage: &dyn Storage, cluster: &ClusterId) -> Result<Vec<FoundLog>> {
+    found_with_damage(storage, cluster).await.map(|(found, _)| found)
+}
+
+/// The same, and for each damaged part when it was stored and what is wrong with it.
+pub async fn found_with_damage(storage: &dyn Storage, cluster: &ClusterId) -> Result<(Vec<FoundLog>, Vec<(Time, String)>)> {
     let parts: Vec<Snapshot> = storage.list().await?.into_iter().filter(|s| s.label.kind == LOG).collect();
     let ids: Vec<String> = parts.iter().map(|part| part.id.clone()).collect();
     let damaged = storage.scrub(&ids, Depth::Structure, &Progress::default()).await?.damaged;
@@ -63,7 +68,7 @@ pub async fn found_in(storage: &dyn Storage, cluster: &ClusterId) -> Result<Vec<
     for snapshot in parts.iter().filter(|part| !damaged.contains_key(&part.id)) {
         all.extend(FoundLog::of(snapshot, &storage.describe(&snapshot.id).await?, cluster));
     }
-    Ok(all)
+    Ok((all, parts.iter().filter_map(|part| Some((part.label.created_at, damaged.get(&part.id)?.clone()))).collect()))
 }
 
 #[async_trait]

@@ -27,7 +27,7 @@ mod workers;
 
 pub use borg::Borg;
 pub use memory::MemoryStorages;
-pub use place::s3::open_bucket;
+pub use place::{read_only::ReadOnly, s3::open_bucket};
 pub use record::{NAME as RECORD_FILE, Record};
 
 use async_trait::async_trait;
@@ -88,6 +88,7 @@ pub struct OpenStorages {
     clock: Clock,
     /// A directory of another host, and that host's name.
     elsewhere: Option<(PathBuf, String)>,
+    read_only: Option<ReadOnly>,
 }
 
 /// All of this process's users of one repository, and its open handles by the hash of the key.
@@ -125,6 +126,7 @@ impl OpenStorages {
             paces,
             uploads: None,
             elsewhere: None,
+            read_only: None,
             owner: Owner::default(),
             borg: None,
             nodes: None,
@@ -162,6 +164,7 @@ impl OpenStorages {
 
     /// And Borg repositories, if `borg` is on this host.
     pub fn with_borg(self, borg: Borg) -> Self {
+        let borg = borg.read_only(self.read_only.is_some());
         OpenStorages { borg: Some(borg::Repositories::new(borg, self.pool.clone())), ..self }
     }
 
@@ -173,6 +176,11 @@ impl OpenStorages {
     /// Storages below this directory are on the host of that name, even if this host has a directory with the same path.
     pub fn with_elsewhere(self, elsewhere: Option<(PathBuf, String)>) -> Self {
         OpenStorages { elsewhere, ..self }
+    }
+
+    /// With `Some`, every write to a repository is refused. Call it before [`OpenStorages::with_borg`].
+    pub fn with_read_only(self, read_only: Option<ReadOnly>) -> Self {
+        OpenStorages { read_only, ..self }
     }
 
     fn is_here(&self, spec: &StorageSpec) -> Result<()> {
@@ -265,12 +273,13 @@ impl OpenStorages {
     /// The repository's objects in its place.
     fn objects(&self, repository: &RepositoryRef) -> Result<Arc<dyn Objects>> {
         let storage = &repository.storage;
-        match &storage.place {
-            Place::Local { path } => Ok(Arc::new(Local::new(directory(path, repository)?, self.paces.of(storage)))),
-            Place::S3(place) => Ok(Arc::new(S3::new(self.bucket(storage, place)?, &repository.below()))),
-            Place::Sftp(place) => Ok(Arc::new(Sftp::new(self.link(storage, place)?, &repository.below()))),
-            other => Err(unknown_kind(other)),
-        }
+        let objects: Arc<dyn Objects> = match &storage.place {
+            Place::Local { path } => Arc::new(Local::new(directory(path, repository)?, self.paces.of(storage))),
+            Place::S3(place) => Arc::new(S3::new(self.bucket(storage, place)?, &repository.below())),
+            Place::Sftp(place) => Arc::new(Sftp::new(self.link(storage, place)?, &repository.below())),
+            other => return Err(unknown_kind(other)),
+        };
+        Ok(self.read_only.as_ref().map_or(objects.clone(), |read_only| read_only.wrap(objects)))
     }
 
     fn bucket(&self, spec: &StorageSpec, place: &S3Place) -> Result<Arc<s3::Client>> {

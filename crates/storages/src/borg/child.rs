@@ -69,12 +69,25 @@ pub struct Borg {
     host_keys: Mutex<HashMap<(String, u16, String), String>>,
     /// When the program that tested itself was installed.
     tested: Mutex<Option<SystemTime>>,
+    pub(super) is_read_only: bool,
 }
 
 impl Borg {
     /// `base` is a directory of its own for Borg's caches and for pipes; one process at a time uses it.
     pub fn new(runtime: Arc<dyn Runtime>, base: PathBuf) -> Self {
-        Borg { runtime, base, program: find("borg"), host_id: Mutex::default(), host_keys: Mutex::default(), tested: Mutex::default() }
+        Borg {
+            runtime,
+            base,
+            program: find("borg"),
+            host_id: Mutex::default(),
+            host_keys: Mutex::default(),
+            tested: Mutex::default(),
+            is_read_only: false,
+        }
+    }
+
+    pub(crate) fn read_only(self, is_read_only: bool) -> Self {
+        Borg { is_read_only, ..self }
     }
 
     /// With another program than the host's, or none.
@@ -192,6 +205,9 @@ impl Borg {
     }
 
     pub async fn exec(&self, call: Call) -> Result<ExecOutput> {
+        if self.is_read_only && !call.args.first().is_some_and(|verb| super::repo::reads(verb)) {
+            return Err(crate::place::read_only::refusal());
+        }
         let (installed, is_verb) = (self.installed(), call.args.first().is_some_and(|arg| !arg.starts_with('-')));
         let common = ["--log-json", "--lock-wait", LOCK_WAIT].map(String::from);
         let exec = Exec {

@@ -108,7 +108,7 @@ impl Repo {
     }
 
     pub fn call(&self, room: &Arc<Room>, mut args: Vec<String>, timeout: Duration) -> Call {
-        if self.is_full() && args.first().is_some_and(|verb| reads(verb)) {
+        if (self.is_full() || self.borg.is_read_only) && args.first().is_some_and(|verb| reads(verb)) {
             args.insert(1, "--bypass-lock".into());
         }
         Call { room: room.clone(), args, input: Input::Passphrase(self.passphrase.clone()), timeout, background: false }
@@ -203,6 +203,6 @@ fn verdict<T>(verb: &str, url: &str, worked: Option<Result<T>>, ran: Option<Resu
     }
 }
 
-fn reads(verb: &str) -> bool {
+pub(super) fn reads(verb: &str) -> bool {
     READS.contains(&verb)
 }

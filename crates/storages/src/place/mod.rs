@@ -9,6 +9,7 @@ mod beat;
 pub mod check;
 pub mod local;
 mod outgoing;
+pub mod read_only;
 pub mod s3;
 pub mod sftp;
 
