@@ -107,6 +107,12 @@ pub struct Cluster {
     pub in_recycle_bin: bool,
     /// How far back and how reliably the cluster can be restored.
     pub recoverability: Recoverability,
+    /// The restore point that survives the loss of this machine.
+    #[serde(default)]
+    pub offsite: crate::OffsiteRestorePoint,
+    /// Names of the storages that backups and the WAL archive use unless they name others.
+    #[serde(default)]
+    pub storages: Vec<String>,
     /// Point-in-time recovery (PITR) of the cluster. `null` if PITR is off and no recovery window remains.
     #[serde(default)]
     pub point_in_time: Option<crate::PointInTime>,
@@ -255,6 +261,9 @@ pub struct CreateCluster {
     /// storages of `schedule`. Only for engines with the capability `point_in_time`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point_in_time: Option<crate::SetPointInTime>,
+    /// Storages that backups and the WAL archive use unless they name others. Default: `local` and the project's off-site storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storages: Option<Vec<String>>,
 }
 
 /// How to delete a cluster.
@@ -310,6 +319,9 @@ pub struct PatchCluster {
     /// For a cluster copy: the time from now after which it is deleted, such as `2d`, or `never`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
+    /// Storages that backups and the WAL archive use by default. Schedules and a WAL archive that had the same storages follow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storages: Option<Vec<String>>,
 }
 
 /// An IP address or network that can connect to a cluster.

@@ -115,6 +115,9 @@ fn of_cluster(s: &Shared, own: &Labels, view: &ClusterView, families: &mut Famil
     let recoverable_to = view.recoverability.to.map_or(0.0, |to| to.micros() as f64 / 1e6);
     let help = "Latest point in time that the cluster can be restored to, as a Unix timestamp; 0 if there is none";
     families.set("cluster_recoverable_to_timestamp_seconds", help, &cluster, recoverable_to);
+    let offsite_to = view.offsite.as_ref().map_or(0.0, |point| point.at.micros() as f64 / 1e6);
+    let help = "Restore point of the cluster that survives the loss of this machine, as a Unix timestamp; 0 if there is none";
+    families.set("cluster_offsite_restore_point_timestamp_seconds", help, &cluster, offsite_to);
     for node in &view.nodes {
         let role = if node.role == NodeRole::Primary { "primary" } else { "replica" };
         let labels = [cluster.clone(), vec![("node", node.node.name.clone()), ("role", role.into())]].concat();

@@ -2,7 +2,7 @@
 //! computed from the nodes and never written over the wish.
 
 use crate::{
-    AllowEntry, ClusterId, ClusterName, NodeId, ProjectId, Time,
+    AllowEntry, ClusterId, ClusterName, NodeId, ProjectId, StorageId, Time,
     engine::RefusedTuning,
     maintenance::{MaintenanceLog, MaintenanceWindow, RollingUpdate},
     node::NodeRole,
@@ -264,13 +264,30 @@ pub struct Setup {
     /// When it became sharded, if it was created without shards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub converted_at: Option<Time>,
+    /// The storages of backups and of the WAL archive that name no others. Empty for clusters of earlier versions, which use `local`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub storages: Vec<StorageId>,
+    /// The cluster of another installation that this one was recovered from. Its backups are listed with this cluster's own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered_from: Option<ClusterId>,
 }
 
 impl Setup {
     /// For a cluster that gets new nodes and new addresses: without what belongs to the old ones, or was planned for them.
     pub fn for_new_nodes(self) -> Setup {
-        let Setup { server_defaults, reasons, locale, plan, replication, require_tls, attached, maintenance_window, .. } = self;
-        Setup { server_defaults, reasons, locale, plan, replication, require_tls, attached, maintenance_window, ..Setup::default() }
+        let Setup { server_defaults, reasons, locale, plan, replication, require_tls, attached, maintenance_window, storages, .. } = self;
+        Setup {
+            server_defaults,
+            reasons,
+            locale,
+            plan,
+            replication,
+            require_tls,
+            attached,
+            maintenance_window,
+            storages,
+            ..Setup::default()
+        }
     }
 
     /// `None` if the node shares the machine.

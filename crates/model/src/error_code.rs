@@ -25,7 +25,7 @@ pub enum ErrorCode {
     EndpointUnavailable, EngineBusy, EngineHangs, EngineLogin, EngineLost, EngineNotInstalled, EngineRefused, EngineRestarted,
     EngineSilent, EngineStarting, EngineUnreachable, EtcdSetBack, EtcdUnreachable, ExtensionNotInstalled, Failed, FailedOver, Fenced,
     FirstHost, FirstKey, Forbidden, ForeignDirectory, GatewayDown, GatewayRunning, GatewayVersion, GroupBroken, GroupGivenUp,
-    GroupIncomplete, GroupWentOn, Harness, HasNodes, HeldBack, HoldLost, HoldTooShort, HostInUse, HostKeyChanged, HostKeyMismatch, HostLost,
+    GroupIncomplete, GroupWentOn, Harness, HasData, HasNodes, HeldBack, HoldLost, HoldTooShort, HostInUse, HostKeyChanged, HostKeyMismatch, HostLost,
     HostOutdated, HostRemoved, HostUnknown, HostUnreachable, IdempotencyInProgress, IdempotencyMismatch, Idle, Injected,
     InstallationInUse, Integrity, Internal, InvalidCidr, InvalidCursor, InvalidField, InvalidHost, InvalidLabel, InvalidName,
     InvalidTime, Io, IsPrimary, KeyChanged, KeyDamaged, KeyExists, KeyExposed, KeyMissing, LastAdmin, LastOwner, LineEnded, LinkUsed,

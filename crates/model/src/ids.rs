@@ -91,6 +91,7 @@ id!(NodeId, "nd");
 id!(BackupId, "bk");
 id!(StorageId, "st");
 id!(RestoreId, "rs");
+id!(RehearsalId, "rh");
 id!(OperationId, "op");
 id!(TokenId, "tk");
 id!(HostId, "ho");

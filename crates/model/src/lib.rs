@@ -51,6 +51,7 @@ pub mod pooling;
 pub mod project;
 pub mod provider;
 pub mod reading;
+pub mod rehearsal;
 pub mod restore;
 pub mod retention;
 pub mod role;

@@ -164,6 +164,9 @@ pub struct Observed {
     /// Its host does not know the node: its data was lost, or is still to be restored.
     #[serde(default)]
     pub missing: bool,
+    /// Its host knows the node, but has never had its complete data, as after a first restore that failed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_blank: bool,
     /// It answers, but too late for a probe. Its state is unknown then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub slow: bool,
@@ -219,6 +222,11 @@ impl Observed {
         self.state == EngineState::Ready || self.slow
     }
 
+    /// Whether its host has confirmed that it has no data of the node.
+    pub fn has_no_data(&self) -> bool {
+        self.missing || self.is_blank
+    }
+
     pub fn is_held_back(&self) -> bool {
         !self.held_back_for.is_empty()
     }
@@ -243,6 +251,7 @@ impl Observed {
             replicas: vec![],
             waits_for_replica: None,
             missing: false,
+            is_blank: false,
             slow: false,
             detail: Some(why.into()),
             blocked: None,

@@ -32,6 +32,11 @@ impl Time {
     pub fn in_utc(self) -> String {
         jiff::Timestamp::from_microsecond(self.0).map_or_else(|_| self.to_string(), |t| t.strftime("%Y-%m-%d %H:%M:%S UTC").to_string())
     }
+
+    /// For a command in a sentence. Clients show the usual form in local time, without its fraction.
+    pub fn for_flag(self) -> String {
+        self.to_string().replace('Z', "+00:00")
+    }
 }
 
 impl From<jiff::Timestamp> for Time {

@@ -2,7 +2,15 @@
 
 use mainstay_api_types as dto;
 use mainstay_control::{
-    plan::{backups::pitr::Span, clusters::version_notes, hosts::placement::shared_hosts, nodes::shards},
+    plan::{
+        backups::{
+            offsite::{self, Offsite},
+            pitr::Span,
+        },
+        clusters::version_notes,
+        hosts::placement::shared_hosts,
+        nodes::shards,
+    },
     requests::{
         backups::pitr,
         clusters::{ClusterView, NodeView, settings},
@@ -73,6 +81,8 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         in_recycle_bin: v.cluster.bin.is_some(),
         deleted_until: v.cluster.bin.and_then(|b| b.until),
         recoverability: recoverability(v.recoverability),
+        offsite: offsite_restore_point(&v.offsite),
+        storages: v.storages,
         point_in_time,
         previous_version: v.cluster.setup.previous_version.map(previous_version),
         warnings,
@@ -113,6 +123,15 @@ fn maintenance_window(v: &ClusterView) -> Option<dto::MaintenanceWindow> {
 fn last_maintenance(v: &ClusterView) -> Option<dto::LastMaintenance> {
     let last = v.cluster.setup.maintenance_log.as_ref()?.last.as_ref()?;
     Some(dto::LastMaintenance { at: last.at, result: last.result, sentence: last.sentence.clone() })
+}
+
+fn offsite_restore_point(offsite: &Offsite) -> dto::OffsiteRestorePoint {
+    dto::OffsiteRestorePoint {
+        to: offsite.as_ref().ok().map(|point| point.at),
+        storage: offsite.as_ref().ok().map(|point| point.storage.clone()),
+        obstacle: offsite.as_ref().err().map(|obstacle| obstacle.code().into()),
+        sentence: offsite::sentence(offsite),
+    }
 }
 
 fn recoverability(r: mainstay_control::plan::backups::recoverability::Recoverability) -> dto::Recoverability {

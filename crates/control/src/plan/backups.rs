@@ -3,10 +3,12 @@
 pub mod base_backup;
 pub mod count_forecast;
 pub mod damage;
+pub mod offsite;
 pub mod overdue;
 pub mod pitr;
 pub mod preflight;
 pub mod recoverability;
+pub mod restore_points;
 pub mod retention;
 pub mod schedule;
 pub mod suspicious;

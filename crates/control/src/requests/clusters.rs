@@ -15,6 +15,8 @@ pub mod migrations;
 pub mod pooling;
 pub mod resize;
 pub mod settings;
+pub mod start_empty;
+pub mod storages;
 pub mod terminals;
 pub mod test_copies;
 pub mod tls;
@@ -31,7 +33,10 @@ use crate::{
         start_stop::{restart, start, stop},
     },
     plan::{
-        backups::recoverability::{self, Drills, Kept, RECENT_DAYS, Recoverability},
+        backups::{
+            offsite::Offsite,
+            recoverability::{self, Drills, Kept, RECENT_DAYS, Recoverability},
+        },
         clusters::{
             status, updates,
             urls::{UrlForm, UrlForms},
@@ -43,6 +48,7 @@ use crate::{
     },
     requests::{backups::pitr, submit::submit},
     state::{
+        backups::{cluster_storages, offsite::Reach},
         clusters::{self, topology::Topology},
         monitoring::probe,
         nodes::{leaders, shards},
@@ -76,6 +82,9 @@ pub struct ClusterView {
     pub url_form: UrlForm,
     pub shared_address: mainstay_model::fleet::SharedAddress,
     pub recoverability: Recoverability,
+    /// The names of the storages that its backups and its WAL archive use by default.
+    pub storages: Vec<String>,
+    pub offsite: Offsite,
     /// To which moments it can be restored.
     pub log: pitr::View,
     /// Why backups that should go do not.
@@ -167,6 +176,8 @@ pub async fn list(app: &App, project: &ProjectId, deleted: bool, paging: &Paging
 struct Shared {
     project: String,
     kept: Vec<Kept>,
+    storages: Vec<StorageRow>,
+    reach: Reach,
     /// `None` if the first host does not answer.
     description: Option<Description>,
     leaders: std::sync::Arc<leaders::Stored>,
@@ -176,11 +187,14 @@ struct Shared {
 impl Shared {
     async fn of(app: &App, project: &ProjectId) -> Result<Shared> {
         let leaders = leaders::stored(app).await?;
+        let reach = Reach::load(app, project).await?;
         let mut conn = app.store.read().await?;
         let storages = store::storages::list(&mut conn, project).await?;
         Ok(Shared {
             project: store::projects::get(&mut conn, project).await?.name.to_string(),
-            kept: storages.into_iter().map(kept).collect(),
+            kept: storages.iter().cloned().map(kept).collect(),
+            storages,
+            reach,
             description: app.description().await.ok(),
             leaders,
             has_machines: !store::machines::all(&mut conn).await?.is_empty(),
@@ -189,7 +203,7 @@ impl Shared {
 }
 
 fn kept(row: StorageRow) -> Kept {
-    let is_here = place::place_of(&row).is_ok_and(|place| place.directory().is_some());
+    let is_here = !place::is_offsite(&row);
     Kept { storage: row.id, kind: row.kind, is_here, region: row.region }
 }
 
@@ -206,7 +220,11 @@ async fn view(app: &App, cluster: Cluster) -> Result<ClusterView> {
 }
 
 /// From the latest looks.
-async fn view_with(app: &App, cluster: Cluster, overview: Overview, shared: &Shared) -> Result<ClusterView> {
+async fn view_with(app: &App, cluster: Cluster, mut overview: Overview, shared: &Shared) -> Result<ClusterView> {
+    let offsite = shared.reach.restore_point(app, &cluster, overview.last_good.as_ref()).await?;
+    if let Some(source) = cluster.setup.recovered_from.as_ref().filter(|_| overview.last_good.is_none()) {
+        overview.last_good = store::backups::last_good(&mut *app.store.read().await?, source).await?;
+    }
     let drills = Drills { newest: overview.newest_drill, passed: overview.passed_drill };
     let cluster = shards::as_seen(app, cluster);
     let nodes: Vec<NodeView> = overview.nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();
@@ -220,6 +238,8 @@ async fn view_with(app: &App, cluster: Cluster, overview: Overview, shared: &Sha
     let pending = |description| clusters::updates::pending(app, description, &cluster, nodes.iter().map(|n| &n.node));
     let pending = shared.description.as_ref().map(pending).unwrap_or_default();
     Ok(ClusterView {
+        storages: cluster_storages::select(&cluster, &shared.storages).iter().map(|row| row.name.to_string()).collect(),
+        offsite,
         url_form: UrlForms::new(&cluster, facts, None).usual,
         maintenance_at: version_notes::maintenance_at(&cluster, app.now()),
         next_window: windows::upcoming(&cluster, app.now()),
@@ -295,6 +315,7 @@ pub async fn stop(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationI
 
 pub async fn start(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     clusters::alive(cluster)?;
+    start_empty::refuse_without_data(app, cluster).await?;
     let state = start::State { cluster: cluster.id.clone(), wanted_before: None };
     submit::<start::StartCluster>(app, by, cluster, &state).await
 }

@@ -1,12 +1,15 @@
 //! Rows of backups and their copies.
 
 pub mod archive_wal;
+pub mod cluster_storages;
 pub mod control_plane_key;
 pub mod copies;
+pub mod copy_queue;
 pub mod damage;
 pub mod group_backups;
 pub mod groups;
 pub mod new_backup;
+pub mod offsite;
 pub mod restore_tests;
 pub mod schedules;
 pub mod self_backup;

@@ -3,5 +3,6 @@
 pub(crate) mod copy_basis;
 pub mod db_users;
 pub(crate) mod delta;
+pub mod kits;
 pub mod recovery_keys;
 pub(crate) mod replaced_data;

@@ -2,6 +2,7 @@
 
 pub mod read_budget;
 pub mod repositories;
+pub(crate) mod retire;
 pub mod traffic;
 pub mod undeletable;
 pub mod write_queue;

@@ -4,6 +4,7 @@ pub mod archive_wal;
 pub mod damage;
 pub mod expire;
 pub mod object_lock;
+pub mod offsite;
 pub mod overdue;
 pub mod restore_tests;
 pub mod retry_copies;

@@ -134,6 +134,8 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
         Box::pin(monitoring::measure::all(app, last))
     });
     tasks.every("retry_copies", backups::retry_copies::period(app), |app| async move { backups::retry_copies::all(&app).await });
+    tasks.every("offsite_copies", Duration::from_secs(5), |app| async move { backups::offsite::start_copies(&app).await });
+    tasks.every("offsite_alerts", Duration::from_secs(30), |app| async move { backups::offsite::settle_alerts(&app).await });
     tasks.0
 }
 

@@ -41,9 +41,8 @@ pub enum Verb {
     /// Stop all nodes of a cluster; its data is kept
     #[command(after_help = "Example:\n  mainstay cluster stop shop")]
     Stop(Named),
-    /// Start a stopped cluster
-    #[command(after_help = "Example:\n  mainstay cluster start shop")]
-    Start(Named),
+    Start(super::offsite::Start),
+    Storages(super::offsite::ClusterStorages),
     Restart(super::resize::Restart),
     Resize(super::resize::Resize),
     Maintenance(super::maintenance::Maintenance),
@@ -186,7 +185,7 @@ pub struct Pitr {
     /// Action (on, off or show) and the cluster name or ID [default action: show]
     #[arg(value_name = "STATE|CLUSTER", required = true, num_args = 1..=2)]
     pub words: Vec<String>,
-    /// Backup storage for the WAL archive; may be repeated [default: the current storages, or local]
+    /// Backup storage for the WAL archive; may be repeated [default: the current storages, or the cluster's]
     #[arg(long = "storage", value_name = "STORAGE", value_parser = names)]
     pub storages: Vec<List>,
     /// Minimum recovery window in days, such as 14 or 2w [default: 7]
@@ -281,6 +280,9 @@ pub struct Create {
     pub require_tls: bool,
     #[command(flatten)]
     pub maintenance: Box<super::maintenance::FirstWindow>,
+    /// Storage for all backups and the WAL archive; may be repeated [default: local, and the project's off-site storage]
+    #[arg(long = "storage", value_name = "STORAGE", value_parser = names)]
+    pub storages: Vec<List>,
     #[command(flatten)]
     pub schedule: FirstSchedule,
     /// Enable point-in-time recovery; WAL is archived to the same storages as the backups
@@ -296,7 +298,7 @@ pub struct FirstSchedule {
     /// Time zone of --backup-times, such as Europe/Berlin [default: the time zone of the Mainstay server]
     #[arg(long, value_name = "ZONE")]
     pub backup_time_zone: Option<String>,
-    /// Backup storage to write to; may be repeated [default: local]
+    /// Storage for the scheduled backups only; may be repeated [default: the cluster's storages]
     #[arg(long = "backup-storage", value_name = "STORAGE", value_parser = names)]
     pub backup_storages: Vec<List>,
 }
@@ -320,7 +322,7 @@ Examples:
   mainstay cluster create shop --engine ENGINE --mode multi-primary
   mainstay cluster create cache --engine ENGINE --shards 3 --replicas 1
   mainstay cluster create shop --engine ENGINE --plan small
-  mainstay cluster create shop --engine ENGINE --backup-times 01:30 --backup-storage far --pitr
+  mainstay cluster create shop --engine ENGINE --backup-times 01:30 --storage local,far --pitr
   mainstay cluster create shop --engine ENGINE --dry-run";
 
 /// Delete a cluster, by default after a final backup

@@ -32,6 +32,7 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         }
         Verb::Unpin(a) => change(s, routes::unpin_backup, &a.backup, "unpin").await,
         Verb::ControlPlane { save_kit: Some(file), rotate_key, .. } => control_plane::save_kit(s, file, rotate_key).await,
+        Verb::ControlPlane { delete_earlier: true, .. } => control_plane::delete_earlier(s).await,
         Verb::ControlPlane { now, .. } => control_plane::run(s, now).await,
     }
 }
@@ -88,7 +89,11 @@ async fn create(s: &Session, a: Create) -> Outcome {
     s.show(&backup)?;
     if backup.status != BackupStatus::Completed {
         let why = backup.error.clone().unwrap_or_else(|| copies_at_fault(&backup));
-        return Err(Failure::new(Exit::Failed, format!("backup {} ended with status {}: {why}", backup.id, word(&backup.status))));
+        let sentence = format!("backup {} ended with status {}: {why}", backup.id, word(&backup.status));
+        if !body.storages.is_empty() || body.dual_region || !super::offsite::lack_only_offsite_copies(s, &[&backup]).await? {
+            return Err(Failure::new(Exit::Failed, sentence));
+        }
+        note(format!("warning: {sentence}; the off-site copy will be retried"));
     }
     note(format!("next: mainstay restore plan {} --to {}", backup.id, backup.cluster));
     Ok(Exit::Done)

@@ -35,7 +35,9 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::BackupPolicy(a) => bin::policy(s, a).await,
         Verb::Assertions(a) => assertions::run(s, a).await,
         Verb::Stop(a) => stop(s, &a.name).await,
-        Verb::Start(a) => show_after(s, routes::start_cluster(&a.name)).await,
+        Verb::Start(a) if a.empty => start_empty(s, &a.named.name).await,
+        Verb::Start(a) => show_after(s, routes::start_cluster(&a.named.name)).await,
+        Verb::Storages(a) => super::offsite::cluster_storages(s, a).await,
         Verb::Restart(a) => super::resize::run(s, &a.cluster, None, a.when).await,
         Verb::Resize(a) => super::resize::resize(s, a).await,
         Verb::Maintenance(a) => super::maintenance::run(s, a).await,
@@ -145,6 +147,7 @@ async fn create(s: &Session, mut a: Create) -> Outcome {
         require_tls: a.require_tls,
         maintenance_window: a.maintenance.given(),
         schedule: first_schedule(a.schedule),
+        storages: (!a.storages.is_empty()).then(|| a.storages.concat()),
         point_in_time: a.pitr.then(|| SetPointInTime { on: true, ..SetPointInTime::default() }),
     };
     let ask = routes::create_cluster(&body);
@@ -190,6 +193,13 @@ async fn rotate(s: &Session, name: &str) -> Outcome {
         note(format!("the old password no longer works; to see the new one: mainstay cluster credentials {name}"));
     }
     Ok(exit)
+}
+
+async fn start_empty(s: &Session, name: &str) -> Outcome {
+    let cluster = get(s, name).await?;
+    let ask = routes::start_cluster_empty(name, &mainstay_api_types::Confirm { confirm: Some(cluster.name.clone()) });
+    s.confirm(&ask, &cluster.name).await?;
+    show_after(s, ask).await
 }
 
 async fn stop(s: &Session, name: &str) -> Outcome {
@@ -267,7 +277,8 @@ async fn switch(s: &Session, a: Switched, body: PatchCluster, what: &str) -> Out
 
 impl Row for Cluster {
     const NONE: &'static str = "no clusters; create one with `mainstay cluster create NAME --engine ENGINE`";
-    const HEADER: &'static [&'static str] = &["name", "engine", "version", "mode", "status", "nodes", "endpoint", "restorable to", "copy"];
+    const HEADER: &'static [&'static str] =
+        &["name", "engine", "version", "mode", "status", "nodes", "endpoint", "restorable to", "off-site to", "copy"];
     fn cells(&self) -> Vec<String> {
         let endpoint = &self.endpoints.read_write;
         vec![
@@ -279,6 +290,7 @@ impl Row for Cluster {
             self.nodes.len().to_string(),
             format!("{}:{}", endpoint.host, endpoint.port),
             or_dash(self.recoverability.to, local),
+            or_dash(self.offsite.to, local),
             or_dash(self.copy.as_ref(), |copy| copy.expires_at.map_or_else(|| "yes".to_string(), |at| format!("expires {}", local(at)))),
         ]
     }
@@ -309,6 +321,10 @@ impl Show for Cluster {
             ("recovery", self.recoverability.sentence.clone()),
             ("copies", self.recoverability.three_two_one.clone()),
         ];
+        // An older server sends neither.
+        if !self.storages.is_empty() {
+            fields.extend([("off-site", self.offsite.sentence.clone()), ("storages", self.storages.join(", "))]);
+        }
         if self.attached {
             fields
                 .retain(|(name, _)| !["mode", "read-write", "read-only", "allowed addresses", "TLS", "automatic failover"].contains(name));

@@ -84,7 +84,12 @@ async fn back_up(s: &Session, a: args::Backup) -> Outcome {
     s.show(&made)?;
     if made.status != GroupBackupStatus::Completed {
         let why = made.error.clone().unwrap_or_else(|| "the backup of at least one member is not completed".into());
-        return Err(Failure::new(Exit::Failed, format!("group backup {} ended with status {}: {why}", made.id, word(&made.status))));
+        let sentence = format!("group backup {} ended with status {}: {why}", made.id, word(&made.status));
+        let parts: Vec<_> = made.parts.iter().filter_map(|part| part.backup.as_ref()).collect();
+        if !body.storages.is_empty() || !made.restorable || !super::offsite::lack_only_offsite_copies(s, &parts).await? {
+            return Err(Failure::new(Exit::Failed, sentence));
+        }
+        note(format!("warning: {sentence}; the off-site copies will be retried"));
     }
     note(format!("next: mainstay group restore {} --in-place", made.id));
     Ok(Exit::Done)

@@ -4,7 +4,7 @@ use crate::{
     App,
     ops::{backups::back_up, submit},
     state::{
-        backups::{DEFAULT_RETENTION_DAYS, copies, copies_in, get, row},
+        backups::{DEFAULT_RETENTION_DAYS, cluster_storages, copies, copies_in, copy_queue, get, row},
         storages,
     },
 };
@@ -41,7 +41,15 @@ pub(crate) async fn begin_for_new_primary(
 ) -> Result<()> {
     let copies = copies_in(tx, storages).await?;
     let backup = row(app, cluster, BackupKind::Promotion, description.into(), Some(DEFAULT_RETENTION_DAYS), copies);
+    queue_offsite_copies(tx, cluster, &backup).await?;
     write(app, tx, cluster, &backup, "mainstay", back_up::State::new(&cluster.id, &backup.id, ReadFrom::Primary)).await.map(drop)
+}
+
+/// The cluster's off-site storages get a copy of the backup afterwards, if it does not go there anyway.
+async fn queue_offsite_copies(tx: &mut Tx, cluster: &Cluster, backup: &Backup) -> Result<()> {
+    let mut storages = cluster_storages::offsite(tx, cluster).await?;
+    storages.retain(|storage| backup.copies.iter().all(|copy| copy.storage != *storage));
+    copy_queue::push(tx, &backup.id, &storages).await
 }
 
 /// A backup that another operation makes.
@@ -51,10 +59,12 @@ pub(crate) struct Child {
     pub description: String,
     pub days: Option<i64>,
     pub storages: Vec<StorageId>,
+    /// Those of `storages` whose copy may fail, as long as another one is good.
+    pub optional: Vec<StorageId>,
 }
 
-/// Makes a backup as part of another operation. It uses the first storage that works: those of the cluster's schedules,
-/// then `local`. A repeated step with the same `key` continues the same backup. An error unless the backup completes.
+/// Makes a backup as part of another operation. It uses the first of the cluster's usual storages that works, and is copied
+/// off-site afterwards. A repeated step with the same `key` continues the same backup. An error unless the backup completes.
 pub(crate) async fn child(
     cx: &Cx<App>,
     cluster: &ClusterId,
@@ -65,7 +75,8 @@ pub(crate) async fn child(
     from: ReadFrom,
 ) -> Result<BackupId> {
     let places = copies::first_places(&cx.world, cluster).await?;
-    let child = |storage: &StorageRow| Child { kind, description: description.clone(), days, storages: vec![storage.id.clone()] };
+    let child =
+        |storage: &StorageRow| Child { kind, description: description.clone(), days, storages: vec![storage.id.clone()], optional: vec![] };
     let own_key = |n: usize, row: &StorageRow| if n == 0 { key.to_string() } else { format!("{key}/{}", row.id) };
     // A backup that was started before this step was interrupted is continued first.
     let (mut begun, mut fresh) = (vec![], vec![]);
@@ -129,12 +140,17 @@ async fn is_begun(cx: &Cx<App>, key: &str) -> Result<bool> {
 
 /// Makes a backup into all these storages as part of another operation.
 pub(crate) async fn child_into(cx: &Cx<App>, cluster: &ClusterId, key: &str, new: Child, from: ReadFrom) -> Result<BackupId> {
+    let optional = new.optional.clone();
+    let requested = new.storages.clone();
     let id = reserve_child(cx, cluster, key, new).await?;
     let state = back_up::State::new(cluster, &id, from);
     submit::child::<back_up::BackUp>(cx, key, &state).await?;
     let backup = get(&cx.world, &id).await?;
+    // A queued copy may have begun already.
+    let is_optional = |storage: &StorageId| optional.contains(storage) || !requested.contains(storage);
     match backup.status {
         BackupStatus::Completed => Ok(id),
+        BackupStatus::Partial if backup.copies.iter().all(|copy| copy.is_good() || is_optional(&copy.storage)) => Ok(id),
         _ => Err(Error::failed(ErrorCode::BackupFailed, backup.error.unwrap_or_else(|| "the backup did not complete".into()))),
     }
 }
@@ -160,6 +176,7 @@ async fn reserve_child(cx: &Cx<App>, cluster: &ClusterId, key: &str, new: Child)
     let copies = copies_in(&mut tx, &new.storages).await?;
     let backup = row(app, &cluster, new.kind, new.description, new.days, copies);
     store::backups::insert(&mut tx, &backup).await?;
+    queue_offsite_copies(&mut tx, &cluster, &backup).await?;
     store::kv::put(&mut tx, &owner, backup.id.as_str()).await?;
     store::commit(tx).await?;
     Ok(backup.id)

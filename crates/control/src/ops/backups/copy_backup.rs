@@ -37,6 +37,15 @@ pub struct State {
     /// Copies of other backups that this one repaired.
     #[serde(default)]
     pub siblings: Vec<damage::Found>,
+    /// Whether a failure is recorded as a failed copy of the backup.
+    #[serde(default)]
+    pub is_required: bool,
+}
+
+impl State {
+    pub fn new(backup: &BackupId, storage: &StorageId) -> State {
+        State { backup: backup.clone(), storage: storage.clone(), before: None, stored: None, siblings: vec![], is_required: false }
+    }
 }
 
 steps! {
@@ -68,7 +77,7 @@ impl Operation for CopyBackup {
         undo_copy(cx, s).await
     }
 
-    /// If the operation does not succeed, the copies stay as they were.
+    /// If the operation does not succeed, the copies stay as they were, unless the copy is required.
     async fn finished(&self, end: End<'_>, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         if matches!(end, End::Succeeded) {
             return Ok(());
@@ -77,6 +86,11 @@ impl Operation for CopyBackup {
         if let Some(at) = backup.copies.iter().position(|c| c.storage == s.storage && c.status == BackupStatus::Running) {
             match s.before.clone() {
                 Some(before) => backup.copies[at] = before,
+                None if s.is_required => {
+                    backup.copies[at].status = BackupStatus::Failed;
+                    backup.copies[at].error = end.failure();
+                    settle(&mut backup);
+                }
                 None => drop(backup.copies.remove(at)),
             }
         }

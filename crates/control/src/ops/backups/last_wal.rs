@@ -4,7 +4,11 @@
 use crate::{
     App,
     ops::nodes::node_steps,
-    state::{backups::archive_wal, clusters::topology::Topology, storages::repositories},
+    state::{
+        backups::{archive_wal, cluster_storages},
+        clusters::topology::Topology,
+        storages::repositories,
+    },
 };
 use mainstay_drivers::storage::{LOG, SnapshotLabel};
 use mainstay_model::{
@@ -20,6 +24,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// Clients wait meanwhile.
 const LIMIT: Duration = Duration::from_secs(10);
+/// For an off-site storage that the cluster uses by default.
+const OFFSITE_LIMIT: Duration = Duration::from_secs(3);
 
 /// Stops all nodes of a cluster whose clients are paused. A failure to archive stops nothing: the replaced data is kept anyway.
 pub(crate) async fn archive_and_stop(cx: &Cx<App>, topology: &Topology) -> Result<()> {
@@ -39,12 +45,14 @@ async fn archive(app: &App, topology: &Topology, deadline: Instant) -> Result<()
     let until = kept.at.filter(|_| kept.broken.is_none()).ok_or_else(behind)?;
     let works = |storage: &&StorageId| archive.places.get(*storage).is_none_or(|place| place.trouble.is_none());
     let end = End { app, topology, line: &line, position: &kept.position, until };
-    let stored = keeping.storages.iter().filter(works).map(|storage| end.store_alone(storage, deadline));
+    let offsite = cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?;
+    let deadline_of = |storage| if offsite.contains(storage) { deadline.min(Instant::now() + OFFSITE_LIMIT) } else { deadline };
+    let stored = keeping.storages.iter().filter(works).map(|storage| end.store_alone(storage, deadline_of(storage)));
     futures::future::join_all(stored).await.into_iter().collect()
 }
 
 fn too_late() -> Error {
-    Error::timed_out(format!("the last WAL was not archived within {} s", LIMIT.as_secs()))
+    Error::timed_out("the last WAL was not archived in time")
 }
 
 /// Where the WAL of the replaced data ends.

@@ -10,7 +10,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, ClusterId, Result,
+    BackupId, ClusterId, Result, StorageId,
     backup::{BackupKind, ReadFrom},
     log::{Archive, Keeping},
     output,
@@ -28,6 +28,9 @@ pub struct State {
     /// Whether it was disabled before.
     pub began: bool,
     pub base: Option<BackupId>,
+    /// Storages in which the base backup may fail.
+    #[serde(default)]
+    pub optional: Vec<StorageId>,
 }
 
 steps! {
@@ -104,7 +107,8 @@ async fn apply(cx: &Cx<App>, s: &State, on: bool) -> Result<()> {
 async fn base(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let Some(keeping) = s.keeping.as_ref().filter(|_| s.began) else { return Ok(()) };
     let (description, days) = (child_backup::BEGINS_WINDOW.to_string(), Some(keeping.keep_days.max(backups::DEFAULT_RETENTION_DAYS)));
-    let new = child_backup::Child { kind: BackupKind::Scheduled, description, days, storages: keeping.storages.clone() };
+    let storages = keeping.storages.clone();
+    let new = child_backup::Child { kind: BackupKind::Scheduled, description, days, storages, optional: s.optional.clone() };
     s.base = Some(child_backup::child_into(cx, &s.cluster, "base", new, ReadFrom::Primary).await?);
     Ok(())
 }

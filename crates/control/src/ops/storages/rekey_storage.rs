@@ -112,6 +112,7 @@ pub(crate) async fn switch(app: &App, tx: &mut Tx, old: &StorageId, new: &Storag
         store::secrets::put(tx, app.store.sealer(), new.as_str(), SECRET, &secret).await?;
     }
     rename_copies(tx, old, &before).await?;
+    crate::state::backups::cluster_storages::substitute(tx, old, new).await?;
     let mut concerned = std::collections::BTreeSet::new();
     for mut schedule in store::schedules::of_storage(tx, &row.project, old).await? {
         schedule.storages.iter_mut().filter(|s| *s == old).for_each(|s| *s = new.clone());

@@ -243,7 +243,7 @@ async fn copy_backup(cx: &Cx<App>, damaged: &Found) -> Result<()> {
 
 async fn copy_from_another(cx: &Cx<App>, backup: BackupId, storage: &StorageId) -> Result<()> {
     let key = backup.to_string();
-    let state = copy_backup::State { backup, storage: storage.clone(), before: None, stored: None, siblings: vec![] };
+    let state = copy_backup::State::new(&backup, storage);
     submit::child::<CopyBackup>(cx, &key, &state).await.map(drop)
 }
 

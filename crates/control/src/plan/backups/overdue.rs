@@ -115,10 +115,10 @@ pub fn conditions(clusters: &[WatchedCluster], storages: &[WatchedStorage], now:
 
 /// Caches the intervals, as many clusters have the same schedules.
 #[derive(Default)]
-struct Intervals(HashMap<String, Result<Option<f64>>>);
+pub(crate) struct Intervals(HashMap<String, Result<Option<f64>>>);
 
 impl Intervals {
-    fn of(&mut self, timings: &[&Timing], now: Time) -> Result<Option<f64>> {
+    pub(crate) fn of(&mut self, timings: &[&Timing], now: Time) -> Result<Option<f64>> {
         self.0.entry(format!("{timings:?}")).or_insert_with(|| interval(timings, now)).clone()
     }
 }

@@ -4,7 +4,7 @@
 //! one storage. A restore to a point in time needs the latest backup before it, and the WAL in between.
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use mainstay_model::{
     BackupId, Error, ErrorCode, Result, StorageId, Time,
@@ -149,6 +149,15 @@ pub fn lacks_base(bases: &[Backup], parts: &[Part], storage: &StorageId) -> Opti
     Some(!bases.iter().any(|b| fits(&b)))
 }
 
+/// The newest base of the storage's latest WAL, if the storage has none, and gets none at the moment.
+pub fn base_to_copy<'a>(bases: &'a [Backup], parts: &[Part], storage: &StorageId) -> Option<&'a Backup> {
+    let stretches = stretches(parts);
+    let newest = stretches.iter().filter(|s| s.storage == storage).max_by_key(|s| s.until)?;
+    let fitting = || bases.iter().filter(|b| b.is_good() && newest.will_continue(b));
+    let is_there = |b: &Backup| b.copies.iter().any(|c| c.storage == *storage && (c.is_good() || c.status == BackupStatus::Running));
+    fitting().max_by_key(|b| b.created_at).filter(|_| !fitting().any(is_there))
+}
+
 /// A suspicious backup that would start a window if a restore test cleared it.
 pub fn doubtful_base<'a>(bases: &'a [Backup], parts: &[Part]) -> Option<&'a Backup> {
     let stretches = stretches(parts);
@@ -283,13 +292,12 @@ fn may_begin(base: &Backup, until: Time) -> Result<()> {
 /// What is wrong with WAL archiving: any time until just now should be restorable.
 pub fn behind(cluster: &Cluster, bases: &[Backup], parts: &[Part], archive: Option<&Archive>, now: Time) -> Option<String> {
     const PATIENCE_SECONDS: i64 = 300;
-    if cluster.log.is_none() || cluster.wanted != Wanted::Running {
-        return None;
-    }
+    let keeping = cluster.log.as_ref().filter(|_| cluster.wanted == Wanted::Running)?;
     let archive = archive?;
     let late = now.plus_seconds(-PATIENCE_SECONDS);
     let name = &cluster.name;
-    let trouble = archive.trouble.iter().chain(archive.places.values().filter_map(|p| p.trouble.as_ref())).min_by_key(|t| t.since);
+    let of_storages = keeping.storages.iter().filter_map(|storage| archive.places.get(storage)?.trouble.as_ref());
+    let trouble = archive.trouble.iter().chain(of_storages).min_by_key(|t| t.since);
     let why = trouble.map(|t| format!(": since {} {}", t.since, t.sentence)).unwrap_or_default();
     let begun = archive.line.as_ref().map_or(late, |l| l.started_at);
     match spans(bases, parts).last() {

@@ -34,7 +34,7 @@ pub fn incidents(mut deletions: Vec<Deletion>) -> Vec<Incident> {
 
 /// With an offset: a time that ends with Z is rewritten for people, and loses its fraction.
 pub fn flag(as_of: Time) -> String {
-    format!("--as-of {}", as_of.to_string().replace('Z', "+00:00"))
+    format!("--as-of {}", as_of.for_flag())
 }
 
 /// The row for a storage's check. To undelete takes nothing away, so the earliest time is the best one.

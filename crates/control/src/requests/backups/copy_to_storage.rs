@@ -15,7 +15,15 @@ pub async fn add(app: &App, by: &Actor, backup: &Backup, storage: &str) -> Resul
 }
 
 pub(crate) fn submission(backup: &Backup, storage: &StorageId, by: &str) -> Result<Submit> {
-    let state = copy_backup::State { backup: backup.id.clone(), storage: storage.clone(), before: None, stored: None, siblings: vec![] };
+    with_state(backup, &copy_backup::State::new(&backup.id, storage), by)
+}
+
+/// The same for a copy that the backup must have. If it fails, the backup is partial, and the copy is retried.
+pub(crate) fn required(backup: &Backup, storage: &StorageId, by: &str) -> Result<Submit> {
+    with_state(backup, &copy_backup::State { is_required: true, ..copy_backup::State::new(&backup.id, storage) }, by)
+}
+
+fn with_state(backup: &Backup, state: &copy_backup::State, by: &str) -> Result<Submit> {
     let subject = submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
-    submit::submission::<copy_backup::CopyBackup>(&state, Some(subject), Lock::Exclusive, by)
+    submit::submission::<copy_backup::CopyBackup>(state, Some(subject), Lock::Exclusive, by)
 }

@@ -136,7 +136,7 @@ pub async fn back_up(app: &App, by: &Actor, group: &Group, new: NewBackup) -> Re
     let mut whole = group_backups::row(app, group, new.description);
     (whole.retention_days, whole.storages, whole.copy_retention) = (new.retention_days, new.storages, new.copy_retention);
     if new.dual_region {
-        whole.storages = copies::places(app, &group.project, &whole.storages, true).await?;
+        whole.storages = copies::in_two_regions(app, &group.project, &whole.storages).await?;
     }
     let rows = groups::rows(app, group, &whole).await?;
     let mut tx = app.store.begin_write().await?;

@@ -7,7 +7,7 @@ use crate::{
     requests::{backups::retention, submit},
     state::{
         backups::{
-            copies,
+            cluster_storages, copies,
             wal_archive::{self, Catalogue},
         },
         clusters,
@@ -84,7 +84,7 @@ pub(crate) async fn view_of(app: &App, cluster: &ClusterId, keeping: Option<Keep
 #[derive(Debug, Clone, Default)]
 pub struct Wanted {
     pub on: bool,
-    /// Names or IDs. Empty keeps the current ones, or means the storage `local`.
+    /// Names or IDs. Empty keeps the current ones, or means the cluster's storages.
     pub storages: Vec<String>,
     pub keep_days: Option<i64>,
 }
@@ -114,7 +114,7 @@ pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Opt
     if let (true, Some(before)) = (wanted.storages.is_empty(), before) {
         chosen.clone_from(&before.storages);
     } else {
-        for name in &copies::places(app, &cluster.project, &wanted.storages, false).await? {
+        for name in &copies::named_or_usual(app, cluster, &wanted.storages).await? {
             let row = storages::resolve(app, &cluster.project, name).await.map_err(|e| e.with_field("storage"))?;
             storages::takes_backups(&row)?;
             if chosen.contains(&row.id) {
@@ -128,7 +128,9 @@ pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Opt
 
 pub async fn set(app: &App, by: &Actor, cluster: &Cluster, asked: &Wanted) -> Result<OperationId> {
     let keeping = wanted(app, cluster, asked).await?;
-    let state = set_pitr::State { cluster: cluster.id.clone(), keeping, before: None, began: false, base: None };
+    let is_unnamed = asked.storages.is_empty();
+    let optional = if is_unnamed { cluster_storages::offsite(&mut *app.store.read().await?, cluster).await? } else { vec![] };
+    let state = set_pitr::State { cluster: cluster.id.clone(), keeping, before: None, began: false, base: None, optional };
     submit::submit::<set_pitr::SetLog>(app, by, cluster, &state).await
 }
 

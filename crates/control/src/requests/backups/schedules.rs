@@ -7,8 +7,8 @@ use crate::{
     App,
     plan::backups::schedule,
     state::{
-        backups::{copies, group_backups},
-        clusters, storages,
+        backups::{cluster_storages, copies, group_backups},
+        clusters,
     },
 };
 use jiff::tz::TimeZone;
@@ -94,6 +94,8 @@ pub fn default_timing() -> Timing {
 pub(crate) async fn first_sentence(app: &App, cluster: &Cluster, wish: SetSchedule) -> Result<String> {
     // Never committed.
     let mut tx = app.store.begin_write().await?;
+    let usual = cluster_storages::ids(&mut tx, cluster).await?.iter().map(ToString::to_string).collect();
+    let wish = SetSchedule { storages: wish.storages.or(Some(usual)), ..wish };
     let (schedule, _) = merged(app, &mut tx, &cluster.project, cluster.into(), wish).await?;
     drop(tx);
     let ScheduleView { schedule, storages, .. } = view(app, schedule).await?;
@@ -103,8 +105,21 @@ pub(crate) async fn first_sentence(app: &App, cluster: &Cluster, wish: SetSchedu
 
 /// The schedule a new cluster gets, in the write that makes the cluster.
 pub(crate) async fn insert_first(app: &App, tx: &mut Tx, cluster: &Cluster, wish: SetSchedule) -> Result<()> {
+    assign_storages(tx, cluster, wish.storages.as_deref()).await?;
     let (schedule, _) = merged(app, tx, &cluster.project, cluster.into(), wish).await?;
     store::schedules::insert(tx, &schedule).await
+}
+
+/// Gives a new cluster the default list of storages, unless it has one. The data of a copy comes from its source, so a copy gets no
+/// list and uses `local`.
+async fn assign_storages(tx: &mut Tx, cluster: &Cluster, of_schedule: Option<&[String]>) -> Result<()> {
+    let mut row = store::clusters::get(tx, &cluster.id).await?;
+    if row.setup.copy.is_some() {
+        row.setup.storages.clear();
+    } else if row.setup.storages.is_empty() {
+        row.setup.storages = cluster_storages::for_new(tx, &row.project, of_schedule).await?;
+    }
+    store::clusters::update(tx, &row).await
 }
 
 /// Copies the schedules and assertions to a restored cluster. The schedules are paused, so that a temporary cluster
@@ -114,6 +129,7 @@ pub(crate) async fn insert_copies(app: &App, tx: &mut Tx, from: &ClusterId, clus
     if is_gone {
         return insert_first(app, tx, cluster, SetSchedule::default()).await;
     }
+    assign_storages(tx, cluster, None).await?;
     for source in store::schedules::of_cluster(tx, from).await? {
         let mut copy = row(app, &cluster.project, cluster.into(), source.name, source.storages);
         (copy.enabled, copy.timing, copy.retention, copy.overlap) = (false, source.timing, source.retention, source.overlap);
@@ -197,16 +213,13 @@ async fn merged(app: &App, tx: &mut Tx, project: &ProjectId, owner: Owner, wish:
     if old.is_none() && all.len() >= MOST {
         return Err(Error::conflict(ErrorCode::TooManySchedules, format!("{owner} already has {MOST} schedules")));
     }
-    let named = match (wish.storages, &old) {
-        (None, Some(_)) => None,
-        (None, None) => Some(vec![storages::DEFAULT.into()]),
-        (Some(named), _) => Some(named),
+    let storages = match (&wish.storages, &old) {
+        (Some(named), _) => cluster_storages::resolve(tx, project, named).await?,
+        (None, Some(old)) => old.storages.clone(),
+        (None, None) => usual_storages(tx, project, &owner).await?,
     };
     let is_new = old.is_none();
-    let mut schedule = old.unwrap_or_else(|| row(app, project, owner, name, vec![]));
-    if let Some(named) = named {
-        schedule.storages = ids(tx, project, &named).await?;
-    }
+    let mut schedule = Schedule { storages, ..old.unwrap_or_else(|| row(app, project, owner, name, vec![])) };
     let before = schedule.timing.clone();
     let days = wish.days.unwrap_or_else(|| before.days.clone());
     let zone = wish.time_zone.as_deref().unwrap_or(&before.time_zone);
@@ -247,27 +260,19 @@ async fn shorter(tx: &mut Tx, of: &Schedule, wish: Option<BTreeMap<String, i64>>
     copies::shorter(&places.iter().collect::<Vec<_>>(), &named, Some(&of.retention))
 }
 
-async fn ids(tx: &mut Tx, project: &ProjectId, named: &[String]) -> Result<Vec<StorageId>> {
-    if named.is_empty() {
-        return Err(Error::invalid("storages", "choose at least one storage"));
-    }
-    let mut ids = Vec::new();
-    for name in named {
-        let found = match StorageId::parse(name) {
-            Some(id) => store::storages::get(tx, &id).await,
-            None => store::storages::by_name(tx, project, name).await,
-        };
-        let storage = found.map_err(|e| e.with_field("storages"))?;
-        storages::takes_backups(&storage).map_err(|e| e.with_field("storages"))?;
-        if &storage.project != project {
-            return Err(Error::not_found("storage", name).with_field("storages"));
+/// The storages of a new schedule that names none: those of its cluster, or those that all members of its group use.
+async fn usual_storages(tx: &mut Tx, project: &ProjectId, owner: &Owner) -> Result<Vec<StorageId>> {
+    match owner {
+        Owner::Cluster { cluster, .. } => {
+            let cluster = store::clusters::get(tx, cluster).await?;
+            cluster_storages::ids(tx, &cluster).await
         }
-        if ids.contains(&storage.id) {
-            return Err(Error::invalid("storages", format!("storage {} is listed twice", storage.name)));
+        Owner::Group { group, .. } => {
+            let group = store::groups::get(tx, group).await?;
+            let members = cluster_storages::members(tx, &group).await?;
+            cluster_storages::shared_by(tx, project, &members).await
         }
-        ids.push(storage.id);
     }
-    Ok(ids)
 }
 
 fn check(retention: &Retention) -> Result<()> {

@@ -15,12 +15,13 @@ use crate::{
         hosts::machines::{self, Apart, Order, Ordered},
     },
     state::{
+        backups::cluster_storages,
         clusters::{self, Deployment, MAX_REPLICAS, gateways, plans},
         hosts::engines,
     },
 };
 use mainstay_model::{
-    AllowEntry, ClusterId, ClusterName, Error, ErrorCode, HostId, OperationId, Result,
+    AllowEntry, ClusterId, ClusterName, Error, ErrorCode, HostId, OperationId, Result, StorageId,
     amount::about,
     build::EngineBuild,
     cluster::{Cluster, Mode},
@@ -57,6 +58,8 @@ pub struct NewCluster {
     pub allow_list: Vec<AllowEntry>,
     pub require_tls: bool,
     pub maintenance_window: WindowChange,
+    /// Names or IDs. `None`: `local`, and an off-site storage if the project has one.
+    pub storages: Option<Vec<String>>,
     pub schedule: schedules::SetSchedule,
     /// Where no storage is named, the WAL goes where the schedule's backups go.
     pub pitr: pitr::Wanted,
@@ -233,6 +236,7 @@ pub async fn submit_planned(
         cluster.setup.reasons.insert(fitting.name, fitting.reason);
     }
     cluster.settings.extend(plan::clusters::settings::read(&engines::get(app, &deployment.engine).await?, &new.settings)?);
+    cluster.setup.storages = storages(app, project, &new).await?;
     cluster.log = wal_archive(app, &cluster, &new).await?;
     cluster.allow_list = new.allow_list;
     cluster.setup.require_tls = new.require_tls;
@@ -270,6 +274,14 @@ pub async fn submit_planned(
     Ok((cluster, operation))
 }
 
+async fn storages(app: &App, project: &Project, new: &NewCluster) -> Result<Vec<StorageId>> {
+    let mut conn = app.store.read().await?;
+    match &new.storages {
+        Some(named) => cluster_storages::resolve(&mut conn, &project.id, named).await,
+        None => cluster_storages::for_new(&mut conn, &project.id, new.schedule.storages.as_deref()).await,
+    }
+}
+
 /// WAL archiving begins by itself when the cluster runs, and goes on trying where a storage cannot be reached: that is
 /// no reason to have no cluster.
 async fn wal_archive(app: &App, cluster: &Cluster, new: &NewCluster) -> Result<Option<Keeping>> {
@@ -285,7 +297,8 @@ async fn wal_archive(app: &App, cluster: &Cluster, new: &NewCluster) -> Result<O
 
 /// How it would be backed up, in words.
 pub async fn plan_backups(app: &App, project: &Project, deployment: &Deployment, new: &NewCluster) -> Result<Vec<String>> {
-    let cluster = clusters::cluster_row(app, project, deployment);
+    let mut cluster = clusters::cluster_row(app, project, deployment);
+    cluster.setup.storages = storages(app, project, new).await?;
     let mut sentences = vec![schedules::first_sentence(app, &cluster, new.schedule.clone()).await?];
     if let Some(Keeping { keep_days, .. }) = wal_archive(app, &cluster, new).await? {
         sentences.push(format!("point-in-time recovery (PITR) will be enabled; it will cover at least the last {keep_days} days"));

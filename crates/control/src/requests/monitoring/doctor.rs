@@ -49,7 +49,7 @@ async fn with_facts<T>(app: &App, by: &Actor, only: Option<&ProjectId>, judge: i
     let description = app.description().await?;
     let mut facts = Facts {
         clusters: clusters::gather(app, &census, &projects, &description).await?,
-        projects: projects.values().map(|project| project.facts.clone()).collect(),
+        projects: projects.values().cloned().collect(),
         ..Facts::default()
     };
     if by.administrator {

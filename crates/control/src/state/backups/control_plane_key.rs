@@ -12,6 +12,7 @@ use mainstay_store::{self as store, Store};
 const OWNER: &str = "installation";
 const OWN_KEY: &str = "control_plane_repository_key";
 const KEY: &str = "control_plane_key";
+const RECOVERED_WITH: &str = "control_plane_key_of_recovery";
 const REPOSITORY: &str = "control_plane_key_repository";
 const SAVED_AT: &str = "control_plane_key_saved_at";
 
@@ -84,13 +85,44 @@ pub(crate) async fn note_saved(tx: &mut Tx, now: Time) -> Result<()> {
     store::kv::put(tx, SAVED_AT, &now.to_string()).await
 }
 
-/// The key that opened the backup goes on, as the administrator has it. The backup may be older than that key.
-pub async fn keep_after_recovery(recovered: &Store, key: &Secret, now: Time) -> Result<()> {
-    if !control_plane_key::is_key(key) {
-        return Ok(());
+/// The key that opened the backup of Mainstay's database.
+pub struct UsedKey<'a> {
+    pub key: &'a Secret,
+    /// When its kit was made. `None` for a key without a kit.
+    pub kit_made_at: Option<Time>,
+    /// Whether another storage has own backups that this key no longer opens.
+    pub is_refused_elsewhere: bool,
+}
+
+/// The key that opened the backup goes on, as the administrator has it, unless it was replaced since. Returns a warning if it was.
+pub async fn keep_after_recovery(recovered: &Store, used: &UsedKey<'_>, backup_at: Time, now: Time) -> Result<Option<String>> {
+    if !control_plane_key::is_key(used.key) {
+        return Ok(None);
     }
-    let mut tx = recovered.begin_write().await?;
-    store::secrets::put(&mut tx, recovered.sealer(), OWNER, KEY, key).await?;
-    note_saved(&mut tx, now).await?;
-    store::commit(tx).await
+    let (mut tx, sealer) = (recovered.begin_write().await?, recovered.sealer());
+    store::secrets::put(&mut tx, sealer, OWNER, RECOVERED_WITH, used.key).await?;
+    let is_another = store::secrets::get(&mut tx, sealer, OWNER, KEY).await?.is_some_and(|key| key != *used.key);
+    let warning = if is_another && used.kit_made_at.is_some_and(|at| at < backup_at) {
+        Some("the control-plane key was replaced after this kit was made; the newer key stays in force, so keep its kit".into())
+    } else if used.is_refused_elsewhere {
+        store::secrets::put(&mut tx, sealer, OWNER, KEY, &new_key()).await?;
+        store::kv::delete(&mut tx, SAVED_AT).await?;
+        let warning = "the key of this kit was replaced: another storage has backups of Mainstay that it does not open, and they may be \
+                       newer. Use the newest kit if you have it. Otherwise Mainstay gets a new key; save it with `mainstay backup \
+                       control-plane --save-kit FILE`";
+        Some(warning.into())
+    } else {
+        store::secrets::put(&mut tx, sealer, OWNER, KEY, used.key).await?;
+        note_saved(&mut tx, used.kit_made_at.unwrap_or(now)).await?;
+        None
+    };
+    store::commit(tx).await.map(|()| warning)
+}
+
+/// Whether this database was recovered, and the key is the one that opened its backup, or its current one.
+pub async fn was_recovered_with(opened: &Store, key: &Secret) -> Result<bool> {
+    let mut conn = opened.read().await?;
+    let used = store::secrets::get(&mut conn, opened.sealer(), OWNER, RECOVERED_WITH).await?;
+    let current = store::secrets::get(&mut conn, opened.sealer(), OWNER, KEY).await?;
+    Ok(used.is_some_and(|used| used == *key || current.as_ref() == Some(key)))
 }

@@ -3,12 +3,16 @@
 use crate::{
     App,
     plan::storages::{place, regions},
-    state::{backups, storages},
+    state::{
+        backups::{self, cluster_storages},
+        storages,
+    },
 };
 use mainstay_drivers::storage::SNAPSHOT;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, Result, StorageId,
     backup::{Backup, BackupStatus},
+    cluster::Cluster,
     retention::Retention,
     text::count,
 };
@@ -17,12 +21,16 @@ use mainstay_store as store;
 use mainstay_store::storages::StorageRow;
 use std::collections::BTreeMap;
 
-/// The storages of a backup. Without names it is `local`. With `dual_region`, the named storages must be in two
-/// regions; without names, two such storages are chosen.
-pub async fn places(app: &App, project: &ProjectId, named: &[String], dual_region: bool) -> Result<Vec<String>> {
-    if !dual_region {
-        return Ok(if named.is_empty() { vec![storages::DEFAULT.to_string()] } else { named.to_vec() });
+/// The named storages, or else those of the cluster.
+pub(crate) async fn named_or_usual(app: &App, cluster: &Cluster, named: &[String]) -> Result<Vec<String>> {
+    if !named.is_empty() {
+        return Ok(named.to_vec());
     }
+    Ok(cluster_storages::ids(&mut *app.store.read().await?, cluster).await?.iter().map(ToString::to_string).collect())
+}
+
+/// The named storages, which must be in two regions. Without names, two such storages are chosen.
+pub async fn in_two_regions(app: &App, project: &ProjectId, named: &[String]) -> Result<Vec<String>> {
     let mut rows = vec![];
     for name in named {
         rows.push(storages::resolve(app, project, name).await.map_err(|e| e.with_field("storage"))?);
@@ -56,21 +64,37 @@ pub(crate) async fn scheduled_places(tx: &mut Tx, owner: &str) -> Result<Vec<Sto
     Ok(rows)
 }
 
-/// The storages of the cluster's schedules, then `local`.
+/// The storages of the cluster's schedules and of its list. Off-site ones of the list come last, as they are slow and may be down.
+async fn usual_places(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageRow>> {
+    let mut rows = scheduled_places(conn, cluster.id.as_str()).await?;
+    if cluster.setup.storages.is_empty() {
+        return Ok(rows);
+    }
+    for row in cluster_storages::rows(conn, cluster).await?.into_iter().filter(|row| row.kind != SNAPSHOT) {
+        if !rows.contains(&row) {
+            rows.push(row);
+        }
+    }
+    rows.sort_by_key(place::is_offsite);
+    Ok(rows)
+}
+
+/// The storages to try for a backup that an operation needs: the usual ones, then `local`.
 pub(crate) async fn first_places(app: &App, cluster: &ClusterId) -> Result<Vec<StorageRow>> {
     let mut conn = app.store.read().await?;
-    let mut rows = scheduled_places(&mut conn, cluster.as_str()).await?;
-    let project = store::clusters::get(&mut conn, cluster).await?.project;
-    let local = store::storages::by_name(&mut conn, &project, storages::DEFAULT).await?;
+    let cluster = store::clusters::get(&mut conn, cluster).await?;
+    let mut rows = usual_places(&mut conn, &cluster).await?;
+    let local = store::storages::by_name(&mut conn, &cluster.project, storages::DEFAULT).await?;
     if rows.iter().all(|row| row.id != local.id) {
         rows.push(local);
     }
     Ok(rows)
 }
 
-/// All storages of the cluster's schedules, or `local` if it has none.
+/// All usual storages of the cluster, or `local` if it has none.
 pub(crate) async fn all_places(app: &App, cluster: &ClusterId) -> Result<Vec<StorageId>> {
-    let mut rows = scheduled_places(&mut *app.store.read().await?, cluster.as_str()).await?;
+    let row = store::clusters::get(&mut *app.store.read().await?, cluster).await?;
+    let mut rows = usual_places(&mut *app.store.read().await?, &row).await?;
     if rows.is_empty() {
         rows = first_places(app, cluster).await?;
     }

@@ -26,7 +26,7 @@ pub struct NewBackup {
     pub retention_days: Option<i64>,
     /// Whether `retention_days` is only the default, which the cluster's backup policy may change.
     pub by_policy: bool,
-    /// Names or IDs. Empty: the storage `local`.
+    /// Names or IDs. Empty: the cluster's storages.
     pub storages: Vec<String>,
     /// Whether the storages must be in at least two regions.
     pub dual_region: bool,
@@ -50,7 +50,11 @@ impl NewBackup {
 pub(crate) async fn wanted(app: &App, cluster: &Cluster, new: &NewBackup) -> Result<Backup> {
     new.check()?;
     let (mut copies, mut rows) = (Vec::new(), Vec::new());
-    for name in &copies::places(app, &cluster.project, &new.storages, new.dual_region).await? {
+    let names = match new.dual_region {
+        true => copies::in_two_regions(app, &cluster.project, &new.storages).await?,
+        false => copies::named_or_usual(app, cluster, &new.storages).await?,
+    };
+    for name in &names {
         let row = storages::resolve(app, &cluster.project, name).await.map_err(|e| e.with_field("storage"))?;
         storages::takes_backups(&row)?;
         if copies.iter().any(|c: &Copy| c.storage == row.id) {

@@ -3,10 +3,7 @@
 use crate::{
     App,
     plan::backups::pitr,
-    state::{
-        backups::wal_archive,
-        storages::{read_budget, repositories},
-    },
+    state::{backups::wal_archive, storages::read_budget},
 };
 use mainstay_model::{
     DrillId, Result, StorageId, Time,
@@ -47,7 +44,5 @@ pub(crate) async fn replay(app: &App, backup: &Backup, storage: Option<&StorageI
     let parts = allowed_wal(app, backup, storage).await?;
     let chosen = pitr::choose(std::slice::from_ref(backup), &parts, Some(backup), None, until, app.now())?;
     wal_archive::all_there(app, &chosen).await?;
-    let repository = repositories::repository_of(app, backup, &chosen.storage).await?;
-    let bytes = chosen.parts.iter().map(|part| part.bytes).sum();
-    Ok(Some(Replay { until, repository, parts: chosen.parts.into_iter().map(|part| part.snapshot).collect(), bytes }))
+    wal_archive::replay(app, &chosen, until).await.map(Some)
 }

@@ -2,6 +2,7 @@
 
 use crate::{
     App,
+    plan::storages::place,
     state::{
         backups::control_plane_key,
         people::projects,
@@ -11,7 +12,7 @@ use crate::{
 };
 use mainstay_drivers::{
     engine::Chunking,
-    storage::{RepositoryKeys, RepositoryRef, SNAPSHOT},
+    storage::{RepositoryKeys, RepositoryRef, SNAPSHOT, StorageSpec},
 };
 use mainstay_model::{ClusterId, ProjectId, Result, Time};
 use mainstay_store::{self as store, storages::StorageRow};
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 /// How many copies each storage keeps.
 pub(crate) const KEEP: u64 = 14;
+pub(crate) const EARLIER_REPOSITORY: &str = "control_plane_repository";
 
 /// The copies in one storage.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -51,6 +53,15 @@ pub(crate) async fn all_storages(app: &App) -> Result<Vec<StorageRow>> {
     Ok(rows)
 }
 
+/// The off-site storages among them. One that has several editions is named once.
+pub async fn offsite_specs(app: &App) -> Result<Vec<StorageSpec>> {
+    let mut specs = vec![];
+    for row in all_storages(app).await?.iter().filter(|row| place::is_offsite(row) && place::takes_backups(row)) {
+        specs.push(StorageSpec { holds_backups: false, ..storages::spec(&app.store, row).await? });
+    }
+    Ok(specs)
+}
+
 pub(crate) fn standing_key(row: &StorageRow) -> String {
     format!("control_plane_backup/{}", row.id)
 }
@@ -72,8 +83,8 @@ pub(crate) async fn repository(app: &App, row: &StorageRow) -> Result<Repository
 }
 
 /// Where earlier versions stored their copies. Nothing is written there, because owners of the project may know its master key.
-async fn earlier_repository(app: &App, row: &StorageRow) -> Result<Option<RepositoryRef>> {
-    let kept = store::kv::get(&mut *app.store.read().await?, "control_plane_repository").await?;
+pub(crate) async fn earlier_repository(app: &App, row: &StorageRow) -> Result<Option<RepositoryRef>> {
+    let kept = store::kv::get(&mut *app.store.read().await?, EARLIER_REPOSITORY).await?;
     let Some(cluster) = kept.as_deref().and_then(ClusterId::parse) else { return Ok(None) };
     let keys = RepositoryKeys {
         own: repositories::own_key(app, &cluster).await?,

@@ -4,7 +4,10 @@
 
 use crate::{
     App,
-    plan::backups::pitr::{self, Chosen},
+    plan::{
+        backups::pitr::{self, Chosen},
+        storages::place,
+    },
     state::{hosts::engines, storages::repositories},
 };
 use mainstay_drivers::wal_archive::FoundLog;
@@ -20,6 +23,8 @@ use std::collections::BTreeSet;
 
 /// How many interruptions are remembered for the user.
 const BREAKS: usize = 10;
+/// A restore to the end of a line replays all of it. Otherwise an engine that logs whole seconds would leave out the last writes.
+const PAST_THE_END_SECONDS: i64 = 10;
 
 /// Everything about one cluster that point-in-time recovery needs.
 pub struct Catalogue {
@@ -100,9 +105,25 @@ pub async fn choose(app: &App, cluster: &ClusterId, named: Option<&Backup>, unti
         let engine = store::clusters::get(&mut *app.store.read().await?, cluster).await?.engine;
         has_moments(app, &engine).await?;
     }
-    let chosen = chosen?;
-    all_there(app, &chosen).await?;
-    Ok(chosen)
+    chosen?;
+    let mut failure = None;
+    for storage in nearest_first(app, &all.parts).await? {
+        let there: Vec<Part> = all.parts.iter().filter(|part| part.storage == storage).cloned().collect();
+        let Ok(chosen) = pitr::choose(&all.bases, &there, named, line, until, app.now()) else { continue };
+        match all_there(app, &chosen).await {
+            Ok(()) => return Ok(chosen),
+            Err(e) => failure = failure.or(Some(e)),
+        }
+    }
+    Err(failure.unwrap_or_else(|| Error::internal("no single storage has the chosen WAL")))
+}
+
+/// The storages of these parts. Off-site ones come last, so that one that is down delays no restore.
+async fn nearest_first(app: &App, parts: &[Part]) -> Result<Vec<StorageId>> {
+    let mut rows = store::storages::all(&mut *app.store.read().await?).await?;
+    rows.retain(|row| parts.iter().any(|part| part.storage == row.id));
+    rows.sort_by_key(place::is_offsite);
+    Ok(rows.into_iter().map(|row| row.id).collect())
 }
 
 pub(crate) async fn all_there(app: &App, chosen: &Chosen) -> Result<()> {
@@ -123,10 +144,17 @@ pub(crate) async fn all_there(app: &App, chosen: &Chosen) -> Result<()> {
 /// What the agent replays. Chosen again at the time of the restore, as a part may have been replaced by a longer one.
 pub(crate) async fn replay_of(app: &App, base: &Backup, until: Option<Time>) -> Result<Option<Replay>> {
     let Some(until) = until else { return Ok(None) };
-    let chosen = choose(app, &base.cluster, Some(base), until).await?;
+    replay(app, &choose(app, &base.cluster, Some(base), until).await?, until).await.map(Some)
+}
+
+pub(crate) async fn replay(app: &App, chosen: &Chosen, until: Time) -> Result<Replay> {
+    let base = &chosen.base;
     let repository = repositories::repository_of(app, &chosen.base, &chosen.storage).await?;
     let bytes = chosen.parts.iter().map(|p| p.bytes).sum();
-    Ok(Some(Replay { until, repository, parts: chosen.parts.iter().map(|p| p.snapshot.clone()).collect(), bytes }))
+    let line = store::log::archive(&mut *app.store.read().await?, &base.cluster).await?.and_then(|archive| archive.line);
+    let is_end = chosen.parts.last().is_some_and(|last| last.until == until && line.is_none_or(|line| line.id != last.line));
+    let until = if is_end { until.plus_seconds(PAST_THE_END_SECONDS) } else { until };
+    Ok(Replay { until, repository, parts: chosen.parts.iter().map(|p| p.snapshot.clone()).collect(), bytes })
 }
 
 // ---- found again ----

@@ -6,11 +6,11 @@ use crate::{
         backups::{child_backup, restore_test::Drill},
         restores::{extract::Extract, open_backup::OpenBackup},
     },
-    plan::backups::pitr::{doubtful_base, lacks_base},
+    plan::backups::pitr::{base_to_copy, doubtful_base, lacks_base},
     requests::backups::pitr,
     state::{
         backups::{
-            archive_wal,
+            archive_wal, cluster_storages, copy_queue, offsite,
             wal_archive::{self, Catalogue, close},
         },
         clusters::topology::{Topology, census},
@@ -205,11 +205,18 @@ async fn begin_store(app: &Arc<App>, cluster: &Cluster, line: &Line, storage: &S
 async fn store_one(app: &App, cluster: &Cluster, line: &Line, storage: &StorageId, kept: &KeptLog, reached: &Reached) -> Result<()> {
     let parts = store::log::parts(&mut *app.store.read().await?, &cluster.id).await?;
     let ours = |p: &&Part| &p.storage == storage && p.line == line.id;
-    let (from, grows) = archive_wal::next_part(&parts, storage, line, app.now());
+    let (mut from, grows) = archive_wal::next_part(&parts, storage, line, app.now());
     // The spool still has the part that grows, so a damaged one is stored again.
     let is_sound = grows.is_none_or(|part| part.damage.is_none());
     if let Some(last) = parts.iter().filter(ours).find(|p| p.to >= reached.bytes && is_sound) {
-        return advance(app, cluster, last, reached.at).await;
+        if !offsite::needs_stored_time(app, cluster, storage).await? {
+            return advance(app, cluster, last, reached.at).await;
+        }
+        if reached.at.seconds_since(last.until) < offsite::STORED_TIME_SECONDS {
+            return place_trouble(app, &cluster.id, storage, None).await;
+        }
+        // A part has at least one piece.
+        from = from.min(last.to.saturating_sub(1));
     }
     let (pending, garbage) = pending(app, &cluster.id, storage, line).await?;
     let label = SnapshotLabel {
@@ -320,7 +327,8 @@ async fn place_trouble(app: &App, cluster: &ClusterId, storage: &StorageId, sent
 
 // ---- a backup to begin with ----
 
-/// Makes a base backup if there is none, and starts a restore test if the only one is suspicious.
+/// Makes a base backup if there is none, copies it to off-site storages that have WAL without one, and starts a restore test if the
+/// only one is suspicious.
 async fn base(app: &App, cluster: &Cluster, keeping: &Keeping) -> Result<()> {
     let all = Catalogue::load(&mut *app.store.read().await?, &cluster.id).await?;
     if let Some(doubtful) = doubtful_base(&all.bases, &all.parts) {
@@ -330,7 +338,15 @@ async fn base(app: &App, cluster: &Cluster, keeping: &Keeping) -> Result<()> {
     let unwell = |s: &StorageId| all.archive.as_ref().and_then(|a| a.places.get(s)).is_some_and(|p| p.trouble.is_some());
     let lacks = |s: &StorageId| !unwell(s) && lacks_base(&all.bases, &all.parts, s) == Some(true);
     let running = all.bases.iter().any(|b| b.status == BackupStatus::Running);
-    if running || !keeping.storages.iter().any(lacks) || !may_ask(all.archive.as_ref(), app.now()) {
+    if running || !may_ask(all.archive.as_ref(), app.now()) {
+        return Ok(());
+    }
+    let is_needed = keeping.storages.iter().any(lacks);
+    let mut listed = cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?;
+    listed.retain(|storage| keeping.storages.contains(storage) && !unwell(storage));
+    let to_copy: Vec<_> =
+        listed.into_iter().filter_map(|storage| Some((base_to_copy(&all.bases, &all.parts, &storage)?, storage))).collect();
+    if !is_needed && to_copy.is_empty() {
         return Ok(());
     }
     let mut tx = app.store.begin_write().await?;
@@ -340,7 +356,12 @@ async fn base(app: &App, cluster: &Cluster, keeping: &Keeping) -> Result<()> {
     }
     archive.base_asked_at = Some(app.now());
     store::log::put_archive(&mut tx, &cluster.id, &archive).await?;
-    child_backup::begin_for_log(app, &mut tx, cluster, keeping).await?;
+    if is_needed {
+        child_backup::begin_for_log(app, &mut tx, cluster, keeping).await?;
+    }
+    for (base, storage) in to_copy {
+        copy_queue::push(&mut tx, &base.id, &[storage]).await?;
+    }
     store::commit(tx).await?;
     app.runner.wake();
     Ok(())

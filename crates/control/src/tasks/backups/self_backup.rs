@@ -138,6 +138,9 @@ async fn copy(app: &App, dir: &Path, mark: &str, due: Vec<(StorageRow, Standing)
     let made_at = app.now();
     // The keys must exist before the database is copied, so that a recovered Mainstay has them.
     let repository = control_plane_key::keys(app).await?.repository;
+    for cluster in crate::state::clusters::topology::census(app).await?.clusters() {
+        crate::state::storages::repositories::own_key(app, &cluster.id).await?;
+    }
     let laid = lay(app, dir, &id).await;
     for (row, mut standing) in due {
         let stored = match &laid {

@@ -182,7 +182,7 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Resul
     // A cluster with a phase is handled by its operation.
     // Nothing can be started on a host that does not answer, or without data. The attempt would be in the way of a promotion
     // or a restore.
-    let is_gone = |node: &Node| app.agent.is_silent(node.host.as_ref()) || app.observed(&node.id).missing;
+    let is_gone = |node: &Node| app.agent.is_silent(node.host.as_ref()) || app.observed(&node.id).has_no_data();
     let is_lost = if cluster.is_sharded() { topology.nodes.iter().all(is_gone) } else { topology.primary().is_ok_and(is_gone) };
     // Where the agents decide the roles, they start the primary and open the endpoint.
     let primary_is_ready = cluster.primary.as_ref().is_some_and(|primary| app.observed(primary).state == EngineState::Ready);

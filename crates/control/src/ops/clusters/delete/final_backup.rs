@@ -9,7 +9,7 @@ use crate::{
         nodes::{cold_start::start_primary, node_steps},
     },
     state::{
-        backups::copies,
+        backups::{cluster_storages, copies},
         clusters::{
             routes::{self, Lead},
             topology::Topology,
@@ -67,11 +67,13 @@ pub async fn check(app: &App, cluster: &ClusterId) -> Result<()> {
     may_make(app, &topology)
 }
 
-/// Into every storage of the cluster's schedules: if one of them fails, nothing is deleted.
+/// Into all usual storages. If one of them fails, nothing is deleted, unless it is an off-site storage of the cluster's list.
 async fn back_up(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> {
     let (days, description) = (cx.world.options.final_backup_days, "final backup before the cluster was deleted".to_string());
     let storages = copies::all_places(&cx.world, cluster).await?;
-    let new = child_backup::Child { kind: BackupKind::Final, description, days: Some(days), storages };
+    let row = store::clusters::get(&mut *cx.world.store.read().await?, cluster).await?;
+    let optional = cluster_storages::offsite(&mut *cx.world.store.read().await?, &row).await?;
+    let new = child_backup::Child { kind: BackupKind::Final, description, days: Some(days), storages, optional };
     // Not "final": earlier versions started that one while clients could still write.
     child_backup::child_into(cx, cluster, "closed", new, ReadFrom::Primary).await
 }

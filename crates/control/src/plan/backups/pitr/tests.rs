@@ -8,10 +8,10 @@ use mainstay_model::{
 use std::sync::LazyLock;
 
 static CLUSTER: LazyLock<ClusterId> = LazyLock::new(ClusterId::new);
-static NEAR: LazyLock<StorageId> = LazyLock::new(StorageId::new);
-static FAR: LazyLock<StorageId> = LazyLock::new(StorageId::new);
+pub(crate) static NEAR: LazyLock<StorageId> = LazyLock::new(StorageId::new);
+pub(crate) static FAR: LazyLock<StorageId> = LazyLock::new(StorageId::new);
 
-fn at(seconds: i64) -> Time {
+pub(crate) fn at(seconds: i64) -> Time {
     Time(0).plus_seconds(seconds)
 }
 
@@ -20,7 +20,7 @@ fn position(bytes: u64) -> Position {
 }
 
 /// A good backup whose log begins at `stop` and which was consistent at that second.
-fn base(stop: u64) -> Backup {
+pub(crate) fn base(stop: u64) -> Backup {
     let time = at(stop as i64);
     let copy = Copy { storage_name: "near".into(), verified_at: Some(time), ..good_copy(&NEAR) };
     let facts = Facts { stop: Some(position(stop)), stopped_at: Some(time), ..Facts::default() };
@@ -53,7 +53,7 @@ fn base(stop: u64) -> Backup {
 }
 
 /// From here to there, complete up to the second of its end.
-fn part(storage: &StorageId, line: &str, from: u64, to: u64) -> Part {
+pub(crate) fn part(storage: &StorageId, line: &str, from: u64, to: u64) -> Part {
     Part {
         id: BackupId::new(),
         cluster: CLUSTER.clone(),
@@ -226,4 +226,13 @@ fn a_damaged_part_is_a_gap_that_another_storage_can_fill() {
     let filled = stretches(&parts).into_iter().find(|s| *s.storage == here).unwrap();
     assert_eq!(filled.parts.iter().map(|p| (p.from, p.to)).collect::<Vec<_>>(), [(0, 150), (144, 250), (192, 300)]);
     assert_eq!(replacements(&parts, &damaged), Some(vec![]));
+}
+
+#[test]
+fn a_storage_whose_wal_has_no_base_gets_a_copy_of_the_newest() {
+    let parts = [part(&NEAR, "a", 0, 300), part(&FAR, "a", 100, 300)];
+    let (early, late) = (base(50), base(200));
+    assert_eq!(base_to_copy(&[early.clone(), late.clone()], &parts, &FAR), Some(&late));
+    assert_eq!(base_to_copy(std::slice::from_ref(&early), &parts, &FAR), None, "the WAL there does not follow it");
+    assert_eq!(base_to_copy(&[early, late], &parts, &NEAR), None);
 }

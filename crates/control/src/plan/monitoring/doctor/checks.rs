@@ -44,8 +44,8 @@ pub const CHECKS: &[Check] = &[
     },
     Check {
         code: "backups_only_local",
-        title: "Backups stay on this machine",
-        remedy: "Add an off-site storage to the backup schedule.",
+        title: "Data would be lost with this machine",
+        remedy: "Send the backups and the WAL archive to an off-site storage, and save a kit that names it.",
         test: Test::Cluster(clusters::backups_only_local),
     },
     Check {

@@ -1,6 +1,9 @@
 //! The checks of one cluster.
 
-use crate::plan::monitoring::doctor::facts::{ClusterFacts, Gap, HostLoss, NodeCertificate, ScheduleFacts};
+use crate::plan::{
+    backups::offsite::Obstacle,
+    monitoring::doctor::facts::{ClusterFacts, Gap, HostLoss, NodeCertificate, ScheduleFacts},
+};
 use mainstay_model::{cluster::Wanted, maintenance::PendingUpdateKind};
 
 /// A renewal is due 30 days before the end, so it has failed for more than a week by then.
@@ -46,18 +49,35 @@ pub fn no_schedule(f: &ClusterFacts) -> Option<Gap> {
     Some(Gap::new(format!("the schedule {} is paused", paused.name)).run_in(f.project, &command))
 }
 
-/// A project without off-site storage, and a cluster without an active schedule, have findings of their own.
+/// It goes by what has arrived off-site. A project without off-site storage, and a cluster without an active schedule, have findings of
+/// their own.
 pub fn backups_only_local(f: &ClusterFacts) -> Option<Gap> {
-    let off_site = f.off_site.first()?;
-    let active: Vec<&ScheduleFacts> = f.schedules.iter().filter(|schedule| schedule.is_enabled).collect();
-    let first = active.first()?;
-    let is_sent_off_site = active.iter().flat_map(|schedule| &schedule.storages).any(|storage| f.off_site.contains(storage));
-    if is_sent_off_site || !needs_backups(f) {
-        return None;
-    }
-    let storages: Vec<String> = first.storages.iter().chain([off_site]).map(|storage| format!("--storage {storage}")).collect();
-    let command = format!("schedule set {} {}", schedule_arguments(f, first), storages.join(" "));
-    Some(Gap::new(format!("the schedule {} writes only to {}", first.name, first.storages.join(", "))).run_in(f.project, &command))
+    let assessment = f.offsite.as_ref()?;
+    let name = &f.cluster.name;
+    let use_storage = format!("storage use {} --cluster {name}", assessment.storage);
+    let point = match &assessment.offsite {
+        Ok(point) => point,
+        Err(obstacle) => {
+            let gap = Gap::new(obstacle.reason());
+            return Some(match obstacle {
+                Obstacle::NoStorage | Obstacle::NoBackup => gap.run_in(f.project, &use_storage),
+                Obstacle::KitNotSaved => gap.run("mainstay backup control-plane --save-kit control-plane.kit"),
+                Obstacle::OwnBackupMissing => gap.run("mainstay backup control-plane --now"),
+            });
+        }
+    };
+    let has_schedule = f.schedules.iter().any(|schedule| schedule.is_enabled);
+    let (why, command) = if f.cluster.log.is_some() && !assessment.archives_offsite {
+        ("the WAL archive stays on this machine", use_storage)
+    } else if has_schedule && assessment.interval_seconds.is_none() {
+        ("no active schedule writes to an off-site storage", use_storage)
+    } else {
+        match &assessment.outdated(f.cluster, f.now)?.group {
+            Some(group) if !point.replays_wal => ("its group has no newer backup there", format!("group backup {group}")),
+            _ => ("newer data has not arrived there", use_storage),
+        }
+    };
+    Some(Gap::new(format!("the off-site restore point is {}: {why}", point.at)).run_in(f.project, &command))
 }
 
 pub fn restore_not_tested(f: &ClusterFacts) -> Option<Gap> {

@@ -1,6 +1,6 @@
 //! What the checks of `mainstay doctor` read, and what a check returns.
 
-use crate::plan::clusters::updates::Pending;
+use crate::plan::{backups::offsite::Assessment, clusters::updates::Pending};
 use mainstay_model::{Time, cluster::Cluster, gateway::GatewayState, project};
 
 /// What the caller may see.
@@ -19,8 +19,8 @@ pub struct ClusterFacts<'a> {
     pub now: Time,
     /// Its own and those of its groups. Its own come first.
     pub schedules: Vec<ScheduleFacts>,
-    /// The names of the project's off-site storages that take backups.
-    pub off_site: &'a [String],
+    /// `None` for a copy, and if the project has no off-site storage that takes backups.
+    pub offsite: Option<Assessment>,
     /// The ID of its latest good backup.
     pub last_backup: Option<String>,
     pub is_restore_tested: bool,
@@ -44,7 +44,6 @@ pub struct ScheduleFacts {
     /// `None` for a schedule of the cluster itself.
     pub group: Option<String>,
     pub is_enabled: bool,
-    pub storages: Vec<String>,
 }
 
 /// What happens to a cluster if one host is lost.
@@ -81,7 +80,7 @@ pub struct ProjectFacts {
 pub struct KitFacts {
     /// When a kit with the current key was last saved.
     pub saved_at: Option<Time>,
-    /// The storages that a new kit would name, each with the time when it was added.
+    /// The storages that a new kit would name, each with the time when it was added or its login changed.
     pub storages: Vec<(String, Time)>,
 }
 

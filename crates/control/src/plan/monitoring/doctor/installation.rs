@@ -19,7 +19,7 @@ fn kit_gap(kit: &KitFacts) -> Option<Gap> {
     if missing.is_empty() {
         return None;
     }
-    Some(Gap::new(format!("the kit from {saved_at} does not name the storage {}", some_of(&missing))))
+    Some(Gap::new(format!("the kit from {saved_at} does not have the address and the login of the storage {}", some_of(&missing))))
 }
 
 pub fn no_offsite_storage(f: &ProjectFacts) -> Option<Gap> {

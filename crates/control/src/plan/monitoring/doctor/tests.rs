@@ -1,3 +1,4 @@
+use crate::plan::backups::offsite::{Assessment, Obstacle, OffsitePoint};
 use crate::plan::monitoring::doctor::{
     OBJECTS_SHOWN, State, acceptance_key,
     checks::CHECKS,
@@ -11,11 +12,9 @@ use mainstay_model::{
     timing::Window,
 };
 use serde_json::json;
-use std::{collections::HashSet, sync::LazyLock};
+use std::collections::HashSet;
 
 const NOW: Time = Time::from_micros(1_795_000_000_000_000);
-
-static OFF_SITE: LazyLock<[String; 1]> = LazyLock::new(|| ["cloud".into()]);
 
 /// A change to what has no finding, and the findings after it.
 type Case<T> = (fn(&mut T), &'static str);
@@ -34,13 +33,12 @@ fn cluster(name: &str) -> Cluster {
 }
 
 fn ready(cluster: &Cluster) -> ClusterFacts<'_> {
-    let storages = vec!["local".into(), "cloud".into()];
     ClusterFacts {
         cluster,
         project: "default",
         now: NOW,
-        schedules: vec![ScheduleFacts { name: "nightly".into(), group: None, is_enabled: true, storages }],
-        off_site: OFF_SITE.as_slice(),
+        schedules: vec![ScheduleFacts { name: "nightly".into(), group: None, is_enabled: true }],
+        offsite: Some(offsite(NOW.plus_days(-1))),
         last_backup: Some("bk_1".into()),
         is_restore_tested: true,
         host_loss: HostLoss::Survives,
@@ -89,18 +87,30 @@ fn make_copy(cluster: &mut Cluster) {
     });
 }
 
-fn only_local(facts: &mut ClusterFacts) {
-    facts.schedules[0].storages.truncate(1);
+/// Of a cluster with daily off-site backups.
+fn offsite(at: Time) -> Assessment {
+    Assessment {
+        offsite: Ok(OffsitePoint { at, storage: "cloud".into(), replays_wal: false, group: None }),
+        storage: "cloud".into(),
+        storage_added_at: NOW.plus_days(-9),
+        interval_seconds: Some(86_400.0),
+        archives_offsite: false,
+    }
 }
 
-fn only_local_by_group(facts: &mut ClusterFacts) {
-    only_local(facts);
-    facts.schedules[0].group = Some("store".into());
+fn blocked(obstacle: Obstacle) -> Option<Assessment> {
+    Some(Assessment { offsite: Err(obstacle), ..offsite(NOW) })
 }
 
-fn paused_off_site(facts: &mut ClusterFacts) {
-    facts.schedules.push(ScheduleFacts { is_enabled: false, ..facts.schedules[0].clone() });
-    only_local(facts);
+#[test]
+fn the_alert_about_the_off_site_restore_point_waits_for_the_first_upload() {
+    let old = Cluster { created_at: NOW.plus_days(-9), ..cluster("shop") };
+    let with_wal = |seconds: i64| Assessment { archives_offsite: true, ..offsite(NOW.plus_seconds(-seconds)) };
+    let is_raised = |assessment: Assessment, cluster: &Cluster| assessment.alert(cluster, NOW).is_some();
+    assert!(!is_raised(offsite(NOW.plus_days(-1)), &old) && is_raised(offsite(NOW.plus_days(-3)), &old));
+    assert!(!is_raised(with_wal(60), &old) && is_raised(with_wal(400), &old));
+    assert!(!is_raised(with_wal(400), &Cluster { wanted: Wanted::Stopped, ..old.clone() }));
+    assert!(is_raised(blocked(Obstacle::NoBackup).unwrap(), &old) && !is_raised(blocked(Obstacle::NoBackup).unwrap(), &cluster("new")));
 }
 
 fn no_backups(facts: &mut ClusterFacts) {
@@ -115,10 +125,15 @@ fn backups() {
     check_clusters(&[
         (|_| {}, |_| {}, ""),
         (|_| {}, |f| f.schedules[0].is_enabled = false, "no_schedule: schedule resume shop --name nightly"),
-        (|_| {}, only_local, "backups_only_local: schedule set shop --name nightly --storage local --storage cloud"),
-        (|_| {}, paused_off_site, "backups_only_local: schedule set shop --name nightly --storage local --storage cloud"),
-        (|_| {}, only_local_by_group, "backups_only_local: schedule set --group store --name nightly --storage local --storage cloud"),
-        (|_| {}, |f| f.off_site = &[], ""),
+        (|_| {}, |f| f.offsite = blocked(Obstacle::NoBackup), "backups_only_local: storage use cloud --cluster shop"),
+        (|_| {}, |f| f.offsite = blocked(Obstacle::KitNotSaved), "backups_only_local: backup control-plane --save-kit control-plane.kit"),
+        (|_| {}, |f| f.offsite = Some(offsite(NOW.plus_days(-3))), "backups_only_local: storage use cloud --cluster shop"),
+        (
+            |c| c.log = Some(mainstay_model::log::Keeping { storages: vec![], keep_days: 7 }),
+            |_| {},
+            "backups_only_local: storage use cloud --cluster shop",
+        ),
+        (|_| {}, |f| f.offsite = None, ""),
         (|_| {}, |f| f.is_restore_tested = false, "restore_not_tested: backup test bk_1"),
         (|c| c.setup.attached = true, |f| f.is_restore_tested = false, ""),
         (|_| {}, no_backups, "no_schedule: schedule set shop --project lab | restore_not_tested: backup create shop --project lab"),

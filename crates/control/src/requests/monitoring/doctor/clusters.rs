@@ -5,11 +5,11 @@ use crate::{
     app::census::Census,
     plan::{
         clusters::topology::Topology,
-        monitoring::doctor::facts::{ClusterFacts, HostLoss, NodeCertificate, ScheduleFacts},
+        monitoring::doctor::facts::{ClusterFacts, HostLoss, NodeCertificate, ProjectFacts, ScheduleFacts},
         nodes::{leader::spans_hosts, survival},
     },
-    requests::monitoring::doctor::projects::Gathered,
     state::{
+        backups::offsite,
         clusters::updates,
         nodes::leaders::{self, Stored},
     },
@@ -28,7 +28,7 @@ use std::collections::HashMap;
 pub(super) async fn gather<'a>(
     app: &App,
     census: &'a Census,
-    projects: &'a HashMap<ProjectId, Gathered>,
+    projects: &'a HashMap<ProjectId, ProjectFacts>,
     description: &'a Description,
 ) -> Result<Vec<ClusterFacts<'a>>> {
     let mut schedules = schedules(app, projects).await?;
@@ -38,6 +38,9 @@ pub(super) async fn gather<'a>(
     let tested: HashMap<ClusterId, Time> = tested.into_iter().collect();
     let stored = leaders::stored(app).await?;
     let topologies: Vec<&Topology> = census.staying().map(|topology| &**topology).collect();
+    let visible = topologies.iter().map(|topology| &topology.cluster).filter(|cluster| projects.contains_key(&cluster.project));
+    let visible: Vec<_> = visible.collect();
+    let mut offsite = offsite::assess(app, &visible).await?;
     let mut all = Vec::new();
     for topology in topologies {
         let cluster = &topology.cluster;
@@ -51,10 +54,10 @@ pub(super) async fn gather<'a>(
         let has_plan = topology.nodes.iter().any(|node| cluster.setup.size_of(&node.id).is_some());
         all.push(ClusterFacts {
             cluster,
-            project: &project.facts.name,
+            project: &project.name,
             now: app.now(),
             schedules: schedules.remove(&cluster.id).unwrap_or_default(),
-            off_site: &project.off_site,
+            offsite: offsite.remove(&cluster.id),
             last_backup: backups.get(&cluster.id).map(ToString::to_string),
             is_restore_tested: tested.contains_key(&cluster.id),
             host_loss,
@@ -70,7 +73,7 @@ pub(super) async fn gather<'a>(
 }
 
 /// The schedules that back up each cluster of these projects.
-async fn schedules(app: &App, projects: &HashMap<ProjectId, Gathered>) -> Result<HashMap<ClusterId, Vec<ScheduleFacts>>> {
+async fn schedules(app: &App, projects: &HashMap<ProjectId, ProjectFacts>) -> Result<HashMap<ClusterId, Vec<ScheduleFacts>>> {
     let mut conn = app.store.read().await?;
     let mut rows = store::schedules::of_all(&mut conn).await?;
     rows.extend(store::schedules::of_groups(&mut conn).await?);
@@ -81,25 +84,23 @@ async fn schedules(app: &App, projects: &HashMap<ProjectId, Gathered>) -> Result
         }
     }
     let mut all: HashMap<ClusterId, Vec<ScheduleFacts>> = HashMap::new();
-    for schedule in rows {
-        let Some(project) = projects.get(&schedule.project) else { continue };
+    for schedule in rows.into_iter().filter(|schedule| projects.contains_key(&schedule.project)) {
         let clusters = match &schedule.owner {
             Owner::Cluster { cluster, .. } => vec![cluster.clone()],
             Owner::Group { group, .. } => members.get(group).cloned().unwrap_or_default(),
         };
         for cluster in clusters {
-            all.entry(cluster).or_default().push(schedule_facts(&schedule, project));
+            all.entry(cluster).or_default().push(schedule_facts(&schedule));
         }
     }
     Ok(all)
 }
 
-fn schedule_facts(schedule: &Schedule, project: &Gathered) -> ScheduleFacts {
+fn schedule_facts(schedule: &Schedule) -> ScheduleFacts {
     ScheduleFacts {
         name: schedule.name.to_string(),
         group: schedule.owner.group().map(|_| schedule.owner.name().to_string()),
         is_enabled: schedule.enabled,
-        storages: schedule.storages.iter().filter_map(|id| project.storage_names.get(id).cloned()).collect(),
     }
 }
 

@@ -62,7 +62,7 @@ async fn kit(app: &App) -> Result<Option<KitFacts>> {
     }
     let saved_at = control_plane_key::saved_at(app).await?;
     let storages = self_backup::all_storages(app).await?;
-    Ok(Some(projects::kit(saved_at, &storages)))
+    projects::kit(&mut *app.store.read().await?, saved_at, &storages).await.map(Some)
 }
 
 /// A public URL counts too: behind a proxy, Mainstay itself listens on loopback.

@@ -1,0 +1,110 @@
+//! Changes the storages that a cluster's backups and its WAL archive use.
+
+use crate::{
+    Actor, App,
+    ops::backups::child_backup,
+    requests::backups::{self, copy_to_storage},
+    state::{
+        self,
+        backups::{DEFAULT_RETENTION_DAYS, cluster_storages, copies_in, row},
+        clusters,
+    },
+};
+use mainstay_model::{
+    BackupId, OperationId, Result, StorageId,
+    backup::{Backup, BackupKind},
+    cluster::Cluster,
+    schedule::Schedule,
+};
+use mainstay_operations::Tx;
+use mainstay_store::{self as store, storages::StorageRow};
+
+/// Replaces the list. Schedules and the WAL archive that had the same storages as the list follow it.
+pub async fn set(app: &App, cluster: &Cluster, named: &[String]) -> Result<Cluster> {
+    clusters::alive(cluster)?;
+    let mut tx = app.store.begin_write().await?;
+    let mut cluster = store::clusters::get(&mut tx, &cluster.id).await?;
+    let list = cluster_storages::resolve(&mut tx, &cluster.project, named).await?;
+    cluster_storages::replace(&mut tx, &mut cluster, list).await?;
+    store::clusters::update(&mut tx, &cluster).await?;
+    store::commit(tx).await.map(|()| cluster)
+}
+
+/// Finds a storage that the cluster can use.
+pub async fn resolve(app: &App, cluster: &Cluster, storage: &str) -> Result<StorageRow> {
+    clusters::alive(cluster)?;
+    let row = state::storages::resolve(app, &cluster.project, storage).await.map_err(|e| e.with_field("storage"))?;
+    state::storages::takes_backups(&row).map(|()| row)
+}
+
+/// Adds the storage to the list, to the WAL archive and to a schedule, and starts the first backup there. A stopped cluster gets a
+/// copy of its latest backup there, if it has one.
+pub async fn add(app: &App, by: &Actor, cluster: &Cluster, storage: &StorageRow) -> Result<(BackupId, OperationId)> {
+    let existing = match backups::may_create(app, cluster).await {
+        Ok(()) => None,
+        Err(stopped) => Some(backups::latest(app, &cluster.id, None).await.map_err(|_| stopped)?),
+    };
+    let mut tx = app.store.begin_write().await?;
+    let mut cluster = store::clusters::get(&mut tx, &cluster.id).await?;
+    add_everywhere(&mut tx, &mut cluster, &storage.id).await?;
+    let started = match existing {
+        Some(backup) => {
+            state::backups::copies::may_add(&backup, storage)?;
+            let submit = copy_to_storage::required(&backup, &storage.id, &by.name)?;
+            (backup.id, app.runner.submit_in(&mut tx, submit).await?)
+        }
+        None => {
+            let backup = first_backup(app, &mut tx, &cluster, format!("first backup in storage {}", storage.name)).await?;
+            let operation = child_backup::begin(app, &mut tx, &cluster, &backup, &by.name).await?;
+            (backup.id, operation)
+        }
+    };
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok(started)
+}
+
+/// The row of an automatic backup into all storages of the cluster.
+pub(crate) async fn first_backup(app: &App, tx: &mut Tx, cluster: &Cluster, description: String) -> Result<Backup> {
+    let storages = cluster_storages::ids(tx, cluster).await?;
+    let copies = copies_in(tx, &storages).await?;
+    Ok(row(app, cluster, BackupKind::Scheduled, description, Some(DEFAULT_RETENTION_DAYS), copies))
+}
+
+async fn add_everywhere(tx: &mut Tx, cluster: &mut Cluster, storage: &StorageId) -> Result<()> {
+    let list = with(cluster_storages::ids(tx, cluster).await?, storage);
+    cluster_storages::replace(tx, cluster, list).await?;
+    if let Some(pitr) = &mut cluster.log {
+        pitr.storages = with(pitr.storages.clone(), storage);
+    }
+    store::clusters::update(tx, cluster).await?;
+    let schedules = store::schedules::of_cluster(tx, &cluster.id).await?;
+    add_to_a_schedule(tx, schedules, storage).await?;
+    for group in store::groups::list(tx, &cluster.project).await?.iter().filter(|group| group.members.contains(&cluster.id)) {
+        let members = cluster_storages::members(tx, group).await?;
+        if cluster_storages::shared_by(tx, &cluster.project, &members).await?.contains(storage) {
+            let schedules = store::schedules::of(tx, group.id.as_str()).await?;
+            add_to_a_schedule(tx, schedules, storage).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Unless an active schedule writes to the storage, the one with the fewest runs does from now on. A frequent schedule is often meant
+/// for a storage nearby.
+async fn add_to_a_schedule(tx: &mut Tx, schedules: Vec<Schedule>, storage: &StorageId) -> Result<()> {
+    if schedules.iter().any(|schedule| schedule.enabled && schedule.storages.contains(storage)) {
+        return Ok(());
+    }
+    let runs_in_a_week = |schedule: &Schedule| schedule.timing.days.len() * schedule.timing.times().len();
+    let Some(schedule) = schedules.into_iter().min_by_key(|schedule| (!schedule.enabled, runs_in_a_week(schedule))) else { return Ok(()) };
+    let storages = with(schedule.storages.clone(), storage);
+    cluster_storages::store_in(tx, schedule, storages).await
+}
+
+fn with(mut list: Vec<StorageId>, storage: &StorageId) -> Vec<StorageId> {
+    if !list.contains(storage) {
+        list.push(storage.clone());
+    }
+    list
+}

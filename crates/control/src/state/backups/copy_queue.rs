@@ -1,0 +1,39 @@
+//! Off-site copies that are still to be made of backups. An operation that needs a backup does not wait for them.
+
+use mainstay_model::{BackupId, Error, Result, StorageId};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+
+const KEY: &str = "copy_queue";
+
+pub(crate) type Entry = (BackupId, StorageId);
+
+pub(crate) async fn entries(conn: &mut Tx) -> Result<Vec<Entry>> {
+    store::kv::get(conn, KEY).await?.map_or(Ok(vec![]), |json| serde_json::from_str(&json).map_err(Error::internal))
+}
+
+pub(crate) async fn push(tx: &mut Tx, backup: &BackupId, storages: &[StorageId]) -> Result<()> {
+    if storages.is_empty() {
+        return Ok(());
+    }
+    let mut all = entries(tx).await?;
+    for entry in storages.iter().map(|storage| (backup.clone(), storage.clone())) {
+        if !all.contains(&entry) {
+            all.push(entry);
+        }
+    }
+    write(tx, &all).await
+}
+
+pub(crate) async fn remove(tx: &mut Tx, entry: &Entry) -> Result<()> {
+    let mut all = entries(tx).await?;
+    all.retain(|other| other != entry);
+    write(tx, &all).await
+}
+
+async fn write(tx: &mut Tx, all: &[Entry]) -> Result<()> {
+    if all.is_empty() {
+        return store::kv::delete(tx, KEY).await;
+    }
+    store::kv::put(tx, KEY, &serde_json::to_string(all).map_err(Error::internal)?).await
+}

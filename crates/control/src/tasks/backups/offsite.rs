@@ -1,0 +1,75 @@
+//! Makes the queued off-site copies of backups, and raises alerts about off-site restore points.
+
+use crate::{
+    Actor, App,
+    plan::storages::place,
+    requests::backups::copy_to_storage,
+    state::{
+        backups::{copies, copy_queue, offsite},
+        clusters::topology::census,
+        monitoring::alerts,
+    },
+};
+use mainstay_model::{
+    Kind, OptionalExtension, Result,
+    alert::{AlertKind, Condition},
+    backup::{Backup, BackupKind, BackupStatus},
+    cluster::Cluster,
+};
+use mainstay_store::{self as store, Paging, backups::BackupFilter};
+
+pub async fn start_copies(app: &App) -> Result<()> {
+    let queued = copy_queue::entries(&mut *app.store.read().await?).await?;
+    for entry in &queued {
+        match start_copy(app, entry).await {
+            // Another operation uses the backup, so the entry stays.
+            Err(e) if e.kind == Kind::Conflict => {}
+            started => started?,
+        }
+    }
+    Ok(())
+}
+
+/// The entry leaves the queue together with the start of its copy, or if no copy is needed any more.
+async fn start_copy(app: &App, entry: &copy_queue::Entry) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let backup = store::backups::get(&mut tx, &entry.0).await.optional()?;
+    let storage = store::storages::get(&mut tx, &entry.1).await.optional()?.filter(place::takes_backups);
+    if backup.as_ref().is_some_and(|backup| backup.status == BackupStatus::Running) {
+        return Ok(());
+    }
+    if let Some((backup, storage)) = backup.zip(storage).filter(|(backup, storage)| copies::may_add(backup, storage).is_ok()) {
+        app.runner.submit_in(&mut tx, copy_to_storage::required(&backup, &storage.id, &Actor::mainstay().name)?).await?;
+    }
+    copy_queue::remove(&mut tx, entry).await?;
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok(())
+}
+
+pub async fn settle_alerts(app: &App) -> Result<()> {
+    let census = census(app).await?;
+    let clusters: Vec<&Cluster> = census.staying().map(|topology| &topology.cluster).collect();
+    let assessments = offsite::assess(app, &clusters).await?;
+    let condition = |cluster: &&Cluster| {
+        let sentence = assessments.get(&cluster.id)?.alert(cluster, app.now())?;
+        Some(Condition::of_cluster(cluster, AlertKind::OffsiteBehind, sentence))
+    };
+    let mut holding: Vec<Condition> = clusters.iter().filter_map(condition).collect();
+    holding.extend(partial_final_backups(app).await?);
+    alerts::settle(app, &[AlertKind::OffsiteBehind], &holding).await
+}
+
+/// No other alert watches the backups of a deleted cluster.
+async fn partial_final_backups(app: &App) -> Result<Vec<Condition>> {
+    let filter = BackupFilter { status: Some(BackupStatus::Partial), kind: Some(BackupKind::Final), ..BackupFilter::default() };
+    let backups = store::backups::list(&mut *app.store.read().await?, &filter, &Paging::default()).await?.items;
+    let condition = |backup: &Backup| {
+        let copy = backup.copies.iter().find(|copy| copy.status == BackupStatus::Failed && copy.snapshot.is_none())?;
+        let (id, name, storage) = (&backup.id, &backup.cluster_name, &copy.storage_name);
+        let sentence =
+            format!("the final backup of {name} is not in storage {storage}; run `mainstay backup copy {id} --storage {storage}`");
+        Some(Condition::of_object(&backup.project, AlertKind::OffsiteBehind, ("backup", id.as_str(), name.as_str()), sentence))
+    };
+    Ok(backups.iter().filter_map(condition).collect())
+}
