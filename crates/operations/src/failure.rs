@@ -54,6 +54,7 @@ const GOALS: &[(&[&str], &str)] = &[
     (&["set_recovery_keys"], "change the recovery keys"),
     (&["set_tls"], "change the TLS requirement of {}"),
     (&["start_cluster"], "start {}"),
+    (&["start_empty"], "start {} without its data"),
     (&["stop_cluster"], "stop {}"),
     (&["undelete_cluster"], "restore {} from the recycle bin"),
     (&["undelete_storage"], "get the deleted backups back"),

@@ -63,6 +63,9 @@ impl Agent {
             InstanceState::Stopped | InstanceState::Crashed { .. } if let Some(held) = record.held_back.clone() => {
                 Observed { held_back_for: held.replicas, ..no_process(EngineState::Crashed, held.reason) }
             }
+            InstanceState::Stopped if !record.initialised && record.asides.values().all(|is_complete| !is_complete) => {
+                Observed { is_blank: true, ..no_process(EngineState::Stopped, "stopped".into()) }
+            }
             InstanceState::Stopped => no_process(EngineState::Stopped, "stopped".into()),
             InstanceState::Crashed { detail } => no_process(EngineState::Crashed, clean(&detail)),
             InstanceState::Running => {

@@ -27,7 +27,7 @@ use mainstay_control::{
             create_cluster,
             delete::cluster,
             move_endpoint, reindex, rotate_password,
-            start_stop::{restart, start, stop},
+            start_stop::{restart, start, start_empty, stop},
         },
         hosts::{
             on_machines::OnMachines,
@@ -104,6 +104,7 @@ pub(crate) async fn create(
         maintenance_window: super::maintenance_window::change(b.maintenance_window.unwrap_or_default()),
         schedule: schedules::wish(b.schedule.unwrap_or_default())?,
         pitr: log::wish(b.point_in_time.unwrap_or_default()),
+        storages: b.storages,
     };
     if q.is_true("dry_run") {
         let (p, ordered) = create::plan_create(&s.app, &c.project, &new).await?;
@@ -175,6 +176,9 @@ pub(crate) async fn patch(
     // These come first, as they may refuse.
     if let Some(refresh) = &b.refresh {
         cluster = test_copies::set_refresh(&s.app, &cluster, refresh).await?;
+    }
+    if let Some(named) = &b.storages {
+        cluster = clusters::storages::set(&s.app, &cluster, named).await?;
     }
     if let Some(seconds) = lifetime {
         cluster = copy_expiry::set(&s.app, &cluster, seconds).await?;
@@ -305,6 +309,13 @@ pub(crate) async fn stop(on: OnCluster) -> Answer {
 pub(crate) async fn start(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::start(&on.shared.app, &on.caller.actor, cluster).await;
     on.run::<start::StartCluster, _, _>("all nodes will start", async |cluster| alive(cluster).and(managed(cluster)), act).await
+}
+
+pub(crate) async fn start_empty(on: OnCluster, Body(b): Body<dto::Confirm>) -> Answer {
+    let app = &on.shared.app;
+    let check = async |cluster: &Cluster| clusters::start_empty::check(app, cluster).await;
+    let act = async |cluster: &Cluster| clusters::start_empty::start(app, &on.caller.actor, cluster, b.confirm.as_deref()).await;
+    on.run::<start_empty::StartEmpty, _, _>("an empty database will be created; endpoints, logins and backups stay", check, act).await
 }
 
 pub(crate) async fn restart(on: OnCluster) -> Answer {

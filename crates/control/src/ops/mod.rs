@@ -17,7 +17,7 @@ use crate::{
         backups::{delete_backup, delete_expired},
         clusters::{
             delete::{cluster, purge},
-            start_stop::{restart, restart_node, start, stop},
+            start_stop::{restart, restart_node, start, start_empty, stop},
             upgrade::{major, minor, rehearse, undo},
         },
         nodes::promote::forced,
@@ -86,6 +86,7 @@ pub fn registry() -> Registry<App> {
         .with(nodes::shards::promote::PromoteInShard)
         .with(nodes::shards::reshard::Reshard)
         .with(start::StartCluster)
+        .with(start_empty::StartEmpty)
         .with(stop::StopCluster)
         .with(restores::undelete_cluster::UndeleteCluster)
         .with(restores::undo_restore::UndoRestore)

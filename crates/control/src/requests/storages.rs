@@ -6,6 +6,7 @@ pub mod places;
 pub mod reads;
 pub mod rekey;
 mod repair;
+pub mod retire;
 
 pub use places::{plain_host_key, sftp_path};
 pub use rekey::{Plan as RekeyPlan, plan as rekey_plan, rekey};
@@ -17,7 +18,7 @@ use crate::{
     state::{
         backups::{damage, self_backup},
         people::projects,
-        storages::{self, DEFAULT, SECRET, traffic, undeletable},
+        storages::{self, DEFAULT, SECRET, undeletable},
     },
 };
 use mainstay_drivers::storage::{BorgPlace, Place, S3Place, SftpPlace, StorageReport, StorageSpec};
@@ -237,6 +238,7 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
     if let Some(secret) = &secret {
         store::secrets::put(&mut tx, app.store.sealer(), row.id.as_str(), SECRET, secret).await?;
     }
+    crate::state::restores::kits::note_login_changed(&mut tx, &row.id, app.now()).await?;
     store::commit(tx).await?;
     // The check above was only about the credentials. This one also knows which backups the storage should have.
     let _recorded = check(app, &row).await;
@@ -377,7 +379,11 @@ pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
         let more = if living.len() > 5 { format!(" and {} more", living.len() - 5) } else { String::new() };
         return Err(Error::conflict(
             ErrorCode::StorageInUse,
-            format!("storage {} still has {}{more}; delete them first", row.name, named.join(", ")),
+            format!(
+                "storage {} still has {}{more}; delete them first, or if the storage is lost, use `storage retire`",
+                row.name,
+                named.join(", ")
+            ),
         ));
     }
     if let Some(s) = store::schedules::of_storage(&mut tx, &row.project, &row.id).await?.first() {
@@ -385,9 +391,8 @@ pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
         return Err(Error::conflict(ErrorCode::StorageInUse, why));
     }
     keeps_no_log(&mut tx, row).await?;
-    store::storages::delete(&mut tx, &row.id).await?;
-    store::left_behind::remove_of_storage(&mut tx, &row.id).await?;
-    store::kv::delete(&mut tx, &traffic::key(&row.id)).await?;
-    store::secrets::delete_owner(&mut tx, row.id.as_str()).await?;
+    let local = store::storages::by_name(&mut tx, &row.project, DEFAULT).await?;
+    storages::retire::redirect(&mut tx, row, &local.id).await?;
+    storages::retire::delete(&mut tx, &row.id).await?;
     store::commit(tx).await
 }

@@ -42,6 +42,7 @@ mod short_copies;
 mod siblings;
 mod soak;
 mod staging;
+mod start_empty;
 mod storage_health;
 mod tuned;
 mod turns;
@@ -91,6 +92,7 @@ loops! {
     cluster_undelete_pair: bin::Undelete(MEMOS);
     cluster_undelete_single: bin::Undelete(LEDGER);
     cluster_start: clusters::Start(MEMOS, Is::Stopped);
+    cluster_start_empty: start_empty::StartEmpty(MEMOS);
     cluster_start_running: clusters::Start(LEDGERS, Is::Running);
     cluster_stop: clusters::Stop(LEDGERS, Is::Running);
     cluster_stop_stopped: clusters::Stop(MEMOS, Is::Stopped);

@@ -68,6 +68,8 @@ Examples:
   mainstay storage rekey cloud")]
     Rekey(OneStorage),
     Undelete(UndeleteStorage),
+    Use(super::offsite::UseStorage),
+    Retire(super::offsite::RetireStorage),
     /// Remove a storage that holds no backups
     #[command(after_help = "Example:\n  mainstay storage remove second")]
     Remove(OneStorage),

@@ -28,6 +28,8 @@ pub(crate) async fn run(s: &Session, verb: StorageVerb) -> Outcome {
         StorageVerb::Rekey(a) => rekey(s, &a.storage).await?,
         StorageVerb::Repair(a) => repair(s, &a.storage).await?,
         StorageVerb::Undelete(a) => return undelete(s, &a.storage, input::moment("--as-of", a.as_of)?).await,
+        StorageVerb::Use(a) => return super::offsite::use_storage(s, a).await,
+        StorageVerb::Retire(a) => return super::offsite::retire(s, &a.storage).await,
         StorageVerb::Remove(a) => remove(s, &a.storage).await?,
     }
     Ok(Exit::Done)

@@ -54,7 +54,7 @@ impl Operation for CreateCluster {
         match step {
             Effect::FindPorts => s.placing.find_ports(cx).await,
             Effect::PrepareNodes => prepare(cx, &s.cluster).await,
-            Effect::StartPrimary => start_primary(cx, s).await,
+            Effect::StartPrimary => start_primary(cx, &s.cluster).await,
             Effect::SeedReplicas => seed_replicas(cx, &s.cluster).await,
             Effect::OpenEndpoint => open_endpoint(cx, s).await,
         }
@@ -117,8 +117,8 @@ pub(crate) async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     certificates::install(&cx.world, &topology.cluster, &topology.nodes).await
 }
 
-async fn start_primary(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+pub(crate) async fn start_primary(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+    let topology = Topology::load(&cx.world, cluster).await?;
     for node in topology.primaries() {
         act(cx, BootstrapNode { plan: topology.plan(node)? }).await?;
     }

@@ -3,6 +3,7 @@
 pub mod restart;
 pub mod restart_node;
 pub mod start;
+pub mod start_empty;
 pub mod stop;
 
 use crate::ops::nodes::node_steps;

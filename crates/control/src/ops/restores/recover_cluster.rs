@@ -1,5 +1,5 @@
 //! Recover a cluster from a storage of another installation: list the backups in its repository, then restore the
-//! latest good one to a new cluster.
+//! latest good one to a new cluster, with the WAL that follows it.
 //!
 //! Only the recovery key is needed. This installation's own key is added to the repository; no key is removed, as the
 //! other installation may still exist. The listed backups stay even if the restore fails, so that another one can be
@@ -14,7 +14,7 @@ use crate::{
     },
     plan::backups::suspicious,
     state::{
-        backups::{self, wal_archive},
+        backups::{self, offsite, wal_archive},
         restores::recovery_keys,
         storages::{self, repositories},
     },
@@ -28,6 +28,7 @@ use mainstay_model::{
     backup::{BackupKind, Check, Proof},
     cluster::Cluster,
     output,
+    restore::Restore,
 };
 use mainstay_operations::{Chain, Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::AdoptRepository;
@@ -139,7 +140,7 @@ fn choose<'a>(found: &'a FoundRepository, s: &State) -> Result<&'a FoundBackup> 
     }
 }
 
-async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let (storage, new) = (store::storages::get(tx, &s.storage).await?, store::clusters::get(tx, &s.new.create.cluster).await?);
     let found = s.found.as_ref().ok_or_else(|| Error::internal("no backups were found to list"))?;
     let source = Cluster { id: s.cluster.clone(), name: ClusterName::parse(&found.name)?, ..new };
@@ -147,6 +148,8 @@ async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     for backup in found.backups.iter().filter(|b| b.error.is_none()) {
         let Ok(kind) = serde_json::from_value::<BackupKind>(backup.kind.clone().into()) else { continue };
         let mut row = backups::adopted(cx.world.now(), &source, kind, backup, &storage);
+        // A backup is published in its storage only after it was verified.
+        row.proof = Proof::Verified;
         if let Some(why) = doubts.remove(&row.id) {
             row.proof = Proof::Suspicious;
             row.checks.push(Check::new(suspicious::PLAUSIBLE, false, why));
@@ -165,7 +168,13 @@ async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     }
     wal_archive::take_found(tx, &s.cluster, &s.storage, found.log.clone()).await?;
     store::kv::put(tx, &repositories::path_of(&s.cluster), s.project.as_str()).await?;
-    let mut restore = store::restores::get(tx, &s.new.restore).await?;
-    restore.backup = s.new.backup.clone();
-    store::restores::update(tx, &restore).await
+    let mut new = store::clusters::get(tx, &s.new.create.cluster).await?;
+    new.setup.recovered_from = Some(s.cluster.clone());
+    store::clusters::update(tx, &new).await?;
+    if !s.exactly {
+        let points = offsite::inventory(tx, &s.cluster).await?.within(std::slice::from_ref(&s.storage)).restore_points(None);
+        s.new.until = points.iter().find(|point| point.backup == s.new.backup && point.replays_wal).map(|point| point.at);
+    }
+    let restore = store::restores::get(tx, &s.new.restore).await?;
+    store::restores::update(tx, &Restore { backup: s.new.backup.clone(), until: s.new.until, ..restore }).await
 }

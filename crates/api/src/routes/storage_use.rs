@@ -1,0 +1,65 @@
+//! Makes a cluster use a storage, and all clusters stop using one.
+
+use crate::{
+    auth::Caller,
+    body::{Json as Body, Query},
+    problem::Answer,
+    routes::{
+        answers::{Would, accepted},
+        on_cluster::find,
+    },
+    shared::Shared,
+};
+use axum::{
+    Extension, Json,
+    extract::{Path, State},
+    http::StatusCode,
+    response::IntoResponse,
+};
+use mainstay_api_types as dto;
+use mainstay_control::{
+    ops::backups::back_up::BackUp,
+    requests::{clusters, storages::retire},
+    state::storages,
+};
+
+pub(crate) async fn add(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+    Body(b): Body<dto::UseStorage>,
+) -> Answer {
+    let cluster = find(&s, &c, &id).await?;
+    let storage = clusters::storages::resolve(&s.app, &cluster, &b.storage).await?;
+    if q.is_true("dry_run") {
+        let what = if cluster.log.is_some() { "backups and the WAL archive" } else { "backups" };
+        let summary = format!("the {what} of cluster {} will also go to storage {}, beginning now", cluster.name, storage.name);
+        return Would::of::<BackUp>(summary).planned(&s).await;
+    }
+    let (backup, operation) = clusters::storages::add(&s.app, &c.actor, &cluster, &storage).await?;
+    accepted(&s, &operation, Some(("backup", backup.as_str()))).await
+}
+
+pub(crate) async fn retire(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+    Body(b): Body<dto::Confirm>,
+) -> Answer {
+    let row = storages::resolve(&s.app, &c.project.id, &id).await?;
+    c.on("storage", row.id.as_str(), row.name.as_str());
+    if q.is_true("dry_run") {
+        let summary = vec![
+            format!("Mainstay will forget storage {} and what it holds; nothing will be deleted there", row.name),
+            "clusters, schedules and WAL archives that use it will use the storage local instead".into(),
+        ];
+        let warnings = retire::plan(&s.app, &row).await?;
+        return Ok(
+            Json(dto::Plan { kind: "immediate".into(), summary, steps: vec![], warnings, numbers: Default::default() }).into_response()
+        );
+    }
+    retire::run(&s.app, &row, b.confirm.as_deref()).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}

@@ -1,0 +1,100 @@
+//! Gives a cluster whose data is lost a new, empty database. It keeps its endpoints, logins, settings and backups.
+//!
+//! Nothing is deleted: a node that has data is started with it.
+
+use crate::{
+    App,
+    app::act,
+    ops::{clusters::create_cluster, nodes::node_steps},
+    state::{
+        backups::wal_archive,
+        clusters::{routes, topology::Topology},
+        hosts::placement,
+        monitoring::probe,
+    },
+};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, Result,
+    cluster::{ClusterStatus, Wanted},
+    output,
+};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::ReclaimNode;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+}
+
+const FORWARD: &str = "past the point of no return; the cluster has a new database";
+
+steps! {
+    Check = effect("check", "Check that no node has data", no_undo("only looks")),
+    Mark = db("mark", "Record that the cluster should run", no_undo(FORWARD)).no_return(),
+    Prepare = effect("prepare", "Create the nodes' directories", no_undo(FORWARD)),
+    StartPrimary = effect("start_primary", "Create the database and start the primary", no_undo(FORWARD)),
+    SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo(FORWARD)),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Open the endpoint", no_undo(FORWARD)),
+    Finish = db("finish", "Mark the cluster as running", no_undo(FORWARD)),
+}
+
+pub struct StartEmpty;
+
+impl Operation for StartEmpty {
+    type World = App;
+    type State = State;
+    type Steps = Steps;
+    const KIND: &'static str = "start_empty";
+
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Check => refuse_with_data(&cx.world, &Topology::load(&cx.world, &s.cluster).await?).await,
+            Effect::Prepare => prepare(cx, &s.cluster).await,
+            Effect::StartPrimary => create_cluster::start_primary(cx, &s.cluster).await,
+            Effect::SeedReplicas => create_cluster::seed_replicas(cx, &s.cluster).await,
+            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+        }
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::Mark => {
+                node_steps::set_wanted(tx, &s.cluster, Wanted::Running).await?;
+                wal_archive::end_line(tx, &s.cluster, cx.world.now(), "the cluster was started without its data").await?;
+                node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Restoring, "an empty database is being created"))).await
+            }
+            Db::Finish => node_steps::set_phase(tx, &s.cluster, None).await,
+        }
+    }
+
+    async fn finished(&self, end: End<'_>, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if end == End::Abandoned { node_steps::set_phase(tx, &s.cluster, None).await } else { Ok(()) }
+    }
+
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
+    }
+}
+
+async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+    let topology = Topology::load(&cx.world, cluster).await?;
+    placement::place_anew(&cx.world, &topology, |_| true).await?;
+    for plan in Topology::load(&cx.world, cluster).await?.plans()? {
+        act(cx, ReclaimNode { plan }).await?;
+    }
+    create_cluster::prepare(cx, cluster).await
+}
+
+/// An error unless the hosts of all nodes confirm that they have no data.
+pub(crate) async fn refuse_with_data(app: &App, topology: &Topology) -> Result<()> {
+    probe::look(app, topology).await?;
+    let Some(node) = topology.nodes.iter().find(|node| !app.observed(&node.id).has_no_data()) else { return Ok(()) };
+    let why = match app.agent.is_silent(node.host.as_ref()) {
+        true => format!("{} may have data, as its host does not answer; if the host is lost, run `mainstay host remove --gone`", node.name),
+        false => format!("{} has data; only a cluster whose data is lost can be started empty", node.name),
+    };
+    Err(Error::conflict(ErrorCode::HasData, why))
+}

@@ -1,0 +1,37 @@
+//! Starts a cluster without its data, after that was lost.
+
+use crate::{
+    Actor, App, app,
+    ops::clusters::start_stop::start_empty::{self, StartEmpty},
+    requests::submit::submit,
+    state::clusters::{self, topology::Topology},
+};
+use mainstay_model::{Error, ErrorCode, OperationId, Result, cluster::Cluster};
+use mainstay_store as store;
+
+/// An error unless the hosts of all nodes confirm that they have no data.
+pub async fn check(app: &App, cluster: &Cluster) -> Result<()> {
+    clusters::alive(cluster)?;
+    clusters::managed(cluster)?;
+    start_empty::refuse_with_data(app, &Topology::load(app, &cluster.id).await?).await
+}
+
+pub async fn start(app: &App, by: &Actor, cluster: &Cluster, confirm: Option<&str>) -> Result<OperationId> {
+    check(app, cluster).await?;
+    app::confirmed(confirm, cluster.name.as_str())?;
+    submit::<StartEmpty>(app, by, cluster, &start_empty::State { cluster: cluster.id.clone() }).await
+}
+
+/// For a usual start, by the latest probes.
+pub(super) async fn refuse_without_data(app: &App, cluster: &Cluster) -> Result<()> {
+    let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+    if nodes.is_empty() || !nodes.iter().all(|node| app.observed(&node.id).has_no_data()) {
+        return Ok(());
+    }
+    let name = &cluster.name;
+    let why = format!(
+        "no node of {name} has data; restore a backup with `mainstay restore run latest --to {name}`, or start without data with \
+         `mainstay cluster start {name} --empty`"
+    );
+    Err(Error::conflict(ErrorCode::NoData, why))
+}
