@@ -23,7 +23,7 @@ pub struct AttachCluster {
     /// Password of that user. It is stored encrypted and never shown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
-    /// First backup schedule of a newly attached cluster. Default: every day at 03:00, in the storage `local`.
+    /// First backup schedule of a newly attached cluster. Default: every day at 03:00, in the cluster's storages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<crate::SetSchedule>,
 }

@@ -78,7 +78,7 @@ pub struct ScheduleRun {
 }
 
 /// A new schedule, or changes to the schedule of that name. Options that are not given keep their value. Defaults for a
-/// new schedule: every day at 03:00, backups kept for 7 days, in the storage `local`.
+/// new schedule: every day at 03:00, backups kept for 7 days, in the cluster's storages.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetSchedule {

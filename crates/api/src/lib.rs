@@ -32,7 +32,7 @@ mod views;
 
 pub use endpoint::{Endpoint, Need};
 pub use routes::new_storage;
-pub use views::found;
+pub use views::{found, operation};
 
 use crate::{feed::follow, rate::Rate, shared::Shared};
 use axum::{

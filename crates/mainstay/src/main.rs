@@ -139,6 +139,7 @@ async fn agent(verb: AgentVerb, common: &Common) -> Outcome<()> {
                 is_of_agent: true,
                 lease_ms: a.testing.lease_ms,
                 tasks: a.testing.task_overrides(),
+                read_only: None,
                 ..up::Config::local(data_dir, named_dirs(&a.engine_dirs))
             })
             .await
@@ -161,6 +162,7 @@ fn alone(common: &Common, command: &str) -> Outcome<()> {
 fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Config, Error> {
     let acme = process::acme::settings(&a)?;
     Ok(up::Config {
+        read_only: None,
         data_dir: a.data_dir.or(data_dir).unwrap_or_else(data_dir::default_path),
         listen: a.listen,
         endpoint_address: a.endpoint_address,

@@ -25,6 +25,8 @@ pub(crate) const IN_ANY_PROJECT: &str = "project IN (SELECT id FROM projects)";
 pub struct BackupFilter {
     pub project: Option<ProjectId>,
     pub cluster: Option<ClusterId>,
+    /// With `cluster`: the backups of this cluster are listed too.
+    pub recovered_from: Option<ClusterId>,
     pub status: Option<BackupStatus>,
     pub kind: Option<BackupKind>,
     /// With a copy there that neither failed nor expired.
@@ -113,9 +115,11 @@ pub async fn delete(conn: &mut AnyConnection, id: &BackupId) -> Result<()> {
 /// Newest first.
 pub async fn list(conn: &mut AnyConnection, filter: &BackupFilter, paging: &Paging) -> Result<Page<Backup>> {
     let in_storage = "id IN (SELECT backup FROM backup_copies WHERE storage = ? AND status NOT IN ('failed', 'expired'))";
+    let both = filter.cluster.as_ref().zip(filter.recovered_from.as_ref()).map(|(own, source)| (own.to_string(), source.to_string()));
     let select = Select::new("SELECT doc FROM backups")
         .and_if("project = ?", filter.project.as_ref().map(ToString::to_string))?
-        .and_if("cluster = ?", filter.cluster.as_ref().map(ToString::to_string))?
+        .and_if("cluster = ?", filter.cluster.as_ref().filter(|_| both.is_none()).map(ToString::to_string))?
+        .and_if_both("cluster IN (?, ?)", both)?
         .and_if("status = ?", filter.status.map(|s| doc::word(&s)).transpose()?)?
         .and_if("kind = ?", filter.kind.map(|k| doc::word(&k)).transpose()?)?
         .and_if(in_storage, filter.storage.as_ref().map(ToString::to_string))?

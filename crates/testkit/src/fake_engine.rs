@@ -47,7 +47,6 @@ use mainstay_model::{
     node::{EngineState, NodeRole, Observed},
 };
 pub use members::GROUP;
-#[cfg(feature = "world")]
 pub use members::MEMBER;
 use parking_lot::Mutex;
 use shelves::settings_file;

@@ -87,6 +87,8 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
             "Delete a cluster", OWNER dry guarded for_copies => delete;
         stop_cluster(id) -> operation(OfCluster): Post "/clusters/{id}/stop", "Stop a cluster", ADMIN dry guarded => stop;
         start_cluster(id) -> operation(OfCluster): Post "/clusters/{id}/start", "Start a cluster", OPERATOR dry guarded => start;
+        start_cluster_empty(id) with Confirm -> operation(OfCluster): Post "/clusters/{id}/start-empty",
+            "Start a cluster whose data is lost, without data", ADMIN dry guarded => start_empty;
         restart_cluster(id) -> operation(OfCluster): Post "/clusters/{id}/restart", "Restart a cluster", OPERATOR dry guarded => restart;
         reindex_cluster(id) -> operation(Reindexed): Post "/clusters/{id}/reindex",
             "Rebuild indexes after a collation change", ADMIN dry guarded => reindex;
@@ -392,12 +394,22 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
             "List backups of Mainstay's own data", ADMINISTRATOR => copies;
         back_up_control_plane() -> reply<ControlPlaneBackups>: Post "/system/backups",
             "Back up Mainstay's own data", ADMINISTRATOR => copy_now;
+        delete_earlier_control_plane_backups() -> reply<ControlPlaneBackups>: Delete "/system/earlier-backups",
+            "Delete Mainstay's own backups from before the control-plane kit", ADMINISTRATOR => delete_earlier;
         export_control_plane_kit() -> reply<RecoveryKit>: Post "/system/recovery-kit",
             "Export the control-plane kit", ADMINISTRATOR => export_kit;
         confirm_control_plane_kit() with ConfirmControlPlaneKit -> reply<ControlPlaneBackups>: Post "/system/recovery-kit/confirm",
             "Confirm that the control-plane kit is saved", ADMINISTRATOR discreet => confirm_kit;
         rotate_control_plane_key() -> operation(RecoveryKeysSet): Post "/system/recovery-key/rotate",
             "Replace the control-plane key", ADMINISTRATOR checked => rotate_key;
+    }
+    "system" in rehearsals {
+        list_rehearsals() -> reply<Rehearsals>: Get "/system/rehearsals", "List rehearsals of the disaster recovery", ADMINISTRATOR => list;
+        start_rehearsal() -> reply<Rehearsals>: Post "/system/rehearsals", "Start a rehearsal", ADMINISTRATOR checked => start;
+        show_rehearsal_report(id) -> reply<RehearsalReport>: Get "/system/rehearsals/{id}/report",
+            "Show the report of a rehearsal", ADMINISTRATOR => report;
+        schedule_rehearsals() with SetRehearsalSchedule -> reply<Rehearsals>: Put "/system/rehearsal-schedule",
+            "Schedule rehearsals", ADMINISTRATOR checked => schedule;
     }
     "schedules" in schedules {
         list_group_schedules(id) -> list<Schedule>: Get "/groups/{id}/schedules", "List schedules of a group", VIEWER => of_group;
@@ -428,6 +440,11 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
             "Get deleted backups back from old versions", OWNER dry => undelete;
         remove_storage(id) -> no_content: Delete "/storages/{id}", "Remove a backup storage", OWNER checked guarded => remove;
         check_storage(id) -> reply<StorageCheck>: Post "/storages/{id}/check", "Check a backup storage", OPERATOR => check;
+    }
+    "storages" in storage_use {
+        use_storage(id) with UseStorage -> operation(OfBackup): Post "/clusters/{id}/storages",
+            "Add a storage to a cluster and back it up there", ADMIN dry => add;
+        retire_storage(id) with Confirm -> no_content: Post "/storages/{id}/retire", "Forget a lost backup storage", OWNER dry => retire;
     }
     "operations" in operations {
         list_operations() -> list<Operation>: Get "/operations", "List operations", VIEWER query(OPERATION_FILTERS) => list;

@@ -21,7 +21,7 @@ const PATH: Bound = Length(1, 1024);
 const WORD: Bound = Form("^[!-~]+$");
 
 /// Schema, field and limit. For a list, the limit applies to its items.
-const ROWS: [(&str, &str, Bound); 41] = [
+const ROWS: [(&str, &str, Bound); 43] = [
     ("CreateCluster", "name", Form(name::PATTERN)),
     ("CreateProject", "name", Form(name::PATTERN)),
     ("CreateToken", "name", Form(name::PATTERN)),

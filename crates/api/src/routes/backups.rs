@@ -31,7 +31,7 @@ use mainstay_control::{
         backups::{DEFAULT_RETENTION_DAYS, new_backup::NewBackup},
     },
 };
-use mainstay_model::{ClusterId, Error, ErrorCode, Result, backup::Backup, text};
+use mainstay_model::{Error, ErrorCode, Result, backup::Backup, cluster::Cluster, text};
 use mainstay_store::backups::BackupFilter;
 
 async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Backup> {
@@ -46,10 +46,11 @@ fn tag(b: &Backup) -> String {
     etag(&(&b.id, b.status, b.proof, b.pinned, b.expires_at, copies))
 }
 
-async fn filtered(s: &Shared, c: &Caller, q: &Query, cluster: Option<ClusterId>) -> Answer {
+async fn filtered(s: &Shared, c: &Caller, q: &Query, cluster: Option<Cluster>) -> Answer {
     let filter = BackupFilter {
         project: Some(c.project.id.clone()),
-        cluster,
+        recovered_from: cluster.as_ref().and_then(|cluster| cluster.setup.recovered_from.clone()),
+        cluster: cluster.map(|cluster| cluster.id),
         status: q.word("status")?,
         kind: q.word("kind")?,
         ..Default::default()
@@ -62,7 +63,7 @@ async fn filtered(s: &Shared, c: &Caller, q: &Query, cluster: Option<ClusterId>)
 
 pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let cluster = match q.get("cluster") {
-        Some(name) => Some(find(&s, &c, name).await?.id),
+        Some(name) => Some(find(&s, &c, name).await?),
         None => None,
     };
     filtered(&s, &c, &q, cluster).await
@@ -70,7 +71,7 @@ pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller
 
 pub(crate) async fn of_cluster(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
-    filtered(&s, &c, &q, Some(cluster.id)).await
+    filtered(&s, &c, &q, Some(cluster)).await
 }
 
 pub(crate) fn new_backup(b: dto::CreateBackup) -> Result<NewBackup> {

@@ -102,6 +102,11 @@ pub(crate) async fn copies(State(s): State<Shared>) -> Answer {
     Ok(Json(dto::ControlPlaneBackups { items, key_saved_at }).into_response())
 }
 
+pub(crate) async fn delete_earlier(State(s): State<Shared>) -> Answer {
+    control_plane_kit::delete_earlier_backups(&s.app).await?;
+    copies(State(s)).await
+}
+
 pub(crate) async fn copy_now(State(s): State<Shared>) -> Answer {
     s.app.signals.control_plane_changed.notify_one();
     copies(State(s)).await

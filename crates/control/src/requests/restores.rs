@@ -2,6 +2,7 @@
 
 pub mod control_plane_kit;
 mod delta;
+pub mod disaster;
 pub mod extract;
 pub mod open;
 pub mod planning;
@@ -10,6 +11,7 @@ pub mod recovery;
 pub mod recovery_keys;
 pub mod recovery_kit;
 pub mod recycle_bin;
+pub mod rehearsals;
 pub mod source;
 pub mod stale_database;
 

@@ -63,7 +63,7 @@ Example:
     /// List the backups of Mainstay itself, make one, or save their key
     #[command(after_help = "\
 Mainstay backs up its own data (clusters, schedules, users) after every change and once a day. To restore
-this data, use `mainstay recover --control-plane` with the control-plane kit, which only administrators can save.
+this data, use `mainstay recover --all` with the control-plane kit, which only administrators can save.
 Recovery keys of projects do not open these backups. Exits with 1 if the last backup to a storage failed.
 
 Examples:
@@ -80,6 +80,9 @@ Examples:
         /// Replace the key first, so that older control-plane kits no longer open the backups
         #[arg(long, requires = "save_kit")]
         rotate_key: bool,
+        /// Delete the backups from before the control-plane kit, which the owners of the project default can read
+        #[arg(long, conflicts_with_all = ["save_kit", "now"])]
+        delete_earlier: bool,
     },
 }
 
@@ -106,7 +109,7 @@ pub struct Create {
     /// Keep the backup until it is deleted manually
     #[arg(long)]
     pub keep: bool,
-    /// Backup storage to write to; may be repeated [default: local]
+    /// Backup storage to write to; may be repeated [default: the cluster's storages]
     #[arg(long = "storage", value_name = "STORAGE", value_parser = names)]
     pub storages: Vec<List>,
     /// Store the backup in at least two regions; without --storage, two storages are chosen by their region labels

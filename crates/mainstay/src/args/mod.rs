@@ -21,11 +21,13 @@ pub mod migration;
 pub mod node;
 pub mod notifier;
 pub mod nouns;
+pub mod offsite;
 pub mod people;
 pub mod pooling;
 pub mod process;
 pub mod provider;
 pub mod recover;
+pub mod rehearsal;
 pub mod resize;
 pub mod restore;
 pub mod schedule;
@@ -173,14 +175,19 @@ Example:
     Audit(nouns::Audit),
     /// Disaster recovery: restore clusters or Mainstay itself from a backup storage, using a recovery key
     Recover(Box<recover::Recover>),
+    Rehearsal(rehearsal::Rehearsal),
     /// Print the OpenAPI document of the REST API
     Openapi,
     /// Print the completion script for a shell
     #[command(hide = true)]
-    Completions { shell: clap_complete::Shell },
+    Completions {
+        shell: clap_complete::Shell,
+    },
     /// Write the manual pages to a directory
     #[command(hide = true)]
-    Man { dir: PathBuf },
+    Man {
+        dir: PathBuf,
+    },
 }
 
 // What every verb takes, before or after it. No doc comment: it would become the description of each
@@ -264,9 +271,10 @@ impl OfCluster {
 }
 
 /// The nouns whose verbs talk to a server.
-const NOUNS: [&str; 31] = [
+const NOUNS: [&str; 32] = [
     "status",
     "doctor",
+    "rehearsal",
     "engine",
     "plan",
     "cluster",

@@ -188,7 +188,8 @@ pub struct Gateway {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The demo creates a PostgreSQL cluster and a Redis or Valkey cluster, writes data, makes backups, damages the data,
-restores the backups in place and to new clusters, checks the restored data, and prints the measured times.
+restores the backups in place and to new clusters, and checks the restored data. Then it deletes its data directory,
+recovers everything from an off-site storage, and prints the measured times.
 On a terminal, the clusters keep running until you press Ctrl-C. At the end, the demo deletes everything that it
 created.")]
 pub struct Demo {

@@ -2,15 +2,22 @@
 
 use super::nouns::Place;
 use clap::Args;
-use std::path::PathBuf;
+use std::{net::IpAddr, path::PathBuf};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
+After the loss of a machine, --all brings back Mainstay and every lost cluster, each at its newest archived moment. It needs
+the control-plane kit, written by `mainstay backup control-plane --save-kit`. It shows a plan first; then run `mainstay up`.
+If it fails or is interrupted, the same command continues. It exits with 1 unless every cluster is back.
+
+--all --rehearse proves that this works, and changes nothing: it reads only the off-site storages, restores one cluster at a
+time in the directory `rehearsal` below --data-dir (default: a temporary directory), checks it, and deletes it.
+
 With only --from and --key, the backups in the storage are listed. If --key is a recovery kit, --from is optional
 and selects one of the storages in the kit.
 
---cluster needs the recovery key or kit of the cluster's project. --control-plane needs the control-plane kit, written by
-`mainstay backup control-plane --save-kit`.
+--cluster needs the recovery key or kit of the cluster's project. --control-plane needs the control-plane kit, and restores
+no cluster.
 
 With --server, or if a Mainstay server is running on --data-dir, that server does the recovery, and paths refer to
 the server's host. Otherwise the recovery runs on the machine where you run this command.
@@ -22,10 +29,12 @@ If somebody deleted or overwrote backups in a bucket with versioning or object l
 suggests a time for --as-of.
 
 Examples:
+  mainstay recover --key control-plane.kit --all --data-dir /srv/mainstay
+  mainstay recover --key control-plane.kit --all --data-dir /srv/mainstay --until \"yesterday 14:05\"
+  mainstay recover --key control-plane.kit --all --rehearse --report rehearsal.md
   mainstay recover --from /mnt/backups --key recovery.key
   mainstay recover --from /mnt/backups --key recovery.key --cluster shop --as shop-again
   mainstay recover --from /mnt/backups --key control-plane.kit --control-plane --data-dir /srv/mainstay
-  mainstay recover --key control-plane.kit --control-plane --data-dir /srv/mainstay
   mainstay recover --key recovery.kit --from cloud --as-of \"yesterday 14:05\" --cluster shop
   mainstay recover --kind s3 --endpoint https://s3.example.com --bucket backups --access-key AKIAEXAMPLE \\
            --secret-key-file ./secret --key recovery.key")]
@@ -37,10 +46,12 @@ pub struct Recover {
     /// File with the recovery key or recovery kit, written by `mainstay project recovery-key`, or with the control-plane kit
     #[arg(long, value_name = "FILE")]
     pub key: PathBuf,
+    #[command(flatten)]
+    pub all: All,
     /// Name or ID of the cluster to restore
     #[arg(long, value_name = "NAME", conflicts_with = "control_plane")]
     pub cluster: Option<String>,
-    /// ID of the backup to restore [default: the newest]
+    /// ID of the backup to restore; with --all, of Mainstay's own backup [default: the newest]
     #[arg(long, value_name = "BACKUP")]
     pub backup: Option<String>,
     /// New name for the cluster [default: its old name]
@@ -59,4 +70,38 @@ pub struct Recover {
     pub source: super::engine::Source,
     #[command(flatten)]
     pub place: Option<Place>,
+}
+
+#[derive(Debug, Args)]
+#[group(skip)]
+pub struct All {
+    /// Restore Mainstay and every lost cluster to an empty --data-dir
+    #[arg(long = "all", id = "all", conflicts_with_all = ["cluster", "control_plane"])]
+    pub is_wanted: bool,
+    /// With --all: restore no cluster to a later time than this, such as "2026-12-31 14:05" [default: the newest archived moment]
+    #[arg(long, value_name = "TIME", requires = "all")]
+    pub until: Option<String>,
+    /// With --all: only prove that the recovery works, and measure it; safe beside a running Mainstay, also with a read-only key
+    #[arg(long, requires = "all")]
+    pub rehearse: bool,
+    /// With --rehearse: also write the report to this file, in Markdown
+    #[arg(long, value_name = "FILE", requires = "rehearse")]
+    pub report: Option<PathBuf>,
+    /// With --all: go on without this storage if it cannot be read, although it may have newer data; may be repeated
+    #[arg(long = "without-storage", value_name = "STORAGE", requires = "all")]
+    pub without_storages: Vec<String>,
+    /// With --all: keep hosts that do not answer, and restore no cluster that has a node on one of them
+    #[arg(long, requires = "all", conflicts_with = "rehearse")]
+    pub keep_hosts: bool,
+    /// With --all: IP address for the endpoints [default: the old one if this machine has it, else its private address, else 127.0.0.1]
+    #[arg(long, value_name = "IP", requires = "all", conflicts_with = "rehearse")]
+    pub endpoint_address: Option<IpAddr>,
+    /// With --all: IP address at which other hosts reach this machine [default: its address on the route to the old one]
+    #[arg(long, value_name = "IP", requires = "all", conflicts_with = "rehearse")]
+    pub host_address: Option<IpAddr>,
+    /// With --all: one system user that runs all databases, as for `mainstay up`
+    #[arg(long, value_name = "USER", requires = "all")]
+    pub engine_user: Option<String>,
+    #[command(flatten)]
+    pub etcd: super::process::EtcdFlags,
 }

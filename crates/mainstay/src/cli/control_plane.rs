@@ -30,6 +30,15 @@ pub(crate) async fn run(s: &Session, now: bool) -> Outcome {
     }
 }
 
+pub(crate) async fn delete_earlier(s: &Session) -> Outcome {
+    let would = "delete the backups that earlier versions made of Mainstay itself";
+    if let Some(left) = s.unchecked(routes::delete_earlier_control_plane_backups(), would).await? {
+        s.show(&left.items)?;
+        note("only backups that need the control-plane kit are left");
+    }
+    Ok(Exit::Done)
+}
+
 /// Tried in each storage since it was asked for.
 async fn made(s: &Session) -> Outcome<Option<ControlPlaneBackups>> {
     let Some(before) = s.unchecked(routes::back_up_control_plane(), "back up Mainstay itself").await? else {

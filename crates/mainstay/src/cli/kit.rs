@@ -11,6 +11,7 @@ use std::path::Path;
 
 pub struct Key {
     pub key: Secret,
+    pub made_at: Option<mainstay_model::Time>,
     /// Those of a kit; none where the file is a bare key.
     pub storages: Vec<AddStorage>,
     /// The clusters that a kit names, each with its engine and that one's version.
@@ -24,7 +25,7 @@ pub fn read(file: &Path) -> Outcome<Key> {
         return of_kit(&text).map_err(|why| Failure::usage(format!("the recovery kit {} {why}", file.display())));
     }
     let key = secret::recovery_key(&text).map_err(|e| input::about(file, &e))?;
-    Ok(Key { key, storages: vec![], engines: vec![] })
+    Ok(Key { key, made_at: None, storages: vec![], engines: vec![] })
 }
 
 /// What is wrong with it is said without a word of what it holds.
@@ -44,7 +45,7 @@ fn of_kit(text: &str) -> Result<Key, String> {
     let kit: RecoveryKit = serde_json::from_value(whole).map_err(|_| "is damaged: a field is missing or has the wrong type".to_string())?;
     let engine = |c: mainstay_api_types::KitCommands| Some((c.cluster, c.engine?, c.engine_version?));
     let engines = kit.by_hand.into_iter().filter_map(engine).collect();
-    Ok(Key { key: Secret::new(kit.key.trim()), storages: kit.storages, engines })
+    Ok(Key { key: Secret::new(kit.key.trim()), made_at: Some(kit.made_at), storages: kit.storages, engines })
 }
 
 /// What is to come back, where several storages may have it.

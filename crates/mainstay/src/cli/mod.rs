@@ -46,13 +46,16 @@ mod node_limits;
 mod node_logs;
 pub mod node_on_host;
 mod notifier;
+mod offsite;
 mod operation;
 mod plan;
 mod plans;
 mod project;
 mod provider;
 pub mod recover;
+pub mod recover_all;
 mod recovery_key;
+mod rehearsal;
 mod resize;
 mod restore;
 mod schedule;
@@ -75,6 +78,7 @@ pub(crate) async fn run(s: &Session, command: Command) -> Outcome {
     match command {
         Command::Status => status::run(s).await,
         Command::Doctor(a) => doctor::run(s, a.verb).await,
+        Command::Rehearsal(a) => rehearsal::run(s, a.verb).await,
         Command::Engine(a) => engine::run(s, a.verb).await,
         Command::Plan(a) => plans::run(s, a.verb).await,
         Command::Cluster(a) => cluster::run(s, a.verb).await,

@@ -7,6 +7,7 @@ use crate::{
     output::{self, Row, Show, bytes, card, clean, local, note, or_dash, yes_no},
     process::{
         data_dir,
+        own_backup::Kit,
         recover::{self, Rebuilt, Server},
         recover_advice, up,
     },
@@ -34,6 +35,9 @@ pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
     if a.cluster.is_some() && control_plane_key::is_key(&key.key) {
         return Err(Failure::usage(recover_advice::FOR_CLUSTERS));
     }
+    if a.all.is_wanted {
+        return super::recover_all::run(common, a, key).await;
+    }
     let server = if a.control_plane { None } else { asked(&common)? };
     let config = up::Config { catalogue: up::catalogue(&a.source)?, ..up::Config::local(data_dir_of(&common), named_dirs(&a.engine_dirs)) };
     let sources = sources(a.from.as_deref(), a.place, key.storages, server.is_some())?;
@@ -58,7 +62,10 @@ pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
     }
     let from = looking.choose(sources, &what, wanted.backup.as_deref()).await?;
     match &server {
-        _ if a.control_plane => control_plane(&common, spec(from, as_of)?, wanted.backup.as_deref(), &key.key).await,
+        _ if a.control_plane => {
+            let kit = Kit { key: key.key, made_at: key.made_at, storages: vec![spec(from, as_of)?] };
+            control_plane(&common, kit, wanted.backup.as_deref()).await
+        }
         Some(s) => at_server(s, from, &wanted, &key.key).await,
         None => here(common, from, &wanted, &key.key, config).await,
     }
@@ -195,6 +202,28 @@ fn sources(from: Option<&str>, place: Option<Place>, kit: Vec<AddStorage>, of_a_
     Ok(kit.into_iter().map(|s| Source::Place(Box::new(s))).collect())
 }
 
+/// For `--all`: each storage to try, and whether it is off-site. One that the user names counts as such.
+pub(super) async fn specs(a: Recover, kit: Vec<AddStorage>, key: &Secret) -> Outcome<Vec<(StorageSpec, bool)>> {
+    let is_named = a.from.is_some() || a.place.is_some();
+    let sources = sources(a.from.as_deref(), a.place, kit, false)?;
+    let as_of = input::moment("--as-of", a.as_of)?.map(|time| deleted::past_time(&time, up::now())).transpose()?;
+    let mut specs = vec![];
+    for source in &sources {
+        let Source::Place(place) = source else { continue };
+        if !is_named && (place.kind == "snapshot" || as_of.is_some() && place.kind != "s3") {
+            continue;
+        }
+        let spec = spec(source.clone(), as_of)?;
+        let is_offsite = is_named || place.offsite.unwrap_or_else(|| mainstay_control::plan::storages::place::is_remote(&spec.place));
+        // The kit also names the storages on the lost disk.
+        if is_offsite || spec.place.directory().is_none_or(Path::exists) {
+            Looking { server: None, key, as_of }.warn_of_deletions(source, sources.len() > 1).await;
+            specs.push((spec, is_offsite));
+        }
+    }
+    Ok(specs)
+}
+
 /// A place that is no storage yet gets a name of its own should it become one.
 fn source(from: Option<&str>, place: Option<Place>, of_a_server: bool) -> Outcome<Source> {
     let name = format!("recovered-{:08x}", rand::random::<u32>());
@@ -229,7 +258,7 @@ fn directory(from: &str) -> Outcome<PathBuf> {
     Ok(std::path::absolute(from).map_err(Error::from)?)
 }
 
-fn data_dir_of(common: &Common) -> PathBuf {
+pub(super) fn data_dir_of(common: &Common) -> PathBuf {
     common.data_dir.clone().unwrap_or_else(data_dir::default_path)
 }
 
@@ -269,7 +298,6 @@ async fn at_server(s: &Session, from: Source, wanted: &Wanted, key: &Secret) -> 
     if wanted.as_of.is_some() {
         note(READ_ONLY);
     }
-    note("the recovered backups belong to the original cluster; to see them, run `mainstay backup list` without a name");
     note(format!("next: mainstay cluster credentials {}", back.name));
     Ok(Exit::Done)
 }
@@ -330,20 +358,21 @@ async fn served(common: Common, from: Source, wanted: &Wanted, key: &Secret, con
     done
 }
 
-async fn control_plane(common: &Common, from: StorageSpec, backup: Option<&str>, key: &Secret) -> Outcome {
+async fn control_plane(common: &Common, kit: Kit, backup: Option<&str>) -> Outcome {
+    let from = kit.storages.first().ok_or_else(|| Failure::usage("no storage is given"))?;
     if common.server.is_some() {
         return Err(Failure::usage("--control-plane restores Mainstay itself on this machine; use --data-dir instead of --server"));
     }
     if common.dry_run {
         let dir = data_dir_of(common);
-        let (found, warning) = recover::plan_rebuild(&from, key, backup, &dir).await?;
+        let (found, warning) = recover::plan_rebuild(from, &kit.key, backup, &dir).await?;
         let summary = vec![format!("Mainstay's own backup {}, made {}, is restored to {}", found.backup, found.created_at, dir.display())];
         let plan =
             Plan { kind: "immediate".into(), summary, steps: vec![], warnings: Vec::from_iter(warning), numbers: Default::default() };
         return output::show(&plan, common.output.unwrap_or_default()).map(|()| Exit::Done);
     }
-    let rebuilt = recover::rebuild(&from, key, backup, &data_dir_of(common)).await?;
-    if let Some(warning) = &rebuilt.warning {
+    let rebuilt = recover::rebuild(&kit, backup, &data_dir_of(common)).await?;
+    for warning in &rebuilt.warnings {
         note(format!("warning: {warning}"));
     }
     let (hosts, has_ca) = (rebuilt.settled.hosts.join(", "), rebuilt.has_ca);
@@ -372,7 +401,8 @@ async fn control_plane(common: &Common, from: StorageSpec, backup: Option<&str>,
         });
         note("then, for each cluster that had a replica on the lost machine: mainstay cluster resync NAME");
     }
-    note("then, for each cluster whose data is lost: mainstay restore run BACKUP --to NAME");
+    note("to restore every lost cluster to its newest archived moment, first repeat this command with --all in place of --control-plane");
+    note("or later, for each cluster whose data is lost: mainstay restore run BACKUP --to NAME");
     Ok(Exit::Done)
 }
 
@@ -424,9 +454,18 @@ impl Show for Back {
 }
 
 fn listed(found: &[Found], key: &Secret, format: output::Format) -> Outcome {
-    output::show(&found.to_vec(), format)?;
+    let mut rows = found.to_vec();
+    for row in rows.iter_mut().filter(|row| !row.opens && row.holds == "nothing" && format == output::Format::Table) {
+        row.holds = match (row.unchecked, control_plane_key::is_key(key)) {
+            (true, _) => "unknown",
+            (false, true) => "locked until Mainstay is recovered",
+            (false, false) => "locked",
+        }
+        .into();
+    }
+    output::show(&rows, format)?;
     let closed = found.iter().filter(|f| !f.opens && !f.unchecked).count();
-    if closed > 0 {
+    if closed > 0 && !(control_plane_key::is_key(key) && found.iter().any(|f| f.opens)) {
         note(format!("this key does not open {closed} of {} repositories", found.len()));
     }
     let unchecked = found.iter().filter(|f| f.unchecked).count();
@@ -435,7 +474,7 @@ fn listed(found: &[Found], key: &Secret, format: output::Format) -> Outcome {
     }
     let own = |opens: bool| found.iter().any(|f| f.holds == "control_plane" && f.opens == opens && !f.unchecked);
     if control_plane_key::is_key(key) && own(true) {
-        note(recover_advice::FOR_CLUSTERS);
+        note("next: to recover Mainstay and all its clusters, repeat this command with --all --data-dir DIR");
     } else if own(false) {
         note(recover_advice::for_control_plane(key));
     }
@@ -468,7 +507,7 @@ impl Row for Found {
             self.holds.replace('_', " "),
             clean(self.cluster.as_deref().unwrap_or("-")),
             clean(engine.as_deref().unwrap_or("-")),
-            count,
+            if self.opens { count } else { "unknown".into() },
             or_dash(good.first().map(|b| b.created_at), local),
             or_dash(good.first().map(|b| b.data_bytes), bytes),
             key_fits(self),

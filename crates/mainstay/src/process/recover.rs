@@ -4,29 +4,28 @@
 //! A copy is fetched into a directory beside, opened and put right there, and its database is moved in
 //! last: a data directory either has no control plane or a whole one, whenever this is interrupted.
 
-use super::{data_dir, orphans, recover_advice, up};
+use super::{
+    data_dir, orphans,
+    own_backup::{self, Kit},
+    recover_advice, up,
+};
 use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY, recovery};
 use mainstay_builds::{ARCH, Installs};
 use mainstay_control::{
+    App,
     plan::storages::deletions::{self, Incident},
-    requests::restores::reconcile::{self, Origin, found::Settled},
-    state::backups::control_plane_key,
+    requests::restores::reconcile::found::Settled,
 };
 use mainstay_drivers::{
     install::Distribution,
-    progress::Progress,
-    storage::{
-        FileSink, FoundBackup, FoundRepository, Holds, Place, Sink, SnapshotEntry, StorageSpec, Storages, Versions, not_opened,
-        refuse_unread_successor,
-    },
+    storage::{FoundBackup, FoundRepository, Holds, Place, StorageSpec, Versions, not_opened, refuse_unread_successor},
 };
-use mainstay_model::{Error, ErrorCode, Result, Secret, StorageId, error::shown};
-use mainstay_storages::{Borg, OpenStorages};
-use mainstay_store::{Sealer, Store};
+use mainstay_model::{Error, ErrorCode, Result, Secret};
+use mainstay_storages::{Borg, OpenStorages, ReadOnly};
 use std::{
-    fs::{DirBuilder, File, OpenOptions},
-    io::{self, ErrorKind, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    fs::{DirBuilder, File},
+    io::ErrorKind,
+    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -35,24 +34,25 @@ use tokio::{sync::oneshot, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
 /// A copy on its way in, below the data directory.
-const STAGING: &str = "recovering";
+pub(super) const STAGING: &str = "recovering";
 /// How long the server in this process may take to stop.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Every kind of storage, without a data directory: what a tool needs of one is in a temporary place.
-struct Opened {
-    storages: OpenStorages,
+pub(super) struct Opened {
+    pub storages: OpenStorages,
     _scratch: tempfile::TempDir,
 }
 
-fn open_storages() -> Result<Opened> {
+/// It only reads.
+pub(super) fn open_storages(read_only: ReadOnly) -> Result<Opened> {
     let scratch = tempfile::Builder::new().prefix("mainstay-recover-").tempdir()?;
     let borg = Borg::new(up::open_runtime(scratch.path())?, scratch.path().join("borg"));
-    Ok(Opened { storages: OpenStorages::new().with_borg(borg), _scratch: scratch })
+    Ok(Opened { storages: OpenStorages::new().with_read_only(Some(read_only)).with_borg(borg), _scratch: scratch })
 }
 
 pub(crate) async fn look(spec: &StorageSpec, key: &Secret) -> Result<Vec<FoundRepository>> {
-    recovery::survey(&open_storages()?.storages, spec, key, up::now()).await
+    recovery::survey(&open_storages(ReadOnly::default())?.storages, spec, key, up::now()).await
 }
 
 pub(crate) async fn incidents(spec: &StorageSpec) -> Result<Vec<Incident>> {
@@ -66,7 +66,7 @@ pub struct Rebuilt {
     pub settled: Settled,
     /// Backups of earlier versions do not have it.
     pub has_ca: bool,
-    pub warning: Option<String>,
+    pub warnings: Vec<String>,
 }
 
 /// The backup that [`rebuild`] would use and its warning, or why it would refuse. Nothing is written.
@@ -83,7 +83,7 @@ pub(crate) async fn plan_rebuild(
 }
 
 /// Every key opens such a storage, so nothing proves who wrote what is there.
-fn refuse_unencrypted(spec: &StorageSpec) -> Result<()> {
+pub(super) fn refuse_unencrypted(spec: &StorageSpec) -> Result<()> {
     match spec.place {
         Place::Snapshot { .. } => Err(Error::invalid("from", "Mainstay never backs itself up to a reflink storage; use another storage")),
         _ => Ok(()),
@@ -91,28 +91,27 @@ fn refuse_unencrypted(spec: &StorageSpec) -> Result<()> {
 }
 
 /// Brings the control plane back into a data directory that has none.
-pub(crate) async fn rebuild(spec: &StorageSpec, key: &Secret, backup: Option<&str>, dir: &Path) -> Result<Rebuilt> {
-    refuse_unencrypted(spec)?;
-    let opened = open_storages()?;
-    let storages = &opened.storages;
-    let found = recovery::survey(storages, spec, key, up::now()).await?;
-    let (repository, backup) = choose(&found, key, backup)?;
+pub(crate) async fn rebuild(kit: &Kit, backup: Option<&str>, dir: &Path) -> Result<Rebuilt> {
+    let opened = open_storages(ReadOnly::default())?;
+    let candidates = own_backup::find(&opened.storages, kit, backup).await?;
     let dir = data_dir::prepare(dir)?;
     orphans::refuse(&dir).await?;
     let _lock = data_dir::Lock::take(&dir)?;
     refuse_another(&dir)?;
-    let staging = empty(&dir.join(STAGING))?;
-    let there = StorageSpec { edition: repository.edition, ..spec.clone() };
-    let open = storages.open(&recovery::reference(&there, &repository.project, &repository.cluster, key), false).await?;
-    open.get(&backup.snapshot, Arc::new(Files { dir: staging.clone() }), &Progress::default()).await?;
-    let settled = settle(storages, spec, key, backup, &staging, &dir).await?;
-    let has_ca = publish_ca(&staging, &super::tls::authority_dir(&dir))?;
-    publish(&staging, &dir)?;
-    Ok(Rebuilt { data_dir: dir, backup: backup.clone(), settled, has_ca, warning: recover_advice::warning(&found, key) })
+    let mut staged = candidates.fetch(&opened.storages, kit, &dir.join(STAGING)).await?;
+    let settled = staged.settle(&opened.storages, kit, &dir).await;
+    staged.store.close().await;
+    let settled = settled?;
+    let has_ca = publish(&dir)?;
+    Ok(Rebuilt { data_dir: dir, backup: staged.backup, settled, has_ca, warnings: staged.warnings })
 }
 
 /// The newest copy of the one control plane there is; with several in the place one has to be named.
-fn choose<'a>(found: &'a [FoundRepository], key: &Secret, backup: Option<&str>) -> Result<(&'a FoundRepository, &'a FoundBackup)> {
+pub(super) fn choose<'a>(
+    found: &'a [FoundRepository],
+    key: &Secret,
+    backup: Option<&str>,
+) -> Result<(&'a FoundRepository, &'a FoundBackup)> {
     let good = found.iter().filter(|r| r.holds == Holds::ControlPlane).flat_map(|r| r.backups.iter().map(move |b| (r, b)));
     let good: Vec<_> = good.filter(|(_, b)| b.error.is_none()).collect();
     if let Some(id) = backup.filter(|_| !good.is_empty()) {
@@ -145,7 +144,7 @@ fn choose<'a>(found: &'a [FoundRepository], key: &Secret, backup: Option<&str>) 
 
 /// Directories of nodes may be there, their engines running: they are found again. A store is not
 /// written over.
-fn refuse_another(dir: &Path) -> Result<()> {
+pub(super) fn refuse_another(dir: &Path) -> Result<()> {
     if !dir.join(DATABASE).exists() && !dir.join(mainstay_agent::STANDBY).exists() {
         return Ok(());
     }
@@ -158,42 +157,11 @@ pub fn tidy(dir: &Path) -> Result<()> {
     remove(&dir.join(STAGING))
 }
 
-fn remove(staging: &Path) -> Result<()> {
+pub(super) fn remove(staging: &Path) -> Result<()> {
     match std::fs::remove_dir_all(staging) {
         Err(e) if e.kind() != ErrorKind::NotFound => Err(Error::from(e).context(staging.display())),
         _ => Ok(()),
     }
-}
-
-/// What an interrupted attempt left there is of no use.
-fn empty(staging: &Path) -> Result<PathBuf> {
-    remove(staging)?;
-    DirBuilder::new().mode(0o700).create(staging)?;
-    Ok(staging.into())
-}
-
-/// Opens the copy where it lies, which checks that its key is its own, and ends what it believes to be
-/// under way.
-async fn settle(
-    storages: &dyn Storages,
-    spec: &StorageSpec,
-    opened_by: &Secret,
-    backup: &FoundBackup,
-    staging: &Path,
-    dir: &Path,
-) -> Result<Settled> {
-    let key: [u8; 32] = std::fs::read(staging.join(KEY))?.try_into().map_err(|_| Error::integrity("the key in the backup is damaged"))?;
-    let store = Store::open(&mainstay_store::sqlite_url(&staging.join(DATABASE))?, Sealer::from_key(key)).await?;
-    let origin = Origin {
-        storage: backup.facts.names.get("storage").and_then(|id| StorageId::parse(id)),
-        place: &spec.place,
-        secret: spec.secret.as_ref(),
-        local: &up::local_storage(dir),
-    };
-    let kept = control_plane_key::keep_after_recovery(&store, opened_by, up::now()).await;
-    let settled = reconcile::settle(&store, storages, &origin, recovery::backup, up::now()).await;
-    store.close().await;
-    kept.and(settled)
 }
 
 /// Other hosts and clients trust only this CA. One that an empty installation has made here is kept beside it. Returns whether there
@@ -213,8 +181,10 @@ fn publish_ca(staging: &Path, tls: &Path) -> Result<bool> {
     Ok(true)
 }
 
-/// The database last: with it the control plane is there.
-fn publish(staging: &Path, dir: &Path) -> Result<()> {
+/// The database last: with it the control plane is there. Returns whether there is a CA that other hosts may know.
+pub(super) fn publish(dir: &Path) -> Result<bool> {
+    let staging = &dir.join(STAGING);
+    let has_ca = publish_ca(staging, &super::tls::authority_dir(dir))?;
     let agent = dir.join("agent");
     DirBuilder::new().recursive(true).mode(0o700).create(&agent)?;
     // Of a data directory whose nodes are there, its own says whose they are.
@@ -231,44 +201,7 @@ fn publish(staging: &Path, dir: &Path) -> Result<()> {
         File::open(dir)?.sync_all()?;
     }
     std::fs::remove_dir_all(staging)?;
-    Ok(())
-}
-
-/// Takes the files a copy consists of and nothing else, whoever wrote it.
-struct Files {
-    dir: PathBuf,
-}
-
-struct Writing(File);
-
-impl FileSink for Writing {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_all(bytes)
-    }
-    fn finish(self: Box<Self>) -> io::Result<()> {
-        self.0.sync_all()
-    }
-}
-
-fn foreign(entry: &SnapshotEntry) -> io::Error {
-    io::Error::new(
-        ErrorKind::InvalidData,
-        format!("unexpected file \"{}\" in a backup of Mainstay itself", shown(&entry.path.to_string_lossy())),
-    )
-}
-
-impl Sink for Files {
-    fn dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
-        Err(foreign(entry))
-    }
-    fn symlink(&self, entry: &SnapshotEntry, _: &Path) -> io::Result<()> {
-        Err(foreign(entry))
-    }
-    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        let known = [INSTALLATION, KEY, DATABASE].into_iter().chain(CA).find(|name| entry.path == Path::new(name));
-        let path = self.dir.join(known.ok_or_else(|| foreign(entry))?);
-        Ok(Box::new(Writing(OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?)))
-    }
+    Ok(has_ca)
 }
 
 /// Refuses where the engine of a cluster is not installed here, as `up` would find it, and cannot be installed; where it is not known
@@ -319,6 +252,7 @@ pub(crate) async fn end_idle_gateway(dir: &Path) -> Result<()> {
 pub struct Server {
     pub address: String,
     pub token: String,
+    pub app: Arc<App>,
     shutdown: CancellationToken,
     task: JoinHandle<Result<()>>,
 }
@@ -329,14 +263,14 @@ impl Server {
         let shutdown = CancellationToken::new();
         let (tell, told) = oneshot::channel();
         let serving = up::serve(config, shutdown.clone(), move |ready| {
-            let _ = tell.send(ready.address);
+            let _ = tell.send((ready.address, ready.app.clone()));
         });
         let task = tokio::spawn(serving);
-        let Ok(address) = told.await else {
+        let Ok((address, app)) = told.await else {
             return Err(task.await.map_err(Error::internal)?.err().unwrap_or_else(|| Error::internal("the server stopped immediately")));
         };
         let token = std::fs::read_to_string(up::token_path(dir))?.trim().to_string();
-        Ok(Server { address: format!("http://{address}"), token, shutdown, task })
+        Ok(Server { address: format!("http://{address}"), token, app, shutdown, task })
     }
 
     /// Databases and their endpoints go on.

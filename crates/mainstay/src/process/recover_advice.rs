@@ -19,8 +19,8 @@ pub fn for_control_plane(key: &Secret) -> String {
 }
 
 /// What to do if somebody wants a cluster with the control-plane key.
-pub const FOR_CLUSTERS: &str = "the control-plane kit opens no backups of clusters: use --control-plane, which brings back the keys of \
-                                all of them, or use the recovery key of a cluster's project";
+pub const FOR_CLUSTERS: &str = "the control-plane kit opens no backups of clusters: use --all, which brings back Mainstay and all \
+                                clusters, or use the recovery key of a cluster's project";
 
 /// The warning for a backup of Mainstay itself that this key has opened. It depends on the key, as anything in the storage may be forged.
 pub fn warning(found: &[FoundRepository], key: &Secret) -> Option<String> {

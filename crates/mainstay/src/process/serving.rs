@@ -63,7 +63,8 @@ pub(super) async fn serve_agent_of(
     let stop = CancellationToken::new();
     tokio::spawn(stop.clone().run_until_cancelled_owned(gateways.clone().keep()));
     let borg = mainstay_storages::Borg::new(runtime.clone(), data_dir.join("agent/borg"));
-    let own = mainstay_storages::OpenStorages::new().with_borg(borg).with_nodes(data_dir.join("nodes"));
+    let own =
+        mainstay_storages::OpenStorages::new().with_read_only(config.read_only.clone()).with_borg(borg).with_nodes(data_dir.join("nodes"));
     let own = own.with_elsewhere(seat.and_then(Seat::elsewhere));
     let (storages, claims): (Arc<dyn Storages>, Option<Arc<dyn StorageClaims>>) = match &first {
         None => {

@@ -67,6 +67,8 @@ pub struct Config {
     pub lease_ms: Option<u64>,
     pub machine_timeout: Option<Duration>,
     pub tasks: tasks::Overrides,
+    /// For a rehearsal, whose storages refuse every write.
+    pub read_only: Option<mainstay_storages::ReadOnly>,
 }
 
 impl Config {
@@ -94,6 +96,7 @@ impl Config {
             lease_ms: None,
             machine_timeout: None,
             tasks: tasks::Overrides::default(),
+            read_only: None,
         }
     }
 }
@@ -141,6 +144,7 @@ pub(super) async fn run(config: Config, leading: Option<(Seat, i64)>, shutdown: 
 
 /// What is told once it serves.
 pub struct Ready<'a> {
+    pub app: &'a Arc<App>,
     pub address: SocketAddr,
     pub url: String,
     pub data_dir: &'a Path,
@@ -201,10 +205,7 @@ async fn serve_as(
     };
     let fatal = stop_without_data(&app, lock.lost(&data_dir), &shutdown);
     acme::start(&app, &config, tls.as_ref(), &data_dir, &shutdown);
-    match runner {
-        Some(_) => tasks::start(&app, config.tasks.clone(), &shutdown)?,
-        None => tasks::start_replaced(&app, &shutdown),
-    }
+    let rehearsals = start_tasks(&app, Config { data_dir: data_dir.clone(), ..config.clone() }, runner.is_some(), &shutdown)?;
     write_token(&app, &data_dir).await?;
     let address = listener.local_addr()?;
     let url = url_here(address, tls.is_some());
@@ -212,14 +213,14 @@ async fn serve_as(
     record_address(&data_dir, &url, authority.map(PathBuf::as_path))?;
     let first_link = people::ensure_first_link(&app).await?;
     let base = config.public_url.clone().unwrap_or(url);
-    ready(Ready { address, url: base, data_dir: &data_dir, fingerprint, has_acme: config.acme.is_some(), first_link });
+    ready(Ready { app: &app, address, url: base, data_dir: &data_dir, fingerprint, has_acme: config.acme.is_some(), first_link });
     if config.endpoint_address.is_some() {
         note_endpoints_elsewhere(&app).await?;
     }
     let options = mainstay_api::Options { public_url: config.public_url.clone(), tls: tls.map(|t| t.config) };
     let served = mainstay_api::serve(listener, app.clone(), options, shutdown.clone()).await;
     shutdown.cancel();
-    let _ = tokio::time::timeout(LINGER, futures::future::join_all(runner)).await;
+    let _ = tokio::time::timeout(LINGER, futures::future::join_all(runner.into_iter().chain(rehearsals))).await;
     // Steps that are ended by the shutdown still speak to the agent, so it outlives them.
     agent.end().await;
     store.close().await;
@@ -228,6 +229,17 @@ async fn serve_as(
         _ if app.leadership.restart.is_cancelled() => Ok(RESTARTS),
         _ => served.map(|()| Ended::Stopped),
     }
+}
+
+/// Returns the task that runs rehearsals, which has to clean up after the shutdown.
+fn start_tasks(app: &Arc<App>, mut config: Config, leads: bool, shutdown: &CancellationToken) -> Result<Option<JoinHandle<()>>> {
+    if !leads {
+        tasks::start_replaced(app, shutdown);
+        return Ok(None);
+    }
+    let rehearses = !config.tasks.disabled.remove(super::rehearsal::TASK);
+    tasks::start(app, config.tasks.clone(), shutdown)?;
+    Ok(rehearses.then(|| super::rehearsal::start(app.clone(), config, shutdown.clone())))
 }
 
 /// Starts what only a leading control plane does. Returns the runner of operations.

@@ -2,6 +2,7 @@
 
 use crate::{
     Actor, App,
+    plan::storages::place,
     requests::restores::{
         recovery_keys,
         recovery_kit::{self, Kit},
@@ -12,7 +13,8 @@ use crate::{
         people::projects,
     },
 };
-use mainstay_model::{Error, OperationId, Result, Secret, alert::AlertKind, project::Project};
+use mainstay_model::{Error, ErrorCode, OperationId, Result, Secret, alert::AlertKind, project::Project};
+use mainstay_rpc::verbs::RemoveRepository;
 use mainstay_store as store;
 
 /// With the project whose storages have the backups.
@@ -44,4 +46,28 @@ pub async fn rotate_key(app: &App, by: &Actor) -> Result<OperationId> {
     let mut tx = app.store.begin_write().await?;
     control_plane_key::replace(app, &mut tx).await?;
     recovery_keys::submit(app, by, &project, tx).await
+}
+
+/// Deletes the backups that earlier versions made of Mainstay, which the owners of the project `default` can read. A storage must
+/// have a newer backup first, and its key must be saved.
+pub async fn delete_earlier_backups(app: &App) -> Result<()> {
+    if control_plane_key::saved_at(app).await?.is_none() {
+        let why = "nobody has saved the key of the newer backups; first run `mainstay backup control-plane --save-kit FILE`";
+        return Err(Error::conflict(ErrorCode::NoBackups, why));
+    }
+    for row in self_backup::all_storages(app).await?.iter().filter(|row| place::as_of(row).is_none()) {
+        let Some(repository) = self_backup::earlier_repository(app, row).await? else { return Ok(()) };
+        if place::takes_backups(row) && self_backup::standing(app, row).await?.last.is_none_or(|last| last.repository.is_none()) {
+            let why = format!("storage {} has no newer backup of Mainstay; first run `mainstay backup control-plane --now`", row.name);
+            return Err(Error::conflict(ErrorCode::NoBackups, why));
+        }
+        let id = OperationId::new();
+        let deleted = app.agent.perform(id.as_str(), app.now().micros(), &RemoveRepository { repository }, |_| {}).await;
+        if let Some(why) = deleted.map_err(|e| e.context(format!("storage {}", row.name)))?.stays {
+            return Err(Error::conflict(ErrorCode::Locked, format!("storage {} refuses to delete them: {why}", row.name)));
+        }
+    }
+    let mut tx = app.store.begin_write().await?;
+    store::kv::delete(&mut tx, self_backup::EARLIER_REPOSITORY).await?;
+    store::commit(tx).await
 }

@@ -81,6 +81,10 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
         _ => Err(neither_nor_both()),
     }?;
     planned.plan.warnings.extend(source::time_warning(app, &planned.backup.engine, request).await);
+    if request.undoes.is_none() && !request.is_copy {
+        let inventory = state::backups::offsite::inventory(&mut *app.store.read().await?, &planned.backup.cluster).await?;
+        planned.plan.warnings.extend(inventory.newer_than(planned.plan.recovery_point, &planned.backup.cluster_name));
+    }
     if request.accept_differences {
         planned.accept_differences = true;
         planned.plan.warnings.extend(planned.backup.error.as_ref().map(|why| format!("this backup has failed before: {why}")));

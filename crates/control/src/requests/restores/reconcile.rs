@@ -9,23 +9,22 @@
 
 pub mod adopt;
 pub mod found;
+mod logs;
 
 pub use adopt::Believe;
 
 use crate::{
     ops::backups::back_up,
+    plan::storages::place,
     requests::{
         people::tokens,
-        restores::reconcile::found::{Lying, Seen, Settled},
+        restores::reconcile::found::{Gaps, Lying, Seen, Settled},
     },
-    state::{backups::wal_archive, journal::StoreDatabase, storages},
+    state::{journal::StoreDatabase, storages},
 };
-use mainstay_drivers::{
-    storage::{Place, StorageSpec, Storages},
-    wal_archive::FoundLog,
-};
+use mainstay_drivers::storage::{Place, STORAGE_EMPTY, StorageSpec, Storages};
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Name, OptionalExtension, Result, Secret, StorageId, Time,
+    Error, ErrorCode, Name, Result, Secret, StorageId, Time,
     backup::{Backup, BackupStatus, Copy},
     cluster::{Cluster, ClusterStatus, Wanted},
     restore::RestoreStatus,
@@ -33,11 +32,7 @@ use mainstay_model::{
 use mainstay_operations::{Journal, Tx};
 use mainstay_store as store;
 use mainstay_store::{Paging, Store, backups::BackupFilter, restores::RestoreFilter, storages::StorageRow};
-use std::{
-    collections::{BTreeSet, HashSet},
-    path::Path,
-    sync::Arc,
-};
+use std::{collections::HashSet, path::Path, sync::Arc};
 
 /// The key for the time when Mainstay's own database was last restored.
 pub(crate) const RECOVERED_AT: &str = "recovered_at";
@@ -77,11 +72,27 @@ pub async fn settle(opened: &Store, storages: &dyn Storages, origin: &Origin<'_>
     crate::state::nodes::leaders::change_in(&mut tx, |stored| stored.is_rebuilding |= stored.coordination.has_etcd()).await?;
     store::kv::put(&mut tx, RECOVERED_AT, &now.to_string()).await?;
     store::commit(tx).await?;
-    let seen = look_for_copies(opened, storages, origin.local, &mut settled).await?;
+    let rows = store::storages::all(&mut *opened.read().await?).await?;
+    let seen = look_for_copies(opened, storages, &rows, origin.local, &mut settled).await?;
     adopt::all(opened, storages, &seen, believe, now, &mut settled).await?;
-    look_for_logs(opened, storages, &mut settled).await?;
+    logs::all(opened, storages, &seen, &mut settled).await?;
     settled.clusters.sort();
-    Ok(settled)
+    settled.gaps.save(opened).await.map(|()| settled)
+}
+
+/// Searches the storages that could not be read when the database was recovered.
+pub async fn search_again(opened: &Store, storages: &dyn Storages, local: &Path, believe: Believe, now: Time) -> Result<()> {
+    let mut settled = Settled { gaps: Gaps::load(&mut *opened.read().await?).await?, ..Settled::default() };
+    let unread = std::mem::take(&mut settled.gaps.unread);
+    let mut rows = store::storages::all(&mut *opened.read().await?).await?;
+    rows.retain(|row| unread.iter().any(|unread| unread.storage == row.id));
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let seen = look_for_copies(opened, storages, &rows, local, &mut settled).await?;
+    adopt::all(opened, storages, &seen, believe, now, &mut settled).await?;
+    logs::all(opened, storages, &seen, &mut settled).await?;
+    settled.gaps.save(opened).await
 }
 
 /// The storage `local` is in the data directory. The old one becomes a storage for the folder that the backup came
@@ -184,21 +195,25 @@ async fn release(tx: &mut Tx, mut cluster: Cluster) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
-async fn look_for_copies(opened: &Store, storages: &dyn Storages, local: &Path, settled: &mut Settled) -> Result<Seen> {
+async fn look_for_copies(
+    opened: &Store,
+    storages: &dyn Storages,
+    rows: &[StorageRow],
+    local: &Path,
+    settled: &mut Settled,
+) -> Result<Seen> {
     let (mut seen, mut emptied) = (Seen::new(), HashSet::new());
     let projects = store::projects::list(&mut *opened.read().await?).await?;
-    for project in &projects {
-        for row in store::storages::list(&mut *opened.read().await?, &project.id).await? {
-            let spec = storages::spec(opened, &row).await?;
-            match content(storages, &spec).await {
-                Ok(found) => {
-                    if found.is_empty() && matches!(&spec.place, Place::Local { path } if path == local) {
-                        emptied.insert(row.id.clone());
-                    }
-                    seen.insert(row.id.clone(), found);
+    for row in rows {
+        let spec = storages::spec(opened, row).await?;
+        match content(storages, &spec, place::is_offsite(row)).await {
+            Ok(found) => {
+                if found.is_empty() && matches!(&spec.place, Place::Local { path } if path == local) {
+                    emptied.insert(row.id.clone());
                 }
-                Err(e) => settled.unseen.push(format!("{}: {}", row.name, e.message)),
+                seen.insert(row.id.clone(), found);
             }
+            Err(e) => settled.note_unread(row, None, e),
         }
     }
     let mut tx = opened.begin_write().await?;
@@ -218,11 +233,12 @@ async fn look_for_copies(opened: &Store, storages: &dyn Storages, local: &Path, 
     Ok(seen)
 }
 
-/// A missing directory is empty; a storage that does not respond is unknown.
-async fn content(storages: &dyn Storages, spec: &StorageSpec) -> Result<Lying> {
-    match &spec.place {
-        Place::Local { path } if !path.exists() => Ok(Lying::new()),
-        _ => {
+/// A missing directory is empty, unless it is off-site; a storage that does not respond is unknown.
+async fn content(storages: &dyn Storages, spec: &StorageSpec, is_offsite: bool) -> Result<Lying> {
+    match spec.place.directory().filter(|path| !path.exists()) {
+        Some(path) if is_offsite => Err(Error::unavailable(STORAGE_EMPTY, format!("{} does not exist; mount it", path.display()))),
+        Some(_) => Ok(Lying::new()),
+        None => {
             let there = storages.discover(spec).await?.into_iter();
             Ok(there.filter(|(_, _, edition)| *edition == spec.edition).map(|(project, cluster, _)| (project, cluster)).collect())
         }
@@ -254,45 +270,4 @@ async fn lost(tx: &mut Tx, mut backup: Backup, seen: &Seen, emptied: &HashSet<St
         store::backups::update(tx, &backup).await?;
     }
     Ok(count)
-}
-
-/// Updates the lists of the WAL archives from the storages, as archiving continued after the backup.
-async fn look_for_logs(opened: &Store, storages: &dyn Storages, settled: &mut Settled) -> Result<()> {
-    let kept = {
-        let mut conn = opened.read().await?;
-        let mut all = store::log::clusters(&mut conn).await?;
-        all.extend(store::log::with_parts(&mut conn).await?);
-        all.into_iter().collect::<BTreeSet<ClusterId>>()
-    };
-    for cluster in kept {
-        for storage in places_of_log(opened, &cluster).await? {
-            let Some(row) = store::storages::get(&mut *opened.read().await?, &storage).await.optional()? else { continue };
-            match found_log(opened, storages, &cluster, &row).await {
-                Ok(found) => {
-                    let mut tx = opened.begin_write().await?;
-                    settled.log_parts += wal_archive::take_found(&mut tx, &cluster, &storage, found).await?;
-                    store::commit(tx).await?;
-                }
-                Err(e) => settled.unseen.push(format!("{}: the WAL archive of cluster {cluster}: {}", row.name, e.message)),
-            }
-        }
-    }
-    Ok(())
-}
-
-async fn places_of_log(opened: &Store, cluster: &ClusterId) -> Result<BTreeSet<StorageId>> {
-    let mut conn = opened.read().await?;
-    let mut places: BTreeSet<StorageId> = store::log::parts(&mut conn, cluster).await?.into_iter().map(|p| p.storage).collect();
-    places.extend(store::log::archive(&mut conn, cluster).await?.into_iter().flat_map(|a| a.places.into_keys()));
-    let found = store::clusters::get(&mut conn, cluster).await.optional()?;
-    places.extend(found.and_then(|c| c.log).into_iter().flat_map(|k| k.storages));
-    Ok(places)
-}
-
-/// An empty list if there is no repository.
-async fn found_log(opened: &Store, storages: &dyn Storages, cluster: &ClusterId, row: &StorageRow) -> Result<Vec<FoundLog>> {
-    match found::open(opened, storages, cluster, row).await? {
-        Some(storage) => mainstay_drivers::wal_archive::found_in(storage.as_ref(), cluster).await,
-        None => Ok(vec![]),
-    }
 }

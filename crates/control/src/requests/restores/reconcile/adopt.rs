@@ -7,11 +7,11 @@ use crate::{
     state::{backups, storages::undeletable},
 };
 use mainstay_drivers::{
-    storage::{Described, FoundBackup, Snapshot, Storage, Storages},
+    storage::{Described, FoundBackup, Listing, Snapshot, Storage, Storages},
     tested::{self, Tested},
 };
 use mainstay_model::{
-    BackupId, ClusterId, OptionalExtension, Result, Time,
+    BackupId, ClusterId, Kind, OptionalExtension, Result, Time,
     backup::{Backup, BackupKind, BackupStatus, Check, Copy, Proof},
     cluster::Cluster,
     error::shown,
@@ -38,13 +38,13 @@ pub(crate) async fn all(
         for (id, _) in seen.iter().filter(|(_, lying)| lying.contains(&at)) {
             let row = store::storages::get(&mut *opened.read().await?, id).await?;
             let found = match open(opened, storages, &cluster.id, &row).await {
-                Ok(Some(storage)) => unlisted(opened, storage.as_ref(), cluster, &row, believe, now).await,
+                Ok(Some(storage)) => unlisted(opened, storage.as_ref(), cluster, &row, believe, now, settled).await,
                 Ok(None) => Ok(vec![]),
                 Err(e) => Err(e),
             };
             match found {
                 Ok(found) => settled.found_backups += take(opened, cluster, &row, found, now).await?,
-                Err(e) => settled.unseen.push(format!("{}: the backups of cluster {}: {}", row.name, cluster.name, e.message)),
+                Err(e) => settled.note_unread(&row, Some(cluster), e),
             }
         }
     }
@@ -59,6 +59,7 @@ async fn unlisted(
     row: &StorageRow,
     believe: Believe,
     now: Time,
+    result: &mut Settled,
 ) -> Result<Vec<(BackupKind, FoundBackup)>> {
     let mut tx = opened.begin_write().await?;
     let known = store::backups::of_cluster(&mut tx, &cluster.id).await?;
@@ -66,7 +67,9 @@ async fn unlisted(
     drop(tx);
     let settled = |b: &Backup| b.copies.iter().any(|c| c.storage == row.id && (c.is_good() || c.is_let_go()));
     let gone = |b: &Backup| matches!(b.status, BackupStatus::Deleting | BackupStatus::Expired);
-    let (mut found, listed) = (vec![], storage.list().await?);
+    let mut found = vec![];
+    let Listing { snapshots: listed, damaged } = storage.listing().await?;
+    damaged.iter().for_each(|e| result.note_damage(row, &cluster.id, None, "a backup or a part of the WAL archive", &e.message));
     let mut tests = tested::found_in(storage, &listed, &cluster.id).await;
     for snapshot in listed {
         let Ok(kind) = serde_json::from_value::<BackupKind>(snapshot.label.kind.clone().into()) else { continue };
@@ -74,10 +77,13 @@ async fn unlisted(
         if given_up.contains(id) || known.iter().any(|b| &b.id == id && (settled(b) || gone(b))) {
             continue;
         }
-        let backup = believe(&snapshot, storage.describe(&snapshot.id).await, &cluster.id, now);
+        let backup = match storage.describe(&snapshot.id).await {
+            Err(e) if e.kind == Kind::Unavailable => return Err(e),
+            described => believe(&snapshot, described, &cluster.id, now),
+        };
         match &backup.error {
             None => found.push((kind, FoundBackup { tested: tests.remove(id), ..backup })),
-            Some(why) => tracing::warn!("snapshot {} in storage {} is not a valid backup: {why}", snapshot.id, row.name),
+            Some(why) => result.note_damage(row, &cluster.id, Some(backup.created_at), &format!("backup {id}"), why),
         }
     }
     Ok(found)

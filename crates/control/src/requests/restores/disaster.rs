@@ -1,0 +1,57 @@
+//! Disaster recovery: every cluster comes back after the loss of the machine, or is restored for a rehearsal.
+//!
+//! [`prepare`] and [`plan`] work on the recovered database alone, so that the plan is shown before Mainstay starts and takes over its
+//! hosts and storages. No progress is stored: what is still to do follows from which nodes have data.
+
+mod engine;
+pub mod plan;
+pub mod prepare;
+pub mod rehearse;
+pub mod restore;
+mod survivors;
+
+use crate::App;
+use mainstay_model::{ClusterId, Error, ErrorCode, OperationId, Result, Time};
+use mainstay_operations::{Status, View};
+use std::time::Duration;
+
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// No cluster is restored to a later time.
+    pub until: Option<Time>,
+    /// Names of storages that may stay unread.
+    pub without_storages: Vec<String>,
+    /// Whether installed builds are used, and none is installed.
+    pub use_installed: bool,
+}
+
+/// Shows what the recovery is doing.
+pub trait Watcher: Sync {
+    fn note(&self, text: &str);
+    /// It is called again and again while the operation runs, and once when it has ended.
+    fn progress(&self, operation: View);
+}
+
+/// Waits for the operation. An error unless it succeeds.
+async fn finish(app: &App, watcher: &dyn Watcher, operation: &OperationId) -> Result<()> {
+    let mut waiting = std::pin::pin!(app.runner.wait(operation));
+    let ended = loop {
+        match tokio::time::timeout(Duration::from_millis(200), &mut waiting).await {
+            Ok(ended) => break ended?,
+            Err(_) => watcher.progress(app.runner.get(operation).await?),
+        }
+    };
+    watcher.progress(ended.clone());
+    match ended.status {
+        Status::Succeeded => Ok(()),
+        _ => Err(ended.error.unwrap_or_else(|| Error::failed(ErrorCode::Cancelled, format!("operation {operation} was cancelled")))),
+    }
+}
+
+/// Waits for what Mainstay has started by itself, such as the start of a cluster's endpoint.
+async fn wait_until_free(app: &App, cluster: &ClusterId) -> Result<()> {
+    while let Some(holder) = app.runner.holder(cluster.as_str()).await?.filter(|holder| holder.status != Status::Stuck) {
+        app.runner.wait(&holder.id).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,132 @@
+//! Adapts a recovered database to the new machine, before Mainstay starts with it. Each step can be repeated.
+
+use crate::{
+    plan::storages::place,
+    state::{
+        restores::kits,
+        storages::{self, DEFAULT, retire},
+    },
+};
+use mainstay_drivers::storage::Place;
+use mainstay_model::{OptionalExtension, Result, StorageId, Time, cluster::Cluster};
+use mainstay_operations::Tx;
+use mainstay_store::{self as store, Store, storages::StorageRow};
+use std::{collections::BTreeSet, net::IpAddr, path::Path};
+
+/// The directory of the storages in the lost machine's data directory, until they are retired.
+const OLD_ROOT: &str = "lost_storage_root";
+
+/// Call it before the database is reconciled, which renames the storage `local`.
+pub async fn note_lost_storages(opened: &Store) -> Result<()> {
+    let mut tx = opened.begin_write().await?;
+    let rows = store::storages::all(&mut tx).await?;
+    let local = rows.iter().find(|row| row.name.as_str() == DEFAULT).map(place::place_of).transpose()?;
+    if let Some(root) = local.as_ref().and_then(|local| local.directory()?.parent()) {
+        store::kv::put(&mut tx, OLD_ROOT, &root.to_string_lossy()).await?;
+    }
+    store::commit(tx).await
+}
+
+/// Nothing is written to the storages of the lost data directory any more, and those that are gone are forgotten. `local` is the
+/// directory of the new storage of that name. Returns what was done and what is left to do, a sentence each.
+pub async fn retire_lost_storages(opened: &Store, local: &Path, now: Time) -> Result<Vec<String>> {
+    let mut tx = opened.begin_write().await?;
+    let Some(old_root) = store::kv::get(&mut tx, OLD_ROOT).await? else { return Ok(vec![]) };
+    store::kv::delete(&mut tx, OLD_ROOT).await?;
+    let mut sentences = BTreeSet::new();
+    for row in store::storages::all(&mut tx).await?.iter().filter(|row| !place::is_offsite(row)) {
+        let place = place::place_of(row)?;
+        let Some(dir) = place.directory() else { continue };
+        if !dir.starts_with(&old_root) {
+            let advice = format!("mount it and run `mainstay storage repair {0}`, or run `mainstay storage retire {0}`", row.name);
+            sentences.extend((!dir.exists()).then(|| format!("{} of storage {} does not exist; {advice}", dir.display(), row.name)));
+            continue;
+        }
+        let new_local = ensure_local(&mut tx, row, local, now).await?;
+        if !dir.exists() {
+            retire::forget_contents(&mut tx, row).await?;
+            sentences.insert("the backups that were only on the lost disk are forgotten; the storage local begins empty".into());
+        }
+        if row.id != new_local {
+            retire::redirect(&mut tx, row, &new_local).await?;
+            match dir.exists() {
+                true => drop(sentences.insert(format!("{} is kept as storage {}, and gets no new backups", dir.display(), row.name))),
+                false => retire::delete(&mut tx, &row.id).await?,
+            }
+        }
+    }
+    store::commit(tx).await.map(|()| sentences.into_iter().collect())
+}
+
+/// The storage `local` of the same project. Mainstay corrects its directory when it starts.
+async fn ensure_local(tx: &mut Tx, beside: &StorageRow, dir: &Path, now: Time) -> Result<StorageId> {
+    if let Some(known) = store::storages::by_name(tx, &beside.project, DEFAULT).await.optional()? {
+        return Ok(known.id);
+    }
+    let row = storages::row(&beside.project, DEFAULT, &Place::Local { path: dir.into() }, None, now)?;
+    store::storages::insert(tx, &row).await.map(|()| row.id)
+}
+
+/// For a storage that was opened with another login than the kit has.
+pub async fn note_new_login(opened: &Store, storage: &StorageId, now: Time) -> Result<()> {
+    let mut tx = opened.begin_write().await?;
+    kits::note_login_changed(&mut tx, storage, now).await?;
+    store::commit(tx).await
+}
+
+/// The addresses of the lost machine.
+pub struct Addresses {
+    /// Where other hosts reached it.
+    pub host: Option<IpAddr>,
+    /// Those of its endpoints, except the loopback addresses that each cluster has for itself.
+    pub endpoints: BTreeSet<IpAddr>,
+}
+
+pub async fn addresses(opened: &Store) -> Result<Addresses> {
+    let mut conn = opened.read().await?;
+    let host = store::hosts::all(&mut conn).await?.into_iter().find(|host| host.member.is_none()).and_then(|first| first.address);
+    let mut endpoints = BTreeSet::new();
+    for mut cluster in store::clusters::all_alive(&mut conn).await? {
+        endpoints.extend(endpoint_hosts(&mut cluster).filter_map(|host| host.parse::<IpAddr>().ok()));
+    }
+    endpoints.retain(|ip| !ip.is_unspecified() && !matches!(ip, IpAddr::V4(ip) if ip.is_loopback() && ip.octets()[1] >= 64));
+    Ok(Addresses { host, endpoints })
+}
+
+/// The endpoints keep their ports.
+pub async fn move_endpoints(opened: &Store, from: IpAddr, to: IpAddr) -> Result<()> {
+    let mut tx = opened.begin_write().await?;
+    for mut cluster in store::clusters::all_alive(&mut tx).await? {
+        endpoint_hosts(&mut cluster).filter(|host| host.parse() == Ok(from)).for_each(|host| *host = to.to_string());
+        store::clusters::update(&mut tx, &cluster).await?;
+    }
+    store::commit(tx).await
+}
+
+/// The address of an attached cluster is not Mainstay's.
+fn endpoint_hosts(cluster: &mut Cluster) -> impl Iterator<Item = &mut String> {
+    let is_own = !cluster.setup.attached;
+    let pooled = cluster.setup.pooling.iter_mut().map(|pooling| &mut pooling.route.listen);
+    let all = std::iter::once(&mut cluster.read_write).chain(&mut cluster.read_only).chain(pooled);
+    all.chain(cluster.setup.node_endpoints.values_mut()).filter(move |_| is_own).map(|address| &mut address.host)
+}
+
+/// For a rehearsal: only the off-site storages are left, and no other host. Call it before the database is reconciled.
+pub async fn isolate(opened: &Store) -> Result<()> {
+    let mut tx = opened.begin_write().await?;
+    for row in store::storages::all(&mut tx).await?.iter().filter(|row| !place::is_offsite(row)) {
+        retire::forget_contents(&mut tx, row).await?;
+        retire::delete(&mut tx, &row.id).await?;
+    }
+    for mut row in store::storages::all(&mut tx).await? {
+        row.limits.read_budget = None;
+        store::storages::update(&mut tx, &row).await?;
+    }
+    for node in store::nodes::all(&mut tx).await? {
+        store::nodes::update(&mut tx, &mainstay_model::node::Node { host: None, ..node }).await?;
+    }
+    for host in store::hosts::all(&mut tx).await? {
+        store::hosts::delete(&mut tx, &host.id).await?;
+    }
+    store::commit(tx).await
+}

@@ -1,0 +1,124 @@
+//! Restores each cluster of a recovered database into a temporary instance without network access, and checks it there.
+
+use super::{
+    Options, Watcher, engine, finish,
+    plan::{self, Action, ClusterPlan},
+};
+use crate::{
+    Actor, App,
+    ops::{backups::restore_test, submit},
+    plan::backups::restore_points::RestorePoint,
+    state::backups::archive_wal,
+};
+use mainstay_model::{
+    Error, NodeId, Result, Time,
+    backup::Backup,
+    cluster::Cluster,
+    rehearsal::{RehearsalResult, RehearsedCluster},
+};
+use mainstay_operations::Lock;
+use mainstay_store::{self as store, Paging};
+use std::time::Instant;
+
+/// The app must have a database that was [isolated](super::prepare::isolate), a runner, and no tasks.
+pub async fn all(app: &App, options: &Options, started_at: Time, watcher: &dyn Watcher) -> Result<Vec<RehearsedCluster>> {
+    let has_borg_wal = leave_out_growing_wal(app).await?;
+    let mut results = vec![];
+    for plan in plan::plan(&app.store, options, &|_| true).await? {
+        let mut result = not_tried(&plan);
+        if has_borg_wal.contains(&plan.cluster.id) {
+            result.notes.push("the newest WAL in Borg was left out, as it is being replaced; a recovery would lose less".into());
+        }
+        if let Some((point, backup)) = plan.best() {
+            watcher.note(&format!("restoring {} to {}", plan.cluster.name, point.at));
+            let began = Instant::now();
+            let tested = test(app, &plan.cluster, (point, backup), options, watcher).await;
+            result.seconds = Some(began.elapsed().as_secs_f64());
+            let tests = store::drills::list(&mut *app.store.read().await?, &plan.cluster.id, &Paging::default()).await?.items;
+            result.checks = tests.into_iter().next().filter(|test| test.at >= started_at).map(|test| test.checks).unwrap_or_default();
+            result.reason = tested.err().map(|e| e.to_string());
+            if result.reason.is_none() && !plan.damage.is_empty() {
+                result.reason = Some(format!("{}; the data of {} could be restored", plan.damage.join("; "), point.at));
+            }
+            if result.reason.is_none() {
+                (result.result, result.data_as_of) = (RehearsalResult::Passed, Some(point.at));
+                result.loss_seconds = Some(options.until.unwrap_or(started_at).seconds_since(point.at).max(0.0));
+            }
+        }
+        results.push(result);
+    }
+    results.sort_by(|a, b| (&a.project, &a.cluster).cmp(&(&b.project, &b.cluster)));
+    Ok(results)
+}
+
+fn not_tried(plan: &ClusterPlan) -> RehearsedCluster {
+    let no_backup = || [&["no off-site storage has a good backup of it".to_string()], plan.damage.as_slice()].concat().join("; ");
+    let (result, reason) = match &plan.action {
+        Action::Skip(_) if plan.cluster.setup.attached => (RehearsalResult::Skipped, Some("Mainstay does not run this cluster".into())),
+        Action::Skip(_) => (RehearsalResult::Skipped, Some("it is a copy without backups of its own".into())),
+        Action::NoBackup(_) => (RehearsalResult::Failed, Some(no_backup())),
+        Action::Wait(why) => (RehearsalResult::Failed, Some(why.clone())),
+        Action::Restore(_) | Action::Done(_) | Action::Leave => (RehearsalResult::Failed, None),
+    };
+    RehearsedCluster {
+        project: plan.project.clone(),
+        cluster: plan.cluster.name.to_string(),
+        engine: plan.cluster.engine.clone(),
+        result,
+        reason,
+        backup: plan.best().map(|(_, backup)| backup.id.to_string()),
+        data_as_of: None,
+        loss_seconds: None,
+        seconds: None,
+        checks: vec![],
+        notes: plan.notes.clone(),
+    }
+}
+
+/// The newest part of a WAL archive is deleted when a longer one replaces it, and unlike restic, Borg cannot read a deleted archive.
+/// Returns the clusters concerned.
+async fn leave_out_growing_wal(app: &App) -> Result<Vec<mainstay_model::ClusterId>> {
+    let mut tx = app.store.begin_write().await?;
+    let mut clusters = vec![];
+    for row in store::storages::all(&mut tx).await?.iter().filter(|row| row.kind == "borg") {
+        for cluster in store::log::clusters_in(&mut tx, &row.id).await? {
+            let mut parts = store::log::parts(&mut tx, &cluster).await?;
+            parts.retain(|part| part.storage == row.id);
+            let Some(newest) = parts.iter().max_by_key(|part| part.until).filter(|part| !archive_wal::is_grown(part, app.now())) else {
+                continue;
+            };
+            for part in parts.iter().filter(|part| part.line == newest.line && part.from == newest.from) {
+                store::log::remove_part(&mut tx, &part.id).await?;
+            }
+            clusters.push(cluster);
+        }
+    }
+    store::commit(tx).await.map(|()| clusters)
+}
+
+async fn test(
+    app: &App,
+    cluster: &Cluster,
+    (point, backup): (&RestorePoint, &Backup),
+    options: &Options,
+    watcher: &dyn Watcher,
+) -> Result<()> {
+    let engine_version = engine::provide(app, cluster, backup, options, watcher).await?;
+    let mut tx = app.store.begin_write().await?;
+    let row = store::backups::get(&mut tx, &backup.id).await?;
+    store::backups::update(&mut tx, &Backup { engine_version, ..row }).await?;
+    store::log::remove_archive(&mut tx, &cluster.id).await?;
+    store::commit(tx).await?;
+    let copy = backup.copies.iter().find(|copy| copy.storage == point.storage).ok_or_else(|| Error::internal("the copy is not listed"))?;
+    let state = restore_test::State {
+        backup: backup.id.clone(),
+        node: NodeId::new(),
+        seconds: None,
+        checks: vec![],
+        until: point.replays_wal.then_some(point.at),
+        storage: Some((copy.storage.clone(), copy.storage_name.clone())),
+    };
+    let subject = submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
+    let submit = submit::submission::<restore_test::Drill>(&state, Some(subject), Lock::Exclusive, &Actor::mainstay().name)?;
+    finish(app, watcher, &app.runner.submit(submit).await?).await
+}

@@ -1,0 +1,232 @@
+//! Brings back every lost cluster of a recovered Mainstay, one after the other.
+
+use super::{
+    Options, Watcher, engine, finish,
+    plan::{self, Action, ClusterPlan},
+    survivors, wait_until_free,
+};
+use crate::{
+    Actor, App,
+    ops::{backups::child_backup, restores::restore_in_place::RestoreInPlace},
+    plan::backups::restore_points::RestorePoint,
+    requests::{
+        self,
+        restores::{self, RestoreRequest},
+    },
+    state::{
+        backups::{
+            damage::{Scrub, Which},
+            wal_archive,
+        },
+        clusters::topology::Topology,
+        monitoring::probe,
+    },
+};
+use mainstay_drivers::storage::Depth;
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, Kind, Result, Time,
+    cluster::{Cluster, Wanted},
+    fleet::Host,
+    node::Node,
+};
+use mainstay_operations::{Operation, Status};
+use mainstay_store as store;
+use serde::Serialize;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long hosts that are up may take to answer.
+const SETTLE_WITHIN: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outcome {
+    Restored,
+    /// It still has its data.
+    LeftAlone,
+    Skipped,
+    Failed,
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub struct ClusterResult {
+    pub project: String,
+    pub cluster: String,
+    pub engine: String,
+    pub result: Outcome,
+    /// Of a restored cluster: it has every write that was acknowledged until then.
+    pub data_as_of: Option<Time>,
+    pub endpoint: String,
+    /// Why it failed or was skipped.
+    pub reason: Option<String>,
+    pub notes: Vec<String>,
+}
+
+struct Recovery<'a> {
+    app: &'a App,
+    options: &'a Options,
+    watcher: &'a dyn Watcher,
+}
+
+/// The hosts in `lost_hosts` are removed, unless they answer. `silent_hosts` are not waited for.
+pub async fn all(
+    app: &App,
+    options: &Options,
+    lost_hosts: &[Host],
+    silent_hosts: &[Host],
+    watcher: &dyn Watcher,
+) -> Result<Vec<ClusterResult>> {
+    let recovery = Recovery { app, options, watcher };
+    for host in lost_hosts {
+        if let Err(e) = requests::hosts::remove::remove(app, host, true, Some(&host.name)).await {
+            watcher.note(&format!("warning: host {} is not removed: {e}", host.name));
+        }
+    }
+    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    for cluster in &clusters {
+        recovery.continue_restore(cluster).await?;
+    }
+    let deadline = Instant::now() + SETTLE_WITHIN;
+    let is_awaited = |node: &Node| app.agent.is_silent(node.host.as_ref()) && silent_hosts.iter().all(|host| host.key() != node.host);
+    let mut plans = recovery.plan().await?;
+    while plans.iter().flat_map(|plan| &plan.nodes).any(is_awaited) && Instant::now() < deadline {
+        sleep(POLL).await;
+        plans = recovery.plan().await?;
+    }
+    plans.sort_by_key(|plan| !plan.is_lost());
+    let mut results = vec![];
+    for plan in &plans {
+        results.push(recovery.recover(plan).await);
+    }
+    results.sort_by(|a, b| (&a.project, &a.cluster).cmp(&(&b.project, &b.cluster)));
+    Ok(results)
+}
+
+impl Recovery<'_> {
+    /// Finishes a restore that an earlier run began. If it fails, the cluster is restored anew, or reported as failed.
+    async fn continue_restore(&self, cluster: &Cluster) -> Result<()> {
+        let holder = self.app.runner.holder(cluster.id.as_str()).await?;
+        let Some(restore) = holder.filter(|holder| holder.kind == RestoreInPlace::KIND) else { return Ok(()) };
+        self.watcher.note(&format!("continuing the restore of {}", cluster.name));
+        if restore.status == Status::Stuck {
+            self.app.runner.retry(&restore.id, &Actor::mainstay().name).await?;
+        }
+        if let Err(e) = finish(self.app, self.watcher, &restore.id).await {
+            self.watcher.note(&format!("warning: the interrupted restore of {} failed: {e}", cluster.name));
+        }
+        Ok(())
+    }
+
+    /// A cluster is lost only if the hosts of all its nodes say so.
+    async fn plan(&self) -> Result<Vec<ClusterPlan>> {
+        let clusters = store::clusters::all_alive(&mut *self.app.store.read().await?).await?;
+        for cluster in clusters {
+            probe::look(self.app, &Topology::load(self.app, &cluster.id).await?).await?;
+        }
+        plan::plan(&self.app.store, self.options, &|node| self.app.observed(&node.id).has_no_data()).await
+    }
+
+    async fn recover(&self, plan: &ClusterPlan) -> ClusterResult {
+        let mut notes = [plan.damage.clone(), plan.notes.clone()].concat();
+        let failed = |e: Error| (Outcome::Failed, None, Some(e.to_string()));
+        let (result, data_as_of, reason) = match &plan.action {
+            Action::Restore(_) => self.restore(plan, &mut notes).await.map_or_else(failed, |at| (Outcome::Restored, Some(at), None)),
+            Action::Done(at) => survivors::check(self.app, plan, self.watcher, &mut notes)
+                .await
+                .map_or_else(failed, |()| (Outcome::Restored, Some(*at), None)),
+            Action::Leave => {
+                survivors::check(self.app, plan, self.watcher, &mut notes).await.map_or_else(failed, |()| (Outcome::LeftAlone, None, None))
+            }
+            Action::Skip(why) => (Outcome::Skipped, None, Some(why.clone())),
+            Action::NoBackup(why) | Action::Wait(why) => (Outcome::Failed, None, Some(why.clone())),
+        };
+        let Cluster { name, engine, read_write, .. } = &plan.cluster;
+        let (project, cluster, engine, endpoint) = (plan.project.clone(), name.to_string(), engine.clone(), read_write.to_string());
+        ClusterResult { project, cluster, engine, result, data_as_of, endpoint, reason, notes }
+    }
+
+    /// Other ways to the same time are tried at once. Less data than the plan has shown needs a new plan.
+    async fn restore(&self, plan: &ClusterPlan, notes: &mut Vec<String>) -> Result<Time> {
+        let (mut plan, mut tried) = (plan.clone(), vec![]);
+        let mut point = plan.best().ok_or_else(|| Error::internal("the plan has no restore point"))?.0.clone();
+        loop {
+            let Err(e) = self.restore_to(&plan, &point).await else { break };
+            if !matches!(e.kind, Kind::Integrity | Kind::NotFound) && !matches!(e.code, ErrorCode::NoReadableCopy | ErrorCode::LogMissing) {
+                return Err(e.with_hint("when that is mended, repeat this command"));
+            }
+            self.watcher.note(&format!("warning: {e}; searching for damage in the backups of {}", plan.cluster.name));
+            if let Err(unchecked) = self.scrub(&plan.cluster.id, &point).await {
+                return Err(e.with_hint(format!("the storage could not be checked ({unchecked}); when it works, repeat this command")));
+            }
+            tried.push(point.clone());
+            plan = self.plan().await?.into_iter().find(|new| new.cluster.id == plan.cluster.id).ok_or(e.clone())?;
+            let left = if let Action::Restore(points) = &plan.action { points.as_slice() } else { &[] };
+            match left.iter().find(|next| !tried.contains(next)) {
+                Some(next) if next.at >= point.at => point = next.clone(),
+                next => return Err(e.with_hint(what_is_left(&plan, next, left.first()))),
+            }
+            notes.push(format!("the first attempt failed: {e}"));
+        }
+        notes.extend(self.after_restore(&plan.cluster).await.err().map(|e| e.to_string()));
+        Ok(point.at)
+    }
+
+    async fn restore_to(&self, plan: &ClusterPlan, point: &RestorePoint) -> Result<()> {
+        let (app, cluster) = (self.app, &plan.cluster);
+        let backup = plan.backup(point).ok_or_else(|| Error::not_found("backup", point.backup.as_str()))?;
+        let version = engine::provide(app, cluster, backup, self.options, self.watcher).await?;
+        wait_until_free(app, &cluster.id).await?;
+        let mut tx = app.store.begin_write().await?;
+        let row = store::clusters::get(&mut tx, &cluster.id).await?;
+        store::clusters::update(&mut tx, &Cluster { version, ..row }).await?;
+        wal_archive::end_line(&mut tx, &cluster.id, app.now(), "the machine was lost").await?;
+        store::commit(tx).await?;
+        let request = RestoreRequest {
+            backup: Some(point.backup.to_string()),
+            until: point.replays_wal.then(|| point.at.to_string()),
+            storage: Some(point.storage.to_string()),
+            to: Some(cluster.id.to_string()),
+            ..RestoreRequest::default()
+        };
+        self.watcher.note(&format!("restoring {} to {}", cluster.name, point.at));
+        let planned = restores::plan(app, &cluster.project, &request).await?;
+        let (_, operation) = restores::start(app, &Actor::mainstay(), &cluster.project, planned).await?;
+        finish(app, self.watcher, &operation).await
+    }
+
+    /// Records what is damaged in the storage, so that the next plan avoids it.
+    async fn scrub(&self, cluster: &ClusterId, point: &RestorePoint) -> Result<()> {
+        let scrub = Scrub::new(self.app, cluster, &point.storage, Which::Good, Depth::Data).await?;
+        let id = mainstay_model::OperationId::new();
+        let scrubbed = self.app.agent.perform(id.as_str(), self.app.now().micros(), &scrub.verb, |_| {}).await?;
+        scrub.record(self.app, &scrubbed).await
+    }
+
+    /// `before` is the cluster as it was lost. The WAL archive asks for its base backup by itself.
+    async fn after_restore(&self, before: &Cluster) -> Result<()> {
+        let (app, by) = (self.app, Actor::mainstay());
+        let cluster = store::clusters::get(&mut *app.store.read().await?, &before.id).await?;
+        if before.wanted == Wanted::Stopped {
+            let stop = async { finish(app, self.watcher, &requests::clusters::stop(app, &by, &cluster).await?).await };
+            return stop.await.map_err(|e| e.context("it was stopped before the loss, and runs now"));
+        }
+        if cluster.log.is_none() {
+            let mut tx = app.store.begin_write().await?;
+            let backup = requests::clusters::storages::first_backup(app, &mut tx, &cluster, "first backup after a recovery".into()).await?;
+            child_backup::begin(app, &mut tx, &cluster, &backup, &by.name).await.map_err(|e| e.context("no new backup was started"))?;
+            store::commit(tx).await?;
+            app.runner.wake();
+        }
+        Ok(())
+    }
+}
+
+/// `next` is the best restore point that was not tried, and `chosen` the one that the next run would take.
+fn what_is_left(plan: &ClusterPlan, next: Option<&RestorePoint>, chosen: Option<&RestorePoint>) -> String {
+    let Some(next) = next else {
+        return format!("no other backup is left; to start without data: mainstay cluster start {} --empty", plan.cluster.name);
+    };
+    let flag = if chosen == Some(next) { String::new() } else { format!(" with --until {}", next.at.for_flag()) };
+    format!("the best that is left is the data of {}; to restore it, repeat this command{flag}", next.at)
+}

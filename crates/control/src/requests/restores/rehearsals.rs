@@ -1,0 +1,129 @@
+//! Rehearsals that Mainstay runs beside its work: their schedule, and their reports. The process that hosts the control plane runs them.
+
+use crate::{
+    App,
+    plan::storages::place,
+    state::{backups::self_backup, monitoring::alerts, people::projects},
+};
+use mainstay_model::{
+    Error, ErrorCode, Result, Time,
+    alert::{AlertKind, Condition},
+    rehearsal::{Rehearsal, Rehearsals},
+};
+use mainstay_operations::Tx;
+use mainstay_store as store;
+
+const KEY: &str = "rehearsals";
+const REPORTS_KEPT: usize = 24;
+const MAX_DAYS: u32 = 366;
+
+async fn read(conn: &mut Tx) -> Result<Rehearsals> {
+    store::kv::get(conn, KEY).await?.map_or(Ok(Rehearsals::default()), |json| serde_json::from_str(&json).map_err(Error::internal))
+}
+
+async fn change(app: &App, change: impl FnOnce(&mut Rehearsals) -> Result<()>) -> Result<Rehearsals> {
+    let mut tx = app.store.begin_write().await?;
+    let mut all = read(&mut tx).await?;
+    change(&mut all)?;
+    store::kv::put(&mut tx, KEY, &serde_json::to_string(&all).map_err(Error::internal)?).await?;
+    store::commit(tx).await.map(|()| all)
+}
+
+pub async fn list(app: &App) -> Result<Rehearsals> {
+    read(&mut *app.store.read().await?).await
+}
+
+/// `id` may be `latest`.
+pub async fn get(app: &App, id: &str) -> Result<Rehearsal> {
+    let is_meant = |report: &Rehearsal| mainstay_model::restore::is_latest(id) || report.id.as_str() == id;
+    list(app).await?.items.into_iter().find(is_meant).ok_or_else(|| Error::no_such_id("rehearsal", id, "rehearsal list"))
+}
+
+async fn require_offsite_storage(app: &App) -> Result<()> {
+    if self_backup::all_storages(app).await?.iter().any(place::is_offsite) {
+        return Ok(());
+    }
+    let why = "a rehearsal recovers from off-site storages, and the project default has none; add one with `mainstay storage add`";
+    Err(Error::conflict(ErrorCode::NoBackups, why))
+}
+
+/// The rehearsal begins within seconds.
+pub async fn request(app: &App) -> Result<Rehearsals> {
+    require_offsite_storage(app).await?;
+    change(app, |all| match all.requested_at.replace(app.now()) {
+        Some(at) => {
+            Err(Error::conflict(ErrorCode::Locked, format!("a rehearsal has been running since {at}; see `mainstay rehearsal list`")))
+        }
+        None => Ok(()),
+    })
+    .await
+}
+
+/// `None` ends the schedule. Without `first_at`, the first rehearsal begins at once.
+pub async fn schedule(app: &App, every_days: Option<u32>, first_at: Option<Time>) -> Result<Rehearsals> {
+    if every_days.is_some_and(|days| !(1..=MAX_DAYS).contains(&days)) {
+        return Err(Error::invalid("every_days", format!("a rehearsal can be repeated every 1 to {MAX_DAYS} days")));
+    }
+    if first_at.is_some_and(|at| at < app.now().plus_seconds(-60)) {
+        return Err(Error::invalid("first_at", "the time of the first rehearsal is in the past"));
+    }
+    if every_days.is_some() {
+        require_offsite_storage(app).await?;
+    }
+    change(app, |all| {
+        (all.every_days, all.next_at) = (every_days, every_days.map(|_| first_at.unwrap_or(app.now())));
+        Ok(())
+    })
+    .await
+}
+
+/// Whether a rehearsal is to begin now. It is recorded as running then.
+pub async fn begin_if_due(app: &App) -> Result<bool> {
+    let (known, now) = (list(app).await?, app.now());
+    if known.requested_at.is_none() && known.next_at.is_none_or(|at| at > now) {
+        return Ok(false);
+    }
+    change(app, |all| {
+        all.next_at = all.next_at.zip(all.every_days).map(|(at, days)| next_after(at, days, now));
+        (all.requested_at, all.started_at) = (all.requested_at.or(Some(now)), Some(now));
+        Ok(())
+    })
+    .await
+    .map(|_| true)
+}
+
+/// Rehearsals keep their time of day, and missed ones are not made up for.
+fn next_after(planned: Time, days: u32, now: Time) -> Time {
+    let mut times = std::iter::successors(Some(planned), |at| Some(at.plus_days(days.max(1).into())));
+    times.find(|at| *at > now).unwrap_or(planned)
+}
+
+/// Stores the report, and raises or clears the alert.
+pub async fn record(app: &App, report: Rehearsal) -> Result<()> {
+    let project = projects::resolve(app, projects::DEFAULT).await?.id;
+    let condition = report.failure().map(|why| {
+        let sentence = format!("the rehearsal of the disaster recovery failed: {why}. See `mainstay rehearsal show {}`", report.id);
+        Condition::of_object(&project, AlertKind::RehearsalFailed, ("control_plane", "rehearsal", "Mainstay"), sentence)
+    });
+    change(app, |all| {
+        (all.requested_at, all.started_at) = (None, None);
+        all.items.insert(0, report);
+        all.items.truncate(REPORTS_KEPT);
+        Ok(())
+    })
+    .await?;
+    alerts::settle(app, &[AlertKind::RehearsalFailed], &Vec::from_iter(condition)).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_rehearsal_keeps_the_time_of_day() {
+        let planned = Time(0).plus_seconds(3600);
+        assert_eq!(next_after(planned, 7, planned), planned.plus_days(7));
+        assert_eq!(next_after(planned, 7, planned.plus_days(15)), planned.plus_days(21));
+        assert_eq!(next_after(planned, 7, Time(0)), planned, "a rehearsal by request leaves the schedule alone");
+    }
+}

@@ -1,0 +1,254 @@
+//! `mainstay recover --all`: shows the plan, asks, and reports for each cluster.
+
+use super::{kit::Key, recover, rehearsal};
+use crate::{
+    args::{Common, named_dirs, recover::Recover},
+    exit::{Exit, Failure, Outcome},
+    input,
+    output::{self, Row, Show, bytes, cell, clean, grid, in_local_time, local, note, or_dash, seconds, word},
+    process::{
+        self, data_dir,
+        disaster::{self, Planned, Recovered},
+        external_etcd,
+        own_backup::Kit,
+        recover_advice, up,
+    },
+    progress::Progress,
+    session,
+};
+use mainstay_control::requests::restores::disaster::{
+    Options, Watcher,
+    plan::{Action, ClusterPlan},
+    restore::{ClusterResult, Outcome as Result},
+};
+use mainstay_model::{Time, control_plane_key, text::count};
+use mainstay_operations::View;
+use parking_lot::Mutex;
+use serde::Serialize;
+use std::{path::PathBuf, time::Instant};
+
+pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
+    if common.server.is_some() {
+        return Err(Failure::usage("--all recovers Mainstay on this machine; use --data-dir instead of --server"));
+    }
+    if !control_plane_key::is_key(&key.key) {
+        return Err(Failure::usage(recover_advice::for_control_plane(&key.key)));
+    }
+    let until = input::moment("--until", a.all.until.take())?.as_deref().and_then(Time::parse);
+    if until.is_some_and(|until| until > up::now()) {
+        return Err(Failure::usage("--until is in the future; leave it out to get the newest data"));
+    }
+    let options = Options { until, without_storages: a.all.without_storages.clone(), use_installed: common.no_install };
+    let config = up::Config {
+        catalogue: up::catalogue(&a.source)?,
+        endpoint_address: a.all.endpoint_address,
+        host_address: a.all.host_address,
+        engine_user: a.all.engine_user.clone(),
+        etcd: external_etcd::read(&a.all.etcd)?,
+        ..up::Config::local(recover::data_dir_of(&common), named_dirs(&a.engine_dirs))
+    };
+    let backup = a.backup.clone().filter(|backup| !mainstay_model::restore::is_latest(backup));
+    let (is_rehearsal, report, keep_hosts, has_new_login) = (a.all.rehearse, a.all.report.clone(), a.all.keep_hosts, a.place.is_some());
+    report.as_deref().map_or(Ok(()), rehearsal::refuse_file)?;
+    let specs = recover::specs(a, key.storages, &key.key).await?;
+    let storages = specs.into_iter().filter(|(_, is_offsite)| *is_offsite || !is_rehearsal).map(|(spec, _)| spec).collect();
+    let kit = Kit { key: key.key, made_at: key.made_at, storages };
+    if is_rehearsal {
+        let request = process::rehearsal::Request { kit, backup, options, builds_from: config.data_dir.clone(), config };
+        return rehearse(&common, request, report).await;
+    }
+    note("reading the storages");
+    recover_all(&common, disaster::Request { kit, has_new_login, backup, options, keep_hosts, is_dry_run: common.dry_run, config }).await
+}
+
+async fn recover_all(common: &Common, request: disaster::Request) -> Outcome {
+    let format = common.output.unwrap_or_default();
+    let began = Instant::now();
+    let planned = disaster::plan(request).await?;
+    let plan = Plan::from(&planned);
+    if common.dry_run {
+        return output::show(&plan, format).map(|()| Exit::Done);
+    }
+    note(format!("{}\n", plan.people()));
+    if !common.yes && !session::is_agreed("Recover as shown?").await? {
+        return Err(Failure::usage("nothing was changed; to recover as shown without the question, repeat this command with --yes"));
+    }
+    let data_dir = planned.data_dir.clone();
+    let recovered = planned.run(&Terminal::default()).await.map_err(|e| e.with_hint("the same command continues the recovery"))?;
+    let report = Report::new(recovered, data_dir, began);
+    output::show(&report, format)?;
+    match report.clusters.iter().filter(|cluster| cluster.result == Result::Failed).count() {
+        0 => Ok(Exit::Done),
+        failed => {
+            let of = count(report.clusters.len(), "cluster");
+            Err(Failure::new(Exit::Failed, format!("{failed} of {of} did not come back; the same command continues with what is missing")))
+        }
+    }
+}
+
+async fn rehearse(common: &Common, mut request: process::rehearsal::Request, file: Option<PathBuf>) -> Outcome {
+    if common.dry_run {
+        return Err(Failure::usage("a rehearsal changes nothing, so it has no dry run; for the plan, leave out --rehearse"));
+    }
+    if common.data_dir.is_none() {
+        let name = format!("mainstay-rehearsal-{:08x}", rand::random::<u32>());
+        request.config.data_dir = std::env::temp_dir().join(name);
+    }
+    let is_new = !request.config.data_dir.exists();
+    if is_new {
+        data_dir::prepare(&request.config.data_dir)?;
+    }
+    let ended = process::rehearsal::run(&request, &Terminal::default(), &process::shutdown_on_signals()?).await;
+    if is_new {
+        let _ = std::fs::remove_dir(&request.config.data_dir);
+    }
+    let report = ended?.ok_or_else(|| Failure::new(Exit::Interrupted, "the rehearsal was interrupted, and its directory is deleted"))?;
+    output::show(&report, common.output.unwrap_or_default())?;
+    file.map_or(Ok(()), |file| rehearsal::save(&report.to_markdown(), &file))?;
+    rehearsal::exit(&report)
+}
+
+/// Shows each operation as other commands do.
+#[derive(Default)]
+pub(crate) struct Terminal(Mutex<Option<Progress>>);
+
+impl Watcher for Terminal {
+    fn note(&self, text: &str) {
+        note(in_local_time(&clean(text)));
+    }
+
+    fn progress(&self, operation: View) {
+        let mut progress = self.0.lock();
+        let is_active = operation.status.is_active();
+        progress.get_or_insert_with(Progress::new).show(&mainstay_api::operation(operation));
+        if !is_active {
+            *progress = None;
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Plan {
+    summary: Vec<String>,
+    clusters: Vec<PlannedCluster>,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct PlannedCluster {
+    project: String,
+    cluster: String,
+    engine: String,
+    action: &'static str,
+    data_as_of: Option<Time>,
+    storage: Option<String>,
+    data_bytes: Option<u64>,
+    notes: Vec<String>,
+}
+
+impl From<&Planned> for Plan {
+    fn from(planned: &Planned) -> Plan {
+        let mut summary = planned.steps.clone();
+        summary.extend(planned.clusters.iter().any(|plan| plan.best().is_some()).then(|| "missing builds of engines are installed".into()));
+        let mut warnings = planned.warnings.clone();
+        let keeps_data =
+            planned.until().is_some() && planned.clusters.iter().any(|plan| matches!(plan.action, Action::Leave | Action::Done(_)));
+        warnings.extend(
+            keeps_data.then(|| "--until does not change clusters that have data; for those, use `mainstay restore run --until`".into()),
+        );
+        Plan { summary, clusters: planned.clusters.iter().map(PlannedCluster::from).collect(), warnings }
+    }
+}
+
+impl From<&ClusterPlan> for PlannedCluster {
+    fn from(plan: &ClusterPlan) -> PlannedCluster {
+        let (action, data_as_of, reason) = match &plan.action {
+            Action::Restore(points) => ("restore", points.first().map(|point| point.at), None),
+            Action::Done(at) => ("already_restored", Some(*at), None),
+            Action::Leave => ("leave_alone", None, None),
+            Action::Skip(why) => ("skip", None, Some(why)),
+            Action::NoBackup(why) | Action::Wait(why) => ("cannot_restore", None, Some(why)),
+        };
+        PlannedCluster {
+            project: plan.project.clone(),
+            cluster: plan.cluster.name.to_string(),
+            engine: plan.cluster.engine.clone(),
+            action,
+            data_as_of,
+            storage: plan.storage().map(String::from),
+            data_bytes: plan.best().and_then(|(_, backup)| backup.data_bytes),
+            notes: reason.into_iter().chain(&plan.damage).chain(&plan.notes).cloned().collect(),
+        }
+    }
+}
+
+impl Row for PlannedCluster {
+    const NONE: &'static str = "Mainstay had no clusters";
+    const HEADER: &'static [&'static str] = &["project", "cluster", "engine", "action", "data as of", "storage", "size"];
+    fn cells(&self) -> Vec<String> {
+        let names = [&self.project, &self.cluster, &self.engine].map(|name| cell(name));
+        let point = [or_dash(self.data_as_of, local), or_dash(self.storage.as_deref(), cell), or_dash(self.data_bytes, bytes)];
+        names.into_iter().chain([self.action.replace('_', " ")]).chain(point).collect()
+    }
+}
+
+pub(super) fn table<T: Row>(rows: &[T]) -> String {
+    if rows.is_empty() { T::NONE.into() } else { grid(T::HEADER, rows.iter().map(Row::cells)) }
+}
+
+/// Lines of text, without control characters and with local times.
+pub(super) fn lines(lines: impl IntoIterator<Item = String>) -> String {
+    lines.into_iter().map(|line| cell(&line)).collect::<Vec<_>>().join("\n")
+}
+
+pub(super) fn paragraphs(parts: &[String]) -> String {
+    parts.iter().filter(|part| !part.is_empty()).cloned().collect::<Vec<_>>().join("\n\n")
+}
+
+impl Show for Plan {
+    fn people(&self) -> String {
+        let notes = self.clusters.iter().flat_map(|plan| plan.notes.iter().map(|note| format!("{}: {note}", plan.cluster)));
+        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
+        paragraphs(&[lines(self.summary.clone()), table(&self.clusters), lines(notes.chain(warnings))])
+    }
+}
+
+#[derive(Serialize)]
+pub(crate) struct Report {
+    data_dir: PathBuf,
+    seconds: f64,
+    clusters: Vec<ClusterResult>,
+    warnings: Vec<String>,
+    next: String,
+}
+
+impl Report {
+    fn new(recovered: Recovered, data_dir: PathBuf, began: Instant) -> Report {
+        let address = recovered.endpoint_address.map(|address| format!(" --endpoint-address {address}")).unwrap_or_default();
+        let next = format!("mainstay up --data-dir {}{address}", data_dir.display());
+        Report { data_dir, seconds: began.elapsed().as_secs_f64(), clusters: recovered.clusters, warnings: recovered.warnings, next }
+    }
+}
+
+impl Row for ClusterResult {
+    const NONE: &'static str = "Mainstay had no clusters";
+    const HEADER: &'static [&'static str] = &["project", "cluster", "engine", "result", "data as of", "endpoint"];
+    fn cells(&self) -> Vec<String> {
+        let names = [&self.project, &self.cluster, &self.engine].map(|name| cell(name));
+        names.into_iter().chain([word(&self.result).replace('_', " "), or_dash(self.data_as_of, local), self.endpoint.clone()]).collect()
+    }
+}
+
+impl Show for Report {
+    fn people(&self) -> String {
+        let sentences = |cluster: &ClusterResult| {
+            cluster.reason.iter().chain(&cluster.notes).map(|sentence| format!("{}: {sentence}", cluster.cluster)).collect::<Vec<_>>()
+        };
+        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
+        let end = [
+            format!("The recovery took {}. The restored databases are running; Mainstay and its backups are not.", seconds(self.seconds)),
+            format!("next, with the other options that Mainstay had: {}", self.next),
+        ];
+        paragraphs(&[table(&self.clusters), lines(self.clusters.iter().flat_map(sentences).chain(warnings)), lines(end)])
+    }
+}

@@ -1,0 +1,185 @@
+//! Finds the newest backup of Mainstay itself in the storages of a kit, and fetches it into a staging directory.
+
+use super::{recover, recover_advice, up};
+use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY, recovery};
+use mainstay_control::{
+    requests::restores::{
+        disaster::prepare,
+        reconcile::{self, Origin, found::Settled},
+    },
+    state::backups::control_plane_key::{self, UsedKey},
+};
+use mainstay_drivers::{
+    progress::Progress,
+    storage::{FileSink, FoundBackup, FoundRepository, Sink, SnapshotEntry, StorageSpec, Storages},
+};
+use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, StorageId, Time, error::shown};
+use mainstay_store::{Sealer, Store};
+use std::{
+    cmp::Reverse,
+    fs::{DirBuilder, File, OpenOptions},
+    io::{self, Write},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+const NEW_LOGIN: &str = "If its address or login has changed since the kit was made, give them with --kind and the options of \
+                         `mainstay storage add`. Otherwise repeat this command when the storage works";
+
+/// A key, and the storages in which to try it.
+#[derive(Clone)]
+pub struct Kit {
+    pub key: Secret,
+    /// `None` for a key without a kit.
+    pub made_at: Option<Time>,
+    pub storages: Vec<StorageSpec>,
+}
+
+/// The backups of one installation in all storages, newest first.
+pub(super) struct Candidates {
+    backups: Vec<(StorageSpec, FoundRepository, FoundBackup)>,
+    found: Vec<FoundRepository>,
+    warnings: Vec<String>,
+}
+
+pub(super) async fn find(storages: &dyn Storages, kit: &Kit, backup: Option<&str>) -> Result<Candidates> {
+    let survey =
+        async |spec: &StorageSpec| recover::refuse_unencrypted(spec).map(|()| recovery::survey(storages, spec, &kit.key, up::now()))?.await;
+    let surveys = futures::future::join_all(kit.storages.iter().map(survey)).await;
+    let mut candidates = Candidates { backups: vec![], found: vec![], warnings: vec![] };
+    let (mut unread, mut refusal) = (vec![], None);
+    for (spec, survey) in kit.storages.iter().zip(surveys) {
+        let found = match survey {
+            Ok(found) => found,
+            Err(e) => {
+                unread.push(e.context(format!("storage {} could not be read", spec.name)));
+                continue;
+            }
+        };
+        match recover::choose(&found, &kit.key, backup) {
+            Ok((repository, chosen)) => {
+                let usable =
+                    repository.backups.iter().filter(|other| other.error.is_none() && (backup.is_none() || other.backup == chosen.backup));
+                candidates.backups.extend(usable.map(|backup| (spec.clone(), repository.clone(), backup.clone())));
+                let newer =
+                    repository.backups.iter().filter(|other| other.created_at > chosen.created_at).filter_map(|other| other.error.as_ref());
+                candidates
+                    .warnings
+                    .extend(newer.map(|why| format!("a newer backup of Mainstay itself in storage {} is damaged: {why}", spec.name)));
+            }
+            Err(e) => refusal = Some(e),
+        }
+        candidates.found.extend(found);
+    }
+    if candidates.backups.is_empty() {
+        let unread = unread.into_iter().reduce(|first, next| first.with_hint(next.message));
+        let unread = unread.map(|e| Error { message: format!("{}. {NEW_LOGIN}", e.message), ..e });
+        let none =
+            || Error::conflict(ErrorCode::NoBackups, "the kit names no storage that exists here; use a newer kit, or --kind or --from");
+        return Err(unread.or(refusal).unwrap_or_else(none));
+    }
+    candidates.warnings.extend(unread.into_iter().map(|e| e.message).chain(recover_advice::warning(&candidates.found, &kit.key)));
+    candidates.backups.sort_by_key(|(.., backup)| Reverse(backup.created_at));
+    Ok(candidates)
+}
+
+/// A backup of Mainstay itself whose database is open in the staging directory.
+pub(super) struct Staged {
+    pub store: Store,
+    pub backup: FoundBackup,
+    pub storage: StorageSpec,
+    /// All repositories of the kit's storages.
+    pub found: Vec<FoundRepository>,
+    pub warnings: Vec<String>,
+    is_key_refused_elsewhere: bool,
+}
+
+impl Candidates {
+    /// A damaged backup is passed over for the next one.
+    pub(super) async fn fetch(mut self, storages: &dyn Storages, kit: &Kit, staging: &Path) -> Result<Staged> {
+        let mut failure = Error::not_found("control plane", "any");
+        for (storage, repository, backup) in self.backups {
+            recover::remove(staging)?;
+            DirBuilder::new().mode(0o700).create(staging)?;
+            let there = StorageSpec { edition: repository.edition, ..storage.clone() };
+            let reference = recovery::reference(&there, &repository.project, &repository.cluster, &kit.key);
+            let files = Arc::new(Files { dir: staging.into() });
+            match async { storages.open(&reference, false).await?.get(&backup.snapshot, files, &Progress::default()).await }.await {
+                Ok(_) => {
+                    let is_refused = |other: &FoundRepository| other.cluster == repository.cluster && !other.opens && !other.unchecked;
+                    let is_key_refused_elsewhere = self.found.iter().any(is_refused);
+                    let store = open(staging).await?;
+                    return Ok(Staged { store, backup, storage, found: self.found, warnings: self.warnings, is_key_refused_elsewhere });
+                }
+                Err(e) if matches!(e.kind, Kind::Integrity | Kind::NotFound) => {
+                    failure = e.context(format!("Mainstay's own backup of {} in storage {} is damaged", backup.created_at, storage.name));
+                    self.warnings.push(format!("{}; an older one or another copy is used", failure.message));
+                }
+                Err(e) => return Err(e),
+            }
+        }
+        Err(failure)
+    }
+}
+
+/// Opens the database in this directory, which checks that the key beside it is its own.
+pub(super) async fn open(dir: &Path) -> Result<Store> {
+    let key: [u8; 32] =
+        std::fs::read(dir.join(KEY))?.try_into().map_err(|_| Error::integrity("the key of Mainstay's database is damaged"))?;
+    Store::open(&mainstay_store::sqlite_url(&dir.join(DATABASE))?, Sealer::from_key(key)).await
+}
+
+impl Staged {
+    /// The ID that the storage of the backup has in the database.
+    pub(super) fn storage_id(&self) -> Option<StorageId> {
+        self.backup.facts.names.get("storage").and_then(|id| StorageId::parse(id))
+    }
+
+    /// Ends what the database believes to be under way, and adds what the storages got since. `dir` is the new data directory.
+    pub(super) async fn settle(&mut self, storages: &dyn Storages, kit: &Kit, dir: &Path) -> Result<Settled> {
+        let used = UsedKey { key: &kit.key, kit_made_at: kit.made_at, is_refused_elsewhere: self.is_key_refused_elsewhere };
+        self.warnings.extend(control_plane_key::keep_after_recovery(&self.store, &used, self.backup.created_at, up::now()).await?);
+        prepare::note_lost_storages(&self.store).await?;
+        let local = &up::local_storage(dir);
+        let origin = Origin { storage: self.storage_id(), place: &self.storage.place, secret: self.storage.secret.as_ref(), local };
+        reconcile::settle(&self.store, storages, &origin, recovery::backup, up::now()).await
+    }
+}
+
+/// Takes the files a copy consists of and nothing else, whoever wrote it.
+struct Files {
+    dir: PathBuf,
+}
+
+struct Writing(File);
+
+impl FileSink for Writing {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.write_all(bytes)
+    }
+    fn finish(self: Box<Self>) -> io::Result<()> {
+        self.0.sync_all()
+    }
+}
+
+fn foreign(entry: &SnapshotEntry) -> io::Error {
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("unexpected file \"{}\" in a backup of Mainstay itself", shown(&entry.path.to_string_lossy())),
+    )
+}
+
+impl Sink for Files {
+    fn dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
+        Err(foreign(entry))
+    }
+    fn symlink(&self, entry: &SnapshotEntry, _: &Path) -> io::Result<()> {
+        Err(foreign(entry))
+    }
+    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+        let known = [INSTALLATION, KEY, DATABASE].into_iter().chain(CA).find(|name| entry.path == Path::new(name));
+        let path = self.dir.join(known.ok_or_else(|| foreign(entry))?);
+        Ok(Box::new(Writing(OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?)))
+    }
+}

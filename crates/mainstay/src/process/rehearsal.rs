@@ -1,0 +1,202 @@
+//! A rehearsal: the disaster recovery from a kit and its off-site storages, in a scratch directory that is deleted afterwards.
+//!
+//! It has an identity of its own, storages that refuse every write, no network to other hosts and no background tasks. So it is safe
+//! beside the installation that it recovers.
+
+use super::{
+    data_dir, disaster, down,
+    own_backup::{self, Kit},
+    recover,
+    serving::serve_agent,
+    up,
+};
+use mainstay_builds::Installs;
+use mainstay_control::{
+    App, Parts,
+    requests::restores::{
+        control_plane_kit,
+        disaster::{Options, Watcher, prepare, rehearse},
+        rehearsals,
+    },
+    state::backups::{control_plane_key, self_backup},
+};
+use mainstay_model::{Error, ErrorCode, RehearsalId, Result, Time, rehearsal::Rehearsal};
+use mainstay_operations::{RunnerOptions, SystemClock, View};
+use mainstay_storages::ReadOnly;
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+/// The name under which scheduled rehearsals are disabled.
+pub(super) const TASK: &str = "rehearsals";
+const POLL: Duration = Duration::from_secs(2);
+const SCRATCH: &str = "rehearsal";
+
+pub struct Request {
+    /// With the off-site storages only.
+    pub kit: Kit,
+    pub backup: Option<String>,
+    pub options: Options,
+    /// The scratch directory is made in its data directory, which may be that of a running Mainstay.
+    pub config: up::Config,
+    /// The data directory whose downloaded builds are used.
+    pub builds_from: PathBuf,
+}
+
+/// `None` if it was cancelled. An error only if the scratch directory cannot be made or deleted.
+pub async fn run(request: &Request, watcher: &dyn Watcher, cancel: &CancellationToken) -> Result<Option<Rehearsal>> {
+    let scratch = data_dir::prepare(&request.config.data_dir.join(SCRATCH))?;
+    let running = |_| Error::conflict(ErrorCode::Locked, format!("another rehearsal is running in {}", scratch.display()));
+    let _lock = data_dir::Lock::take(&scratch).map_err(running)?;
+    let dir = scratch.join("data");
+    clean_up(&dir).await?;
+    let mut report = blank_report(up::now());
+    let ended = cancel.run_until_cancelled(Box::pin(rehearse(request, &dir, &mut report, watcher))).await;
+    report.seconds = up::now().seconds_since(report.started_at);
+    clean_up(&dir).await?;
+    recover::remove(&scratch)?;
+    Ok(ended.map(|result| {
+        report.error = result.err().map(|e| e.to_string());
+        Rehearsal { passed: report.failure().is_none(), ..report }
+    }))
+}
+
+fn blank_report(started_at: Time) -> Rehearsal {
+    Rehearsal {
+        id: RehearsalId::new(),
+        started_at,
+        seconds: 0.0,
+        passed: false,
+        error: None,
+        host: rustix::system::uname().nodename().to_string_lossy().into_owned(),
+        version: env!("CARGO_PKG_VERSION").into(),
+        storage: None,
+        control_plane_as_of: None,
+        clusters: vec![],
+        warnings: vec![],
+    }
+}
+
+async fn rehearse(request: &Request, dir: &Path, report: &mut Rehearsal, watcher: &dyn Watcher) -> Result<()> {
+    if request.kit.storages.is_empty() {
+        let why = "the kit names no off-site storage; add one with `mainstay storage add`, and save the kit again";
+        return Err(Error::conflict(ErrorCode::NoBackups, why));
+    }
+    let read_only = ReadOnly::default();
+    let opened = recover::open_storages(read_only.clone())?;
+    let candidates = own_backup::find(&opened.storages, &request.kit, request.backup.as_deref()).await?;
+    let mut staged = candidates.fetch(&opened.storages, &request.kit, dir).await?;
+    (report.storage, report.control_plane_as_of) = (Some(staged.storage.name.clone()), Some(staged.backup.created_at));
+    watcher.note(&format!("Mainstay's own data of {} comes from storage {}", staged.backup.created_at, staged.storage.name));
+    prepare::isolate(&staged.store).await?;
+    staged.settle(&opened.storages, &request.kit, dir).await?;
+    let unknown = disaster::unknown_clusters(&staged).await?;
+    report.warnings = staged.warnings.into_iter().chain(unknown.into_iter().filter_map(|cluster| cluster.reason)).collect();
+    data_dir::prepare(dir)?;
+    borrow_builds(&request.builds_from, dir)?;
+    let config = up::Config { data_dir: dir.into(), read_only: Some(read_only), ..request.config.clone() };
+    let agent = serve_agent(&config, dir, None).await?;
+    let parts = Parts {
+        store: staged.store.clone(),
+        agent: mainstay_rpc::Agent::on_socket(agent.socket.clone())?,
+        clock: Arc::new(SystemClock),
+        options: mainstay_control::Options { default_storage: up::local_storage(dir), ..Default::default() },
+        runner_options: RunnerOptions::default(),
+        // Only tasks and other operations than a restore test use these.
+        notifiers: Arc::new(mainstay_notifiers::OpenNotifiers),
+        providers: Arc::new(mainstay_providers::OpenProviders),
+        ssh: Arc::new(mainstay_providers::OpenSsh),
+    };
+    let app = App::open(parts).await?;
+    let stop = CancellationToken::new();
+    let _stops_runner = stop.clone().drop_guard();
+    let runner = app.runner.start(stop.clone()).await;
+    let clusters = rehearse::all(&app, &request.options, report.started_at, watcher).await;
+    stop.cancel();
+    let _ = tokio::time::timeout(up::LINGER, runner).await;
+    agent.end().await;
+    staged.store.close().await;
+    clusters.map(|clusters| report.clusters = clusters)
+}
+
+/// Packages that an installation has downloaded are not downloaded again. They are only linked, and never changed.
+fn borrow_builds(from: &Path, to: &Path) -> Result<()> {
+    let Ok(files) = std::fs::read_dir(Installs::cache_in(&from.join("engines")).dir()) else { return Ok(()) };
+    let cache = Installs::cache_in(&to.join("engines"));
+    std::fs::create_dir_all(cache.dir())?;
+    for file in files.flatten().filter(|file| file.path().is_file()) {
+        let link = cache.dir().join(file.file_name());
+        match file.path().extension().is_some_and(|extension| extension == "json") {
+            true => std::fs::copy(file.path(), link).map(drop)?,
+            false => std::os::unix::fs::symlink(std::path::absolute(file.path())?, link)?,
+        }
+    }
+    Ok(())
+}
+
+/// Also for what a killed rehearsal has left.
+async fn clean_up(dir: &Path) -> Result<()> {
+    if dir.join("agent").exists() {
+        down::stop_engines(dir).await?;
+    }
+    recover::remove(dir)
+}
+
+// ---- beside a running Mainstay ----
+
+struct Log;
+
+impl Watcher for Log {
+    fn note(&self, text: &str) {
+        tracing::info!("rehearsal: {text}");
+    }
+    fn progress(&self, _: View) {}
+}
+
+/// Runs the rehearsals that are requested or scheduled. The task ends after `shutdown`, when it has cleaned up.
+pub(super) fn start(app: Arc<App>, config: up::Config, shutdown: CancellationToken) -> JoinHandle<()> {
+    tokio::spawn(async move {
+        if let Err(e) = record_interrupted(&app, &config).await {
+            tracing::warn!(inside = e.inside, "could not clean up after an interrupted rehearsal: {e}");
+        }
+        while shutdown.run_until_cancelled(tokio::time::sleep(POLL)).await.is_some() {
+            if let Err(e) = run_if_due(&app, &config, &shutdown).await {
+                tracing::warn!(inside = e.inside, "a rehearsal could not be recorded: {e}");
+            }
+        }
+    })
+}
+
+async fn record_interrupted(app: &App, config: &up::Config) -> Result<()> {
+    let Some(started_at) = rehearsals::list(app).await?.started_at else { return Ok(()) };
+    let error = Some("Mainstay stopped during the rehearsal, so nothing is proven; repeat it with `mainstay rehearsal run`".into());
+    rehearsals::record(app, Rehearsal { error, ..blank_report(started_at) }).await?;
+    clean_up(&config.data_dir.join(SCRATCH).join("data")).await
+}
+
+async fn run_if_due(app: &App, config: &up::Config, shutdown: &CancellationToken) -> Result<()> {
+    if !rehearsals::begin_if_due(app).await? {
+        return Ok(());
+    }
+    let started_at = up::now();
+    let ran = async { run(&own_request(app, config).await?, &Log, shutdown).await }.await;
+    let Some(mut report) = ran.unwrap_or_else(|e| Some(Rehearsal { error: Some(e.to_string()), ..blank_report(started_at) })) else {
+        return Ok(());
+    };
+    if control_plane_key::saved_at(app).await?.is_none() && report.error.is_none() {
+        report.passed = false;
+        report.error =
+            Some("nobody has saved the kit that this rehearsal used; run `mainstay backup control-plane --save-kit FILE`".into());
+    }
+    rehearsals::record(app, report).await
+}
+
+async fn own_request(app: &App, config: &up::Config) -> Result<Request> {
+    let (_, kit) = control_plane_kit::make(app).await?;
+    let kit = Kit { key: kit.key, made_at: Some(kit.made_at), storages: self_backup::offsite_specs(app).await? };
+    Ok(Request { kit, backup: None, options: Options::default(), config: config.clone(), builds_from: config.data_dir.clone() })
+}
