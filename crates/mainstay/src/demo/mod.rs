@@ -2,6 +2,7 @@
 //! endpoints that everybody else uses. What is printed in the end was measured on the way.
 
 mod data;
+mod disaster;
 mod place;
 
 use crate::{
@@ -16,7 +17,7 @@ use mainstay_api_types::{
     request::Request, routes,
 };
 use mainstay_model::Error;
-use place::Place;
+use place::{Place, Server};
 use serde::de::DeserializeOwned;
 use std::{io::IsTerminal, time::Instant};
 
@@ -45,10 +46,10 @@ pub(crate) async fn run(a: Demo) -> Outcome {
         () = place::told_to_stop() => Err(Failure::new(Exit::Interrupted, "interrupted; deleting everything that the demo created")),
     };
     let outcome = match played {
-        Ok(session) => farewell(&place, &session).await,
+        Ok((server, result)) => farewell(&place, &server, result).await,
         Err(e) => Err(e),
     };
-    let dir = place.dir().to_path_buf();
+    let dir = place.data_dir();
     if let Err(e) = place.clean_up().await {
         let e = e.context(format!(
             "the demo could not delete everything; to stop its databases: mainstay down --engines --data-dir {}",
@@ -56,53 +57,61 @@ pub(crate) async fn run(a: Demo) -> Outcome {
         ));
         return outcome.and(Err(e.into()));
     }
-    outcome
+    write(&outcome?).map(|()| Exit::Done)
 }
 
-async fn play(place: &Place, a: &Demo) -> Outcome<Session> {
-    say(&format!("Mainstay demo in {}: it starts its own server and databases, and deletes them at the end.", place.dir().display()))?;
-    let server = place.serve(crate::args::named_dirs(&a.engine_dirs)).await?;
+fn open_session(server: &Server) -> Outcome<Session> {
     let common = Common { server: Some(server.address.clone()), token: Some(server.token.clone()), yes: true, ..Common::default() };
-    let session = Session::open(common, Begun::default())?;
+    Ok(Session::open(common, Begun::default())?)
+}
+
+/// Returns the server of the recovered machine, and the result in words.
+async fn play(place: &Place, a: &Demo) -> Outcome<(Server, String)> {
+    say(&format!("Mainstay demo in {}: it starts its own server and databases, and deletes them at the end.", place.dir().display()))?;
+    let engine_dirs = crate::args::named_dirs(&a.engine_dirs);
+    let server = place.serve(engine_dirs.clone()).await?;
+    let session = open_session(&server)?;
     let engines = session.list(routes::list_engines()).await?;
+    let kit = disaster::prepare(&session, place).await?;
     let mut all = Vec::new();
     for (name, wanted) in CLUSTERS {
         all.push(story(&session, name, installed(&engines, wanted)?, a.rows).await?);
+        remove(&server, &format!("{name}-copy")).await?;
     }
-    write(&format!("\n{}", table(&all)))?;
-    let faults: Vec<&String> = all.iter().flat_map(|m| &m.faults).collect();
-    for fault in &faults {
-        note(format!("error: {fault}"));
-    }
+    let (server, mut faults, recovery) = disaster::play(place, server, kit, engine_dirs, a.rows).await?;
+    faults.extend(all.iter().flat_map(|m| m.faults.clone()));
     if !faults.is_empty() {
+        write(&format!("\n{}", table(&all)))?;
+        faults.iter().for_each(|fault| note(format!("error: {fault}")));
         return Err(Failure::new(Exit::Integrity, "the restored clusters differ from the backup"));
     }
-    say("\nAll rows and keys were restored, in place and in the new clusters.")?;
-    Ok(session)
+    Ok((server, format!("\n{}\n\nAll rows and keys were restored, in place and in the new clusters.\n\n{recovery}", table(&all))))
 }
 
-async fn farewell(place: &Place, s: &Session) -> Outcome {
-    linger(place, s.client.server()).await?;
-    remove(s).await?;
-    Ok(Exit::Done)
-}
-
-/// As a person would: with them go the traces that are not in the demo's directory.
-async fn remove(s: &Session) -> Outcome<()> {
-    for cluster in s.list(routes::list_clusters()).await? {
-        let body = DeleteCluster { skip_final_backup: true, delete_backups: true, confirm: Some(cluster.name), ..DeleteCluster::default() };
-        s.perform(routes::delete_cluster(&cluster.id, &body)).await?;
+async fn farewell(place: &Place, server: &Server, result: String) -> Outcome<String> {
+    linger(place, &server.address, &result).await?;
+    for (name, _) in CLUSTERS {
+        remove(server, name).await?;
     }
-    Ok(())
+    Ok(result)
+}
+
+/// As a person would: with it go the traces that are not in the demo's directory. Its steps are not shown.
+async fn remove(server: &Server, cluster: &str) -> Outcome<()> {
+    let body = DeleteCluster { skip_final_backup: true, delete_backups: true, confirm: Some(cluster.into()), ..DeleteCluster::default() };
+    let begun = open_session(server)?.send(&routes::delete_cluster(cluster, &body)).await?;
+    let id = mainstay_model::OperationId::parse(&begun.id).ok_or_else(|| Error::internal("an operation has no valid ID"))?;
+    server.app.runner.wait(&id).await?.error.map_or(Ok(()), |e| Err(e.into()))
 }
 
 /// On a terminal everything stays until the person has seen enough.
-async fn linger(place: &Place, address: &str) -> Outcome<()> {
+async fn linger(place: &Place, address: &str, result: &str) -> Outcome<()> {
     if !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
         return Ok(());
     }
+    say(result)?;
     say(&format!("\nThe demo is still running at {address}. You can use it from another terminal:"))?;
-    say(&format!("  mainstay cluster list --data-dir {}", place.dir().display()))?;
+    say(&format!("  mainstay cluster list --data-dir {}", place.data_dir().display()))?;
     say("To stop the demo and delete everything, press Ctrl-C here.")?;
     place::told_to_stop().await;
     Ok(())

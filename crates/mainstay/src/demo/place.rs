@@ -1,18 +1,17 @@
 //! Where the demo lives: a directory of its own, a server in this process, and the way to leave
 //! nothing of either behind.
 
-use crate::{
-    output::note,
-    process::{
-        self, data_dir,
-        down::{self, Stopped},
-        up,
-    },
+use crate::process::{
+    self, data_dir,
+    down::{self, Stopped},
+    up,
 };
+use mainstay_control::App;
 use mainstay_model::{Error, Result};
 use parking_lot::Mutex;
 use std::{
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -29,13 +28,13 @@ pub struct Place {
     dir: PathBuf,
     /// The demo made it, so the demo removes it; one that was there is emptied again.
     made: bool,
-    shutdown: CancellationToken,
-    server: Mutex<Option<JoinHandle<Result<()>>>>,
+    server: Mutex<Option<(CancellationToken, JoinHandle<Result<()>>)>>,
 }
 
 pub struct Server {
     pub address: String,
     pub token: String,
+    pub app: Arc<App>,
 }
 
 impl Place {
@@ -51,46 +50,49 @@ impl Place {
         }
         let dir = data_dir::prepare(&dir)?;
         process::log_to_file("info", std::fs::File::create(dir.join("demo.log"))?)?;
-        Ok(Place { dir, made, shutdown: CancellationToken::new(), server: Mutex::new(None) })
+        Ok(Place { dir, made, server: Mutex::new(None) })
     }
 
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
+    /// The data directory, which stands for the machine's disk.
+    pub fn data_dir(&self) -> PathBuf {
+        self.dir.join("data")
+    }
+
     /// The same server as `mainstay up`, on a free port.
     pub async fn serve(&self, engine_dirs: Vec<PathBuf>) -> Result<Server> {
-        let config = up::Config::local(self.dir.clone(), engine_dirs);
+        let config = up::Config::local(self.data_dir(), engine_dirs);
+        let shutdown = CancellationToken::new();
         let (tell, told) = oneshot::channel();
-        let serving = up::serve(config, self.shutdown.clone(), move |ready| {
-            let _ = tell.send(ready.address);
+        let serving = up::serve(config, shutdown.clone(), move |ready| {
+            let _ = tell.send((ready.address, ready.app.clone()));
         });
         // Kept at once: whoever cleans up has to find it, even where this is not waited for.
-        *self.server.lock() = Some(tokio::spawn(serving));
-        let Ok(address) = told.await else {
+        *self.server.lock() = Some((shutdown, tokio::spawn(serving)));
+        let Ok((address, app)) = told.await else {
             return Err(self.stop().await.err().unwrap_or_else(|| Error::internal("the server stopped immediately")));
         };
-        let token = std::fs::read_to_string(up::token_path(&self.dir))?.trim().to_string();
-        Ok(Server { address: format!("http://{address}"), token })
+        let token = std::fs::read_to_string(up::token_path(&self.data_dir()))?.trim().to_string();
+        Ok(Server { address: format!("http://{address}"), token, app })
     }
 
     async fn stop(&self) -> Result<()> {
-        self.shutdown.cancel();
-        let task = self.server.lock().take();
-        match task {
-            Some(task) => tokio::time::timeout(PATIENCE, task)
-                .await
-                .map_err(|_| Error::timed_out("the server did not stop in time"))?
-                .map_err(Error::internal)?,
-            None => Ok(()),
-        }
+        let Some((shutdown, task)) = self.server.lock().take() else { return Ok(()) };
+        shutdown.cancel();
+        tokio::time::timeout(PATIENCE, task)
+            .await
+            .map_err(|_| Error::timed_out("the server did not stop in time"))?
+            .map_err(Error::internal)?
     }
 
     /// Again until nothing ran: a verb that was under way when the server stopped may have started
     /// something after the first look.
     async fn stop_engines(&self) -> Result<()> {
         for _ in 0..5 {
-            if down::stop_engines(&self.dir).await? == (Stopped { nodes: 0, engines: 0, gateways: 0 }) {
+            if down::stop_engines(&self.data_dir()).await? == (Stopped { nodes: 0, engines: 0, gateways: 0 }) {
                 return Ok(());
             }
             tokio::time::sleep(Duration::from_millis(300)).await;
@@ -98,14 +100,19 @@ impl Place {
         Err(Error::timed_out("the databases of the demo did not stop"))
     }
 
-    /// The server, the engines, the gateway, the directory: in that order.
-    pub async fn clean_up(self) -> Result<()> {
+    /// Ends the server, the engines and the gateway, and deletes the data directory.
+    pub async fn lose_machine(&self) -> Result<()> {
         if let Err(e) = self.stop().await {
             tracing::warn!("the server did not stop cleanly: {e}");
         }
-        if self.dir.join("agent").exists() {
+        if self.data_dir().join("agent").exists() {
             self.stop_engines().await?;
         }
+        if self.data_dir().exists() { Ok(std::fs::remove_dir_all(self.data_dir())?) } else { Ok(()) }
+    }
+
+    pub async fn clean_up(self) -> Result<()> {
+        self.lose_machine().await?;
         if self.made {
             std::fs::remove_dir_all(&self.dir)?;
         } else {
@@ -114,7 +121,6 @@ impl Place {
                 if path.is_dir() { std::fs::remove_dir_all(path)? } else { std::fs::remove_file(path)? }
             }
         }
-        note(format!("deleted {} and everything in it", self.dir.display()));
         Ok(())
     }
 }
