@@ -39,6 +39,7 @@ mod keycloak;
 mod kill;
 mod kills;
 mod kills_on_hosts;
+mod machine_loss;
 mod main_job;
 mod many;
 mod migrations;

@@ -107,8 +107,17 @@ impl Minio {
 
     /// With temporary credentials that cannot delete versions.
     pub fn temporary_flags(&self) -> Vec<String> {
-        let statement = |effect, action| serde_json::json!({ "Effect": effect, "Action": [action], "Resource": ["arn:aws:s3:::*"] });
-        let statements = [statement("Allow", "s3:*"), statement("Deny", "s3:DeleteObjectVersion")];
+        self.flags_of_role(&[("Allow", "s3:*"), ("Deny", "s3:DeleteObjectVersion")])
+    }
+
+    pub fn read_only_flags(&self) -> Vec<String> {
+        self.flags_of_role(&[("Allow", "s3:GetObject"), ("Allow", "s3:ListBucket"), ("Allow", "s3:GetBucketLocation")])
+    }
+
+    fn flags_of_role(&self, rules: &[(&str, &str)]) -> Vec<String> {
+        let statement =
+            |(effect, action): &(&str, &str)| serde_json::json!({ "Effect": effect, "Action": [action], "Resource": ["arn:aws:s3:::*"] });
+        let statements: Vec<_> = rules.iter().map(statement).collect();
         let policy = serde_json::json!({ "Version": "2012-10-17", "Statement": statements }).to_string();
         let body = format!("Action=AssumeRole&Policy={}&Version=2011-06-15", encoded(&policy, false));
         let form = [("content-type", "application/x-www-form-urlencoded".to_owned())];

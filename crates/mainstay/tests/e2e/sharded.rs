@@ -75,7 +75,11 @@ pub struct Follower {
 
 impl Follower {
     pub fn of(m: &Mainstay, cluster: &str) -> Follower {
-        Follower { login: m.credentials(cluster), sessions: HashMap::new() }
+        Follower::with(m.credentials(cluster))
+    }
+
+    pub fn with(login: Credentials) -> Follower {
+        Follower { login, sessions: HashMap::new() }
     }
 
     /// The first line of the reply, or the text of a string.

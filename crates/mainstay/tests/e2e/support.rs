@@ -112,12 +112,19 @@ impl Mainstay {
         self.dir.join("data")
     }
 
+    /// Starts a program as `up` is started.
+    pub fn on_its_machine(&self, program: &str) -> Command {
+        let mut words = self.through.iter().map(String::as_str).chain([program]);
+        let mut command = Command::new(words.next().unwrap());
+        command.args(words);
+        command
+    }
+
     pub fn spawn(&mut self) {
         let log = std::fs::File::options().create(true).append(true).open(self.dir.join("up.log")).unwrap();
         let listen = self.url.strip_prefix("http://").unwrap();
-        let mut words = self.through.iter().map(String::as_str).chain([self.program.as_str()]);
-        let mut command = Command::new(words.next().unwrap());
-        command.args(words).args(["up", "--data-dir"]).arg(self.data()).args(["--listen", listen]).args(&self.flags);
+        let mut command = self.on_its_machine(&self.program);
+        command.args(["up", "--data-dir"]).arg(self.data()).args(["--listen", listen]).args(&self.flags);
         let child = command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
         self.up = Some(child);
     }

@@ -1,0 +1,104 @@
+//! A second thing goes wrong during the recovery.
+
+use super::{add_offsite, kit, now, recover, recover_command, row, time, wait_for_wal};
+use crate::support::{Mainstay, files, lose};
+use mainstay_testkit::until;
+use std::{
+    io::{BufRead, BufReader},
+    process::Stdio,
+};
+
+#[test]
+fn damage_and_a_missing_backup_stop_no_other_cluster() {
+    let mut m = Mainstay::start();
+    add_offsite(&m, None);
+    for cluster in ["damaged", "fine", "unsaved"] {
+        m.cli(&["cluster", "create", cluster, "--engine", m.kv()]);
+        m.redis(cluster, &["SET", "version", "1"]);
+    }
+    m.cli(&["backup", "create", "unsaved", "--storage", "local"]);
+    m.cli(&["backup", "create", "fine"]);
+    m.cli(&["backup", "create", "damaged"]);
+    let made_at = now();
+    until("the next backup has a later time", || now() > made_at.plus_seconds(1));
+    m.redis("damaged", &["SET", "version", "2"]);
+    let old_files = files(&m.dir.join("cloud"));
+    m.cli(&["backup", "create", "damaged"]);
+    let is_new_pack = |file: &std::path::PathBuf| !old_files.contains(file) && file.to_string_lossy().contains("/data/");
+    let packs: Vec<_> = files(&m.dir.join("cloud")).into_iter().filter(is_new_pack).collect();
+    m.cli(&["backup", "control-plane", "--now"]);
+    let logins = ["damaged", "fine", "unsaved"].map(|cluster| m.credentials(cluster));
+    lose(&mut m);
+    packs.iter().for_each(|pack| std::fs::remove_file(pack).unwrap());
+
+    std::fs::rename(m.dir.join("cloud"), m.dir.join("unmounted")).unwrap();
+    let unread = recover(&m, &["--yes"]);
+    assert!(unread.code != 0 && unread.err.contains("cloud") && !m.data().join("mainstay.db").exists(), "{unread:?}");
+    std::fs::rename(m.dir.join("unmounted"), m.dir.join("cloud")).unwrap();
+
+    let first = recover(&m, &["--yes"]);
+    assert_eq!((first.code, &row(&first, "fine")["result"]), (1, &"restored".into()), "{first:?}");
+    assert!(row(&first, "damaged")["reason"].to_string().contains("the best that is left"), "{first:?}");
+    assert!(row(&first, "unsaved")["reason"].to_string().contains("cluster start unsaved --empty"), "{first:?}");
+    logins[1].redis(&["SET", "version", "3"]);
+    let second = recover(&m, &["--yes"]);
+    assert_eq!((second.code, &row(&second, "damaged")["result"]), (1, &"restored".into()), "{second:?}");
+    m.up();
+    assert_eq!(recover(&m, &["--yes"]).code, 4, "Mainstay is running there");
+    assert_eq!(m.say(&["cluster", "start", "fine", "--empty", "--yes"]).code, 4);
+    m.cli(&["cluster", "start", "unsaved", "--empty", "--yes"]);
+    assert_eq!(logins.map(|login| login.redis(&["GET", "version"]).out.trim().to_string()), ["1", "3", ""]);
+}
+
+#[test]
+fn a_killed_recovery_continues_and_a_group_matches() {
+    let mut m = Mainstay::start();
+    add_offsite(&m, None);
+    for cluster in ["orders", "stock"] {
+        m.cli(&["cluster", "create", cluster, "--engine", "postgres", "--pitr"]);
+    }
+    m.cli(&["group", "create", "store", "orders", "stock"]);
+    m.cli(&["backup", "control-plane", "--now"]);
+    wait_for_wal(&m, "stock");
+    wait_for_wal(&m, "orders");
+    m.psql("orders", "create table t as select 1 n");
+    let second = |at: mainstay_model::Time| at.micros() / 1_000_000;
+    let written_at = now();
+    until("the next second has begun", || second(now()) > second(written_at) + 1);
+    let wanted = now();
+    m.psql("orders", "insert into t values (2)");
+    // The member without writes must not hold the group back.
+    wait_for_wal(&m, "orders");
+    let orders = m.credentials("orders");
+    lose(&mut m);
+
+    let newest = recover(&m, &["--dry-run"]);
+    assert!(time(&row(&newest, "orders")["data_as_of"]) > Some(wanted) && !m.data().exists(), "{newest:?}");
+    let flags = ["--yes", "--until", &wanted.to_string()].map(String::from);
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    for moment in ["Mainstay's own data", "Restore next to the current data", "Start the primary"] {
+        let mut child = recover_command(&m, &flags).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let is_reached = BufReader::new(child.stderr.take().unwrap()).lines().any(|line| line.unwrap().contains(moment));
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert!(is_reached, "{moment}");
+    }
+    let back = recover(&m, &flags);
+    assert_eq!((back.code, &row(&back, "orders")["data_as_of"]), (0, &row(&back, "stock")["data_as_of"]), "{back:?}");
+    assert_eq!(orders.psql("select count(*) from t").out.trim(), "1");
+}
+
+#[test]
+fn a_wrong_kit_is_named() {
+    let m = Mainstay::start();
+    add_offsite(&m, None);
+    m.cli(&["backup", "control-plane", "--now"]);
+    let newer = m.dir.join("newer.kit");
+    m.cli(&["backup", "control-plane", "--save-kit", newer.to_str().unwrap(), "--rotate-key"]);
+    let replaced = recover(&m, &["--rehearse"]);
+    assert!(replaced.code == 1 && replaced.err.contains("use the newest kit"), "{replaced:?}");
+    std::fs::remove_file(kit(&m)).unwrap();
+    m.cli(&["project", "recovery-key", "default", "--with-storages", "--file", kit(&m).to_str().unwrap()]);
+    let of_project = recover(&m, &["--yes"]);
+    assert!(of_project.code == 2 && of_project.err.contains("--cluster NAME"), "{of_project:?}");
+}
