@@ -189,7 +189,13 @@ async fn another_host_gets_a_copy_only_with_the_password_of_the_replicas() {
         let arguments =
             serde_json::to_string(&CopyNode { node: node.clone(), password: password.clone(), barrier: None, lent: None, compress: false })
                 .unwrap();
-        let call = mainstay_rpc::Call { verb: CopyNode::NAME.into(), arguments, operation: String::new(), generation: 0 };
+        let call = mainstay_rpc::Call {
+            verb: CopyNode::NAME.into(),
+            arguments,
+            operation: String::new(),
+            generation: 0,
+            claim: Default::default(),
+        };
         let ((out, mut heard), other) = (mainstay_rpc::Out::pair(), mainstay_model::HostId::new());
         let frames = async {
             let mut count = 0;

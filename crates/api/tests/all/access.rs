@@ -103,6 +103,7 @@ async fn every_route_by_every_role() {
 
 /// What each role may not, said once more by hand: a slip in the table must not pass for its test.
 #[test]
+#[expect(clippy::too_many_lines, reason = "it is a table")]
 fn the_table_says_what_was_agreed() {
     let endpoints = mainstay_api::endpoints();
     let agreed = [
@@ -158,6 +159,9 @@ fn the_table_says_what_was_agreed() {
         (Need::Role(Role::Viewer), "showAcme runDoctor"),
         (Need::Administrator, "verifyAudit listControlPlaneBackups backUpControlPlane"),
         (Need::Administrator, "exportControlPlaneKit confirmControlPlaneKit rotateControlPlaneKey"),
+        (Need::Administrator, "deleteEarlierControlPlaneBackups listRehearsals startRehearsal showRehearsalReport scheduleRehearsals"),
+        (Need::Role(Role::Admin), "useStorage startClusterEmpty"),
+        (Need::Role(Role::Owner), "retireStorage"),
     ];
     for (expected, ids) in agreed {
         for id in ids.split_whitespace() {

@@ -73,6 +73,7 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
 }
 
 /// The tasks that only the time starts. Each call gives them a new state.
+#[expect(clippy::too_many_lines, reason = "one line for each task")]
 pub fn periodic(app: &App) -> Vec<Periodic> {
     let mut tasks = PeriodicList::default();
     tasks.with_state("fail_over", Duration::from_secs(1), |app, outages: &mut nodes::fail_over::Outages| {

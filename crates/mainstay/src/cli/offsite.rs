@@ -78,8 +78,12 @@ pub(super) async fn use_storage(s: &Session, a: UseStorage) -> Outcome {
         return results.into_iter().find_map(|result| result.error).map_or(Ok(Exit::Done), |why| Err(Failure::new(Exit::Failed, why)));
     }
     s.show(&results)?;
-    if results.iter().any(|result| matches!(result.offsite.obstacle.as_deref(), Some("kit_not_saved" | "own_backup_missing"))) {
-        note("next: save a kit that names this storage, and keep it on another machine: mainstay backup control-plane --save-kit FILE");
+    let lacks = |obstacle| results.iter().any(|result| result.offsite.obstacle.as_deref() == Some(obstacle));
+    if lacks("kit_not_saved") {
+        note("the backups are stored, and count as off-site when a kit names this storage. Keep the kit on another machine");
+        note("next: mainstay backup control-plane --save-kit FILE");
+    } else if lacks("own_backup_missing") {
+        note("the backups are stored, and count as off-site when Mainstay has backed itself up there, within a minute");
     }
     match results.iter().filter(|result| result.error.is_some()).count() {
         0 => Ok(Exit::Done),

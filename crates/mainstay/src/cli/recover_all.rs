@@ -27,6 +27,8 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use std::{path::PathBuf, time::Instant};
 
+const CONTINUES: &str = "the same command continues the recovery";
+
 pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
     if common.server.is_some() {
         return Err(Failure::usage("--all recovers Mainstay on this machine; use --data-dir instead of --server"));
@@ -74,14 +76,16 @@ async fn recover_all(common: &Common, request: disaster::Request) -> Outcome {
         return Err(Failure::usage("nothing was changed; to recover as shown without the question, repeat this command with --yes"));
     }
     let data_dir = planned.data_dir.clone();
-    let recovered = planned.run(&Terminal::default()).await.map_err(|e| e.with_hint("the same command continues the recovery"))?;
+    let ended = process::shutdown_on_signals()?.run_until_cancelled_owned(planned.run(&Terminal::default())).await;
+    let recovered =
+        ended.ok_or_else(|| Failure::new(Exit::Interrupted, format!("interrupted; {CONTINUES}")))?.map_err(|e| e.with_hint(CONTINUES))?;
     let report = Report::new(recovered, data_dir, began);
     output::show(&report, format)?;
     match report.clusters.iter().filter(|cluster| cluster.result == Result::Failed).count() {
         0 => Ok(Exit::Done),
         failed => {
             let of = count(report.clusters.len(), "cluster");
-            Err(Failure::new(Exit::Failed, format!("{failed} of {of} did not come back; the same command continues with what is missing")))
+            Err(Failure::new(Exit::Failed, format!("{failed} of {of} did not come back; the report says what to do for each")))
         }
     }
 }
@@ -246,6 +250,7 @@ impl Show for Report {
         };
         let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
         let end = [
+            "For a cluster without recent writes, the time of its data is that of the last write that was archived.".into(),
             format!("The recovery took {}. The restored databases are running; Mainstay and its backups are not.", seconds(self.seconds)),
             format!("next, with the other options that Mainstay had: {}", self.next),
         ];

@@ -128,8 +128,11 @@ async fn staged(request: Request, storages: &dyn Storages) -> Result<Planned> {
     if let Some(storage) = staged.storage_id().filter(|_| request.has_new_login) {
         prepare::note_new_login(&staged.store, &storage, up::now()).await?;
     }
-    let (storage, at) = (&staged.storage.name, staged.backup.created_at);
-    let mut steps = vec![format!("Mainstay's own data of {at} comes from storage {storage}, and goes to {}", dir.display())];
+    let (storage, at) = (staged.storage_name().await, staged.backup.created_at);
+    let mut steps = vec![
+        format!("Mainstay's own data of {at} comes from storage {storage}, and goes to {}", dir.display()),
+        "passwords, database users, schedules and settings are those of that time".into(),
+    ];
     steps.extend(prepare::retire_lost_storages(&staged.store, &up::local_storage(&dir), up::now()).await?);
     let unknown = unknown_clusters(&staged).await?;
     let warnings = staged.warnings.into_iter().chain(unknown.iter().filter_map(|cluster| cluster.reason.clone())).collect();

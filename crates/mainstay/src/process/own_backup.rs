@@ -11,7 +11,7 @@ use mainstay_control::{
 };
 use mainstay_drivers::{
     progress::Progress,
-    storage::{FileSink, FoundBackup, FoundRepository, Sink, SnapshotEntry, StorageSpec, Storages},
+    storage::{FileSink, FoundBackup, FoundRepository, Place, S3Place, Sink, SnapshotEntry, StorageSpec, Storages},
 };
 use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, StorageId, Time, error::shown};
 use mainstay_store::{Sealer, Store};
@@ -24,8 +24,8 @@ use std::{
     sync::Arc,
 };
 
-const NEW_LOGIN: &str = "If its address or login has changed since the kit was made, give them with --kind and the options of \
-                         `mainstay storage add`. Otherwise repeat this command when the storage works";
+const NEW_LOGIN: &str = "Repeat this command when the storage works. If its address or login has changed since the kit was made, add \
+                         --kind and the options of `mainstay storage add`";
 
 /// A key, and the storages in which to try it.
 #[derive(Clone)]
@@ -48,12 +48,13 @@ pub(super) async fn find(storages: &dyn Storages, kit: &Kit, backup: Option<&str
         async |spec: &StorageSpec| recover::refuse_unencrypted(spec).map(|()| recovery::survey(storages, spec, &kit.key, up::now()))?.await;
     let surveys = futures::future::join_all(kit.storages.iter().map(survey)).await;
     let mut candidates = Candidates { backups: vec![], found: vec![], warnings: vec![] };
-    let (mut unread, mut refusal) = (vec![], None);
+    let (mut unread, mut refusal, mut example) = (vec![], None, None);
     for (spec, survey) in kit.storages.iter().zip(surveys) {
         let found = match survey {
             Ok(found) => found,
             Err(e) => {
                 unread.push(e.context(format!("storage {} could not be read", spec.name)));
+                example = example.or_else(|| flags_of(spec));
                 continue;
             }
         };
@@ -74,7 +75,7 @@ pub(super) async fn find(storages: &dyn Storages, kit: &Kit, backup: Option<&str
     }
     if candidates.backups.is_empty() {
         let unread = unread.into_iter().reduce(|first, next| first.with_hint(next.message));
-        let unread = unread.map(|e| Error { message: format!("{}. {NEW_LOGIN}", e.message), ..e });
+        let unread = unread.map(|e| Error { message: format!("{}. {NEW_LOGIN}{}", e.message, example.unwrap_or_default()), ..e });
         let none =
             || Error::conflict(ErrorCode::NoBackups, "the kit names no storage that exists here; use a newer kit, or --kind or --from");
         return Err(unread.or(refusal).unwrap_or_else(none));
@@ -82,6 +83,13 @@ pub(super) async fn find(storages: &dyn Storages, kit: &Kit, backup: Option<&str
     candidates.warnings.extend(unread.into_iter().map(|e| e.message).chain(recover_advice::warning(&candidates.found, &kit.key)));
     candidates.backups.sort_by_key(|(.., backup)| Reverse(backup.created_at));
     Ok(candidates)
+}
+
+/// The options for a bucket with another key.
+fn flags_of(spec: &StorageSpec) -> Option<String> {
+    let Place::S3(S3Place { endpoint, bucket, prefix, .. }) = &spec.place else { return None };
+    let prefix = if prefix.is_empty() { String::new() } else { format!(" --prefix {prefix}") };
+    Some(format!(": --kind s3 --endpoint {endpoint} --bucket {bucket}{prefix} --access-key KEY --secret-key-file FILE"))
 }
 
 /// A backup of Mainstay itself whose database is open in the staging directory.
@@ -134,6 +142,12 @@ impl Staged {
     /// The ID that the storage of the backup has in the database.
     pub(super) fn storage_id(&self) -> Option<StorageId> {
         self.backup.facts.names.get("storage").and_then(|id| StorageId::parse(id))
+    }
+
+    /// A storage that the user has described has another name than in the database.
+    pub(super) async fn storage_name(&self) -> String {
+        let known = async { mainstay_store::storages::get(&mut *self.store.read().await.ok()?, &self.storage_id()?).await.ok() };
+        known.await.map_or_else(|| self.storage.name.clone(), |row| row.name.to_string())
     }
 
     /// Ends what the database believes to be under way, and adds what the storages got since. `dir` is the new data directory.

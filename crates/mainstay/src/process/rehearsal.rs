@@ -18,7 +18,7 @@ use mainstay_control::{
         disaster::{Options, Watcher, prepare, rehearse},
         rehearsals,
     },
-    state::backups::{control_plane_key, self_backup},
+    state::backups::self_backup,
 };
 use mainstay_model::{Error, ErrorCode, RehearsalId, Result, Time, rehearsal::Rehearsal};
 use mainstay_operations::{RunnerOptions, SystemClock, View};
@@ -90,8 +90,9 @@ async fn rehearse(request: &Request, dir: &Path, report: &mut Rehearsal, watcher
     let opened = recover::open_storages(read_only.clone())?;
     let candidates = own_backup::find(&opened.storages, &request.kit, request.backup.as_deref()).await?;
     let mut staged = candidates.fetch(&opened.storages, &request.kit, dir).await?;
-    (report.storage, report.control_plane_as_of) = (Some(staged.storage.name.clone()), Some(staged.backup.created_at));
-    watcher.note(&format!("Mainstay's own data of {} comes from storage {}", staged.backup.created_at, staged.storage.name));
+    let storage = staged.storage_name().await;
+    (report.storage, report.control_plane_as_of) = (Some(storage.clone()), Some(staged.backup.created_at));
+    watcher.note(&format!("Mainstay's own data of {} comes from storage {storage}", staged.backup.created_at));
     prepare::isolate(&staged.store).await?;
     staged.settle(&opened.storages, &request.kit, dir).await?;
     let unknown = disaster::unknown_clusters(&staged).await?;
@@ -184,14 +185,9 @@ async fn run_if_due(app: &App, config: &up::Config, shutdown: &CancellationToken
     }
     let started_at = up::now();
     let ran = async { run(&own_request(app, config).await?, &Log, shutdown).await }.await;
-    let Some(mut report) = ran.unwrap_or_else(|e| Some(Rehearsal { error: Some(e.to_string()), ..blank_report(started_at) })) else {
+    let Some(report) = ran.unwrap_or_else(|e| Some(Rehearsal { error: Some(e.to_string()), ..blank_report(started_at) })) else {
         return Ok(());
     };
-    if control_plane_key::saved_at(app).await?.is_none() && report.error.is_none() {
-        report.passed = false;
-        report.error =
-            Some("nobody has saved the kit that this rehearsal used; run `mainstay backup control-plane --save-kit FILE`".into());
-    }
     rehearsals::record(app, report).await
 }
 

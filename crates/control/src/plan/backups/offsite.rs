@@ -57,7 +57,7 @@ pub fn sentence(offsite: &Offsite) -> String {
             let together = group.as_ref().map(|group| format!(", together with the group {group}")).unwrap_or_default();
             format!("If this machine is lost, the data until {at} comes back from storage {storage}{together}.")
         }
-        Err(obstacle) => format!("If this machine is lost, no data comes back: {}.", obstacle.reason()),
+        Err(obstacle) => format!("If this machine is lost, no data is known to come back: {}.", obstacle.reason()),
     }
 }
 

@@ -113,7 +113,7 @@ fn three_two_one(all: &[&Kept]) -> String {
     let (count, kinds) = (copies.len() + 1, copies.iter().map(|c| c.kind.as_str()).chain([HERE]).collect::<BTreeSet<_>>());
     let missing = [
         (count < 3).then_some("one more copy"),
-        far.is_none().then_some("a region label on the off-site storage (`storage add --region`)"),
+        far.is_none().then_some("a region label on the off-site storage (`storage set --region`)"),
     ];
     let missing: Vec<&str> = missing.into_iter().flatten().collect();
     let has = format!("{count} copies including the live data, on {} ({})", kinds_of(kinds.len()), Vec::from_iter(kinds).join(", "));

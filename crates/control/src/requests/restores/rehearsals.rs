@@ -3,12 +3,17 @@
 use crate::{
     App,
     plan::storages::place,
-    state::{backups::self_backup, monitoring::alerts, people::projects},
+    requests::restores::disaster,
+    state::{
+        backups::{offsite, self_backup},
+        monitoring::alerts,
+        people::projects,
+    },
 };
 use mainstay_model::{
     Error, ErrorCode, Result, Time,
     alert::{AlertKind, Condition},
-    rehearsal::{Rehearsal, Rehearsals},
+    rehearsal::{Rehearsal, Rehearsals, RehearsedCluster},
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
@@ -98,8 +103,30 @@ fn next_after(planned: Time, days: u32, now: Time) -> Time {
     times.find(|at| *at > now).unwrap_or(planned)
 }
 
+/// The rehearsal saw only Mainstay's own backup, with a kit that was made for it. This Mainstay knows what both lack.
+async fn add_what_is_missing(app: &App, report: &mut Rehearsal) -> Result<()> {
+    if !offsite::is_kit_current(app).await? {
+        let why = "no saved kit has the key and the login that this rehearsal used; run `mainstay backup control-plane --save-kit FILE`";
+        report.error = Some(why.into());
+    }
+    let mut conn = app.store.read().await?;
+    for cluster in store::clusters::all_alive(&mut conn).await? {
+        let project = store::projects::get(&mut conn, &cluster.project).await?.name.to_string();
+        let is_listed = report.clusters.iter().any(|listed| listed.project == project && listed.cluster == cluster.name.as_str());
+        if !is_listed && cluster.created_at < report.started_at && cluster.setup.copy.is_none() && !cluster.setup.attached {
+            let why = "Mainstay's own off-site backup does not know it yet; run `mainstay backup control-plane --now`";
+            report.clusters.push(RehearsedCluster { reason: Some(why.into()), ..disaster::rehearse::failed(project, &cluster) });
+        }
+    }
+    report.passed = report.failure().is_none();
+    Ok(())
+}
+
 /// Stores the report, and raises or clears the alert.
-pub async fn record(app: &App, report: Rehearsal) -> Result<()> {
+pub async fn record(app: &App, mut report: Rehearsal) -> Result<()> {
+    if report.error.is_none() {
+        add_what_is_missing(app, &mut report).await?;
+    }
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let condition = report.failure().map(|why| {
         let sentence = format!("the rehearsal of the disaster recovery failed: {why}. See `mainstay rehearsal show {}`", report.id);

@@ -132,6 +132,11 @@ async fn kit(app: &App) -> Result<Kit> {
     Ok(backups.into_iter().max().map_or(Kit::Project, |own_backup_at| Kit::ControlPlane { own_backup_at }))
 }
 
+/// Whether a control-plane kit was saved that reaches an off-site storage as it is now.
+pub(crate) async fn is_kit_current(app: &App) -> Result<bool> {
+    kit(app).await.map(|kit| matches!(kit, Kit::ControlPlane { .. }))
+}
+
 /// How often the WAL of an idle cluster is stored again, if [`needs_stored_time`].
 pub(crate) const STORED_TIME_SECONDS: f64 = 30.0;
 

@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 /// How many interruptions are remembered for the user.
 const BREAKS: usize = 10;
 /// A restore to the end of a line replays all of it. Otherwise an engine that logs whole seconds would leave out the last writes.
-const PAST_THE_END_SECONDS: i64 = 10;
+pub(crate) const PAST_THE_END_SECONDS: i64 = 10;
 
 /// Everything about one cluster that point-in-time recovery needs.
 pub struct Catalogue {

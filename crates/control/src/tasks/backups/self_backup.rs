@@ -1,13 +1,15 @@
 //! Backs up Mainstay's own database: a consistent copy of it, and the key for its secrets, into every encrypted storage
 //! of the default project. Only the control-plane key opens it there.
 //!
-//! It runs soon after a change, when there was a short pause, and at least once a day. The administrator's token is not
+//! It runs after a change, when there was a short pause or the change is urgent, and at least once a day.
+//! The administrator's token is not
 //! included; a recovered Mainstay creates a new one.
 //!
 //! This is a task, not an operation, because an operation would change the database that it copies.
 
 use crate::{
     App,
+    plan::storages::place,
     state::backups::{
         control_plane_key,
         self_backup::{self, KEEP, Last, Standing},
@@ -19,7 +21,7 @@ use mainstay_model::{
     BackupId, Error, OperationId, Result, Time,
     alert::{AlertKind, Condition},
 };
-use mainstay_operations::Filter;
+use mainstay_operations::{Filter, Status};
 use mainstay_rpc::verbs::{StoreControlPlane, StoredCopy};
 use mainstay_store::{self as store, storages::StorageRow};
 use serde::{Deserialize, Serialize};
@@ -47,6 +49,23 @@ const AGAIN_SECONDS: f64 = 300.0;
 const LATE_SECONDS: f64 = 3_600.0;
 /// How many of the latest operations are compared to notice a change.
 const RECENT: usize = 50;
+/// A recovery without these changes would lack a cluster or could not log in to it, so they wait for no pause.
+const URGENT: [&str; 12] = [
+    "create_cluster",
+    "create_cluster_on_machines",
+    "restore_new",
+    "recover_cluster",
+    "undelete_cluster",
+    "rotate_credentials",
+    "set_db_user",
+    "set_database",
+    "set_log",
+    "upgrade_cluster",
+    "rekey_storage",
+    "add_host",
+];
+/// The least time between two copies for urgent changes.
+const URGENT_SECONDS: f64 = 10.0;
 
 /// The copies in one storage.
 #[derive(Debug, Clone, PartialEq)]
@@ -92,10 +111,13 @@ pub async fn check(app: &App, dir: &Path, seen: &mut Option<Seen>, asked: bool) 
     let quiet = now.seconds_since(last.at) >= app.options.control_plane_quiet_seconds;
     let waited = now.seconds_since(last.since);
     let ready = asked || quiet || waited >= AT_LAST_SECONDS;
+    let urgent_at = last_urgent_change(app).await?;
     let mut due = Vec::new();
     for row in taking(app).await? {
         let standing = self_backup::standing(app, &row).await?;
-        let is_time = ready || standing.last.is_none() && waited >= FIRST_SECONDS;
+        let copied_at = standing.last.as_ref().map(|last| last.at);
+        let is_urgent = urgent_at > copied_at && copied_at.is_none_or(|at| now.seconds_since(at) >= URGENT_SECONDS);
+        let is_time = ready || is_urgent && place::is_offsite(&row) || standing.last.is_none() && waited >= FIRST_SECONDS;
         if asked || (is_time && is_due(&standing, &last.mark, now)) {
             due.push((row, standing));
         }
@@ -125,10 +147,17 @@ async fn mark(app: &App) -> Result<String> {
     Ok(format!("{acts}/{ended}/{}", newest.as_ref().map_or("", OperationId::as_str)))
 }
 
+/// When an [`URGENT`] operation last succeeded, or a kit was saved.
+async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
+    let recent = app.runner.list(Filter::default(), None, RECENT).await?.items;
+    let urgent = recent.iter().filter(|operation| operation.status == Status::Succeeded && URGENT.contains(&operation.kind.as_str()));
+    Ok(urgent.filter_map(|operation| operation.finished_at).chain(control_plane_key::saved_at(app).await?).max())
+}
+
 /// The storages that get new copies.
 async fn taking(app: &App) -> Result<Vec<StorageRow>> {
     let mut rows = self_backup::all_storages(app).await?;
-    rows.retain(crate::plan::storages::place::takes_backups);
+    rows.retain(place::takes_backups);
     Ok(rows)
 }
 
@@ -308,6 +337,12 @@ mod tests {
         assert!(is_due(&standing(1, "a"), "a", now));
         let failed = |at| Standing { error: Some("full".into()), tried_at: Some(Time(0).plus_seconds(at)), ..Standing::default() };
         assert!(!is_due(&failed(99_900), "a", now) && is_due(&failed(99_000), "a", now));
+    }
+
+    #[test]
+    fn urgent_operations_exist() {
+        let registry = crate::ops::registry();
+        assert!(URGENT.iter().all(|kind| registry.version(kind).is_some()));
     }
 
     #[test]

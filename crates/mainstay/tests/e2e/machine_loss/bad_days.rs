@@ -102,3 +102,26 @@ fn a_wrong_kit_is_named() {
     let of_project = recover(&m, &["--yes"]);
     assert!(of_project.code == 2 && of_project.err.contains("--cluster NAME"), "{of_project:?}");
 }
+
+#[test]
+fn a_lost_off_site_storage_fails_nothing_that_did_not_name_it_and_can_be_retired() {
+    let m = Mainstay::start();
+    add_offsite(&m, None);
+    m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
+    m.redis("cache", &["SET", "version", "1"]);
+    let first = m.cli(&["backup", "create", "cache"])["id"].as_str().unwrap().to_string();
+    std::fs::remove_dir_all(m.dir.join("cloud")).unwrap();
+
+    let unnamed = m.say(&["backup", "create", "cache"]);
+    assert!(unnamed.code == 0 && unnamed.json()["status"] == "partial" && unnamed.err.contains("will be retried"), "{unnamed:?}");
+    assert_eq!(m.say(&["backup", "create", "cache", "--storage", "local,cloud"]).code, 1);
+    m.cli(&["restore", "run", &first, "--to", "cache", "--yes"]);
+    until("the missing copy is an alert", || m.cli(&["alert", "list"]).to_string().contains("cloud"));
+
+    assert_eq!(m.say(&["storage", "remove", "cloud", "--yes"]).code, 4);
+    until("the storage is retired", || m.say(&["storage", "retire", "cloud", "--yes"]).code == 0);
+    let shown = m.cli(&["cluster", "storages", "cache"]);
+    assert_eq!((&shown["storages"], &shown["offsite"]["obstacle"]), (&serde_json::json!(["local"]), &"no_storage".into()));
+    assert_eq!(m.cli(&["backup", "show", &first])["status"], "completed");
+    assert_eq!(m.cli(&["backup", "create", "cache"])["status"], "completed");
+}

@@ -2,7 +2,10 @@
 
 use super::Options;
 use crate::{
-    plan::backups::restore_points::{self, Inventory, RestorePoint},
+    plan::backups::{
+        damage::emptied_by_restore,
+        restore_points::{self, Inventory, RestorePoint},
+    },
     requests::restores::reconcile::{RECOVERED_AT, found::Gaps},
     state::backups::offsite,
 };
@@ -121,6 +124,7 @@ impl Known<'_> {
         let damage =
             self.gaps.damage.iter().filter(|damage| damage.cluster == plan.cluster.id && (damage.at.is_none() || damage.at >= since));
         plan.damage = damage.map(|damage| damage.sentence.clone()).collect();
+        plan.notes.extend(plan.best().and_then(|(_, backup)| emptied_by_restore(backup.facts.as_ref()?)));
         if self.options.until.is_none() {
             plan.notes.extend(plan.inventory.unusable());
         }
@@ -150,9 +154,11 @@ fn of_lost(cluster: &Cluster, inventory: &Inventory, unread: Option<(String, Str
     Action::NoBackup(match (oldest, inventory.backups.first()) {
         (Some(at), _) => format!("its oldest backup is from {at}; repeat this command with a later --until, or without it"),
         (None, Some(Backup { id, .. })) => {
-            format!("it has no good backup; to restore the suspicious one: mainstay restore run {id} --to {name}")
+            format!("it has no good backup; to restore the suspicious one when Mainstay runs: mainstay restore run {id} --to {name}")
         }
-        (None, None) => format!("no storage has a backup of it; to start it without data: mainstay cluster start {name} --empty"),
+        (None, None) => {
+            format!("no storage has a backup of it; to start it without data when Mainstay runs: mainstay cluster start {name} --empty")
+        }
     })
 }
 

@@ -8,7 +8,7 @@ use crate::{
     Actor, App,
     ops::{backups::restore_test, submit},
     plan::backups::restore_points::RestorePoint,
-    state::backups::archive_wal,
+    state::backups::{archive_wal, wal_archive},
 };
 use mainstay_model::{
     Error, NodeId, Result, Time,
@@ -36,6 +36,9 @@ pub async fn all(app: &App, options: &Options, started_at: Time, watcher: &dyn W
             result.seconds = Some(began.elapsed().as_secs_f64());
             let tests = store::drills::list(&mut *app.store.read().await?, &plan.cluster.id, &Paging::default()).await?.items;
             result.checks = tests.into_iter().next().filter(|test| test.at >= started_at).map(|test| test.checks).unwrap_or_default();
+            // The replay is told a time after the end of the archive, which its check repeats.
+            let (told, end) = (point.at.plus_seconds(wal_archive::PAST_THE_END_SECONDS).to_string(), point.at.to_string());
+            result.checks.iter_mut().for_each(|check| check.detail = check.detail.replace(&told, &end));
             result.reason = tested.err().map(|e| e.to_string());
             if result.reason.is_none() && !plan.damage.is_empty() {
                 result.reason = Some(format!("{}; the data of {} could be restored", plan.damage.join("; "), point.at));
@@ -60,18 +63,23 @@ fn not_tried(plan: &ClusterPlan) -> RehearsedCluster {
         Action::Wait(why) => (RehearsalResult::Failed, Some(why.clone())),
         Action::Restore(_) | Action::Done(_) | Action::Leave => (RehearsalResult::Failed, None),
     };
+    let backup = plan.best().map(|(_, backup)| backup.id.to_string());
+    RehearsedCluster { result, reason, backup, notes: plan.notes.clone(), ..failed(plan.project.clone(), &plan.cluster) }
+}
+
+pub(crate) fn failed(project: String, cluster: &Cluster) -> RehearsedCluster {
     RehearsedCluster {
-        project: plan.project.clone(),
-        cluster: plan.cluster.name.to_string(),
-        engine: plan.cluster.engine.clone(),
-        result,
-        reason,
-        backup: plan.best().map(|(_, backup)| backup.id.to_string()),
+        project,
+        cluster: cluster.name.to_string(),
+        engine: cluster.engine.clone(),
+        result: RehearsalResult::Failed,
+        reason: None,
+        backup: None,
         data_as_of: None,
         loss_seconds: None,
         seconds: None,
         checks: vec![],
-        notes: plan.notes.clone(),
+        notes: vec![],
     }
 }
 

@@ -225,7 +225,10 @@ impl Recovery<'_> {
 /// `next` is the best restore point that was not tried, and `chosen` the one that the next run would take.
 fn what_is_left(plan: &ClusterPlan, next: Option<&RestorePoint>, chosen: Option<&RestorePoint>) -> String {
     let Some(next) = next else {
-        return format!("no other backup is left; to start without data: mainstay cluster start {} --empty", plan.cluster.name);
+        return format!(
+            "no other backup is left; to start without data when Mainstay runs: mainstay cluster start {} --empty",
+            plan.cluster.name
+        );
     };
     let flag = if chosen == Some(next) { String::new() } else { format!(" with --until {}", next.at.for_flag()) };
     format!("the best that is left is the data of {}; to restore it, repeat this command{flag}", next.at)
