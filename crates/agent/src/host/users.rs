@@ -76,7 +76,7 @@ impl Agent {
         let me = Some(geteuid()).filter(|me| !me.is_root())?;
         let private = User::from_uid(me).into_iter().flatten().flat_map(|me| [".config", ".ssh"].map(|name| me.dir.join(name)));
         // A rehearsal may run inside the data directory of another installation.
-        let outermost = self.parts.data_dir.ancestors().filter(|dir| dir.join(crate::DATABASE).exists()).last();
+        let outermost = self.parts.data_dir.ancestors().filter(|dir| dir.join("agent/instances").exists()).last();
         let hidden =
             [outermost.unwrap_or(&self.parts.data_dir).into(), self.parts.sockets_root.clone()].into_iter().chain(private).collect();
         let readable = self.parts.engine_dirs.iter().cloned().chain([self.installs.dir().into()]).collect();

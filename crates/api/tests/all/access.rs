@@ -45,7 +45,7 @@ pub fn body(endpoint: &Endpoint) -> serde_json::Value {
         "updateEngines" => json!({ "engine": "none" }),
         "installEngine" => json!({ "engines": ["none"] }),
         "uploadDump" | "uploadEngine" => json!({ "offset": 0, "data": "YQ==" }),
-        "copyBackup" => json!({ "storage": "local" }),
+        "copyBackup" | "useStorage" => json!({ "storage": "local" }),
         "setShards" => json!({ "shards": 0 }),
         "createToken" => json!({ "name": "x", "role": "viewer" }),
         "signIn" => json!({ "user": "x", "password": "x" }),

@@ -54,6 +54,7 @@ mod project;
 mod provider;
 pub mod recover;
 pub mod recover_all;
+mod recover_list;
 mod recovery_key;
 mod rehearsal;
 mod resize;

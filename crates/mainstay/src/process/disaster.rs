@@ -100,7 +100,7 @@ pub struct Recovered {
     pub endpoint_address: Option<IpAddr>,
 }
 
-pub async fn plan(request: Request) -> Result<Planned> {
+pub(crate) async fn plan(request: Request) -> Result<Planned> {
     let opened = recover::open_storages(ReadOnly::default())?;
     let is_continued = request.config.data_dir.join(DATABASE).exists();
     let mut planned = if is_continued { continued(request, &opened.storages).await? } else { staged(request, &opened.storages).await? };

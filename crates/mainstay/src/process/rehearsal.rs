@@ -48,7 +48,7 @@ pub struct Request {
 }
 
 /// `None` if it was cancelled. An error only if the scratch directory cannot be made or deleted.
-pub async fn run(request: &Request, watcher: &dyn Watcher, cancel: &CancellationToken) -> Result<Option<Rehearsal>> {
+pub(crate) async fn run(request: &Request, watcher: &dyn Watcher, cancel: &CancellationToken) -> Result<Option<Rehearsal>> {
     let scratch = data_dir::prepare(&request.config.data_dir.join(SCRATCH))?;
     let running = |_| Error::conflict(ErrorCode::Locked, format!("another rehearsal is running in {}", scratch.display()));
     let _lock = data_dir::Lock::take(&scratch).map_err(running)?;

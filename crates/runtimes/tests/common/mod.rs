@@ -110,7 +110,14 @@ fn fields(pid: i32) -> Option<Vec<String>> {
 }
 
 pub fn lives(pid: i32) -> bool {
-    !matches!(saw(state(pid)), None | Some('Z'))
+    !matches!(saw(state(pid)), None | Some('Z' | 'X')) && !is_exiting(pid)
+}
+
+/// The kernel's flag `PF_EXITING`: the process runs none of its own code any more, and its environment may be gone.
+fn is_exiting(pid: i32) -> bool {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let flags = stat.rsplit_once(") ").and_then(|(_, fields)| fields.split(' ').nth(6)?.parse::<u32>().ok());
+    flags.is_none_or(|flags| flags & 4 != 0)
 }
 
 pub fn children(pid: i32) -> Vec<i32> {

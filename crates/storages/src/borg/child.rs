@@ -60,6 +60,13 @@ fn find(name: &str) -> Option<PathBuf> {
     PLACES.iter().map(|dir| Path::new(dir).join(name)).find(|path| path.is_file())
 }
 
+/// Verbs that only read, and can do without a lock.
+const READS: [&str; 4] = ["list", "info", "extract", "export-tar"];
+
+pub(super) fn reads(verb: &str) -> bool {
+    READS.contains(&verb)
+}
+
 /// How this process runs Borg.
 pub struct Borg {
     runtime: Arc<dyn Runtime>,
@@ -205,7 +212,7 @@ impl Borg {
     }
 
     pub async fn exec(&self, call: Call) -> Result<ExecOutput> {
-        if self.is_read_only && !call.args.first().is_some_and(|verb| super::repo::reads(verb)) {
+        if self.is_read_only && !call.args.first().is_some_and(|verb| reads(verb)) {
             return Err(crate::place::read_only::refusal());
         }
         let (installed, is_verb) = (self.installed(), call.args.first().is_some_and(|arg| !arg.starts_with('-')));

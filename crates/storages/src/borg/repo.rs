@@ -2,7 +2,7 @@
 
 use super::{
     address::Address,
-    child::{Borg, Call, Input, LOCK_PATIENCE, LONG, QUICK, words},
+    child::{Borg, Call, Input, LOCK_PATIENCE, LONG, QUICK, reads, words},
     pipe::{Line, Over},
     room::Room,
     trouble,
@@ -26,8 +26,6 @@ use std::{
 use tokio::sync::{OnceCell, RwLock};
 
 const SETTLE: Duration = Duration::from_secs(5);
-/// Verbs that only read, and can do without a lock.
-const READS: [&str; 4] = ["list", "info", "extract", "export-tar"];
 
 /// What all users of one repository in this process share. Borg's own lock keeps other processes
 /// away; this one keeps our own from waiting on it.
@@ -201,8 +199,4 @@ fn verdict<T>(verb: &str, url: &str, worked: Option<Result<T>>, ran: Option<Resu
         (None, Some(Ok(out))) => trouble::judge(verb, url, &out).and(Err(cancelled())),
         (_, None) => Err(cancelled()),
     }
-}
-
-pub(super) fn reads(verb: &str) -> bool {
-    READS.contains(&verb)
 }

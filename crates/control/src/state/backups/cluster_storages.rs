@@ -9,7 +9,10 @@ use mainstay_store::{self as store, storages::StorageRow};
 
 /// The cluster's storages among those of its project. A cluster without a list uses `local`.
 pub fn select<'a>(cluster: &Cluster, of_project: &'a [StorageRow]) -> Vec<&'a StorageRow> {
-    let listed: Vec<&StorageRow> = cluster.setup.storages.iter().filter_map(|id| of_project.iter().find(|row| row.id == *id)).collect();
+    let find = |id: &StorageId| of_project.iter().find(|row| row.id == *id);
+    // The encryption key of a storage may have been changed since the cluster was read.
+    let latest = |id| std::iter::successors(find(id), |row| find(row.followed_by.as_ref()?)).last();
+    let listed: Vec<&StorageRow> = cluster.setup.storages.iter().filter_map(latest).collect();
     if listed.is_empty() { of_project.iter().filter(|row| is_local(row)).collect() } else { listed }
 }
 

@@ -1,8 +1,9 @@
 //! Forgets a storage that is lost, with what it held. Nothing is deleted in the storage itself.
 
-use crate::{
-    ops::backups::back_up,
-    state::{backups::cluster_storages, restores::kits, storages::traffic},
+use crate::state::{
+    backups::{self, cluster_storages},
+    restores::kits,
+    storages::traffic,
 };
 use mainstay_model::{Result, StorageId, backup::Backup};
 use mainstay_operations::Tx;
@@ -28,7 +29,7 @@ pub(crate) async fn forget_contents(tx: &mut Tx, row: &StorageRow) -> Result<()>
         if backup.copies.is_empty() {
             store::backups::delete(tx, &backup.id).await?;
         } else {
-            back_up::settle(&mut backup);
+            backups::settle(&mut backup);
             store::backups::update(tx, &backup).await?;
         }
     }
