@@ -16,7 +16,7 @@ use crate::{
 };
 use mainstay_api_types::{AddStorage, ConfirmControlPlaneKit, CreateBackup, SetPointInTime, routes};
 use mainstay_control::requests::storages;
-use mainstay_model::{Secret, Time};
+use mainstay_model::{Error, Secret, Time};
 use std::{
     path::PathBuf,
     time::{Duration, Instant},
@@ -85,19 +85,17 @@ pub(super) async fn play(
 async fn change(s: &Session, cluster: &str, rows: u32) -> Outcome<(Data, Time)> {
     let engine = s.get(routes::show_engine(&s.get(routes::show_cluster(cluster)).await?.engine)).await?;
     let has_wal = engine.capabilities.iter().any(|capability| capability == "point_in_time");
-    if has_wal {
-        say(&format!("\n{cluster}: enabling point-in-time recovery, and changing the data after its backup"))?;
-        s.perform(routes::set_point_in_time(cluster, &SetPointInTime { on: true, ..SetPointInTime::default() })).await?;
-    }
     let data = Data::of(&engine.name);
-    if has_wal {
-        data.damage(&credentials(s, cluster).await?, rows).await?;
-    }
-    let changed_at = up::now();
     if !has_wal {
-        s.perform(routes::create_backup(cluster, &CreateBackup::default())).await?;
+        let backup = s.result(routes::create_backup(cluster, &CreateBackup::default())).await?;
+        let id = backup.ok_or_else(|| Error::internal("the demo waits for its operations"))?.backup;
+        // Some engines note the time of a backup in whole seconds.
+        return Ok((data, s.get(routes::show_backup(id.as_str())).await?.created_at.plus_seconds(-1)));
     }
-    Ok((data, changed_at))
+    say(&format!("\n{cluster}: enabling point-in-time recovery, and changing the data after its backup"))?;
+    s.perform(routes::set_point_in_time(cluster, &SetPointInTime { on: true, ..SetPointInTime::default() })).await?;
+    data.damage(&credentials(s, cluster).await?, rows).await?;
+    Ok((data, up::now()))
 }
 
 async fn wait_until_offsite(s: &Session, cluster: &str, time: Time) -> Outcome<()> {
