@@ -64,7 +64,6 @@ fn the_rows_come_back_on_an_empty_machine() {
     let (mut m, _) = shop(&bucket.flags());
     m.cli(&words("cluster pitr on shop --keep-days 3 --storage vault"));
     let base = m.cli(&words("backup create shop --storage vault"))["id"].as_str().unwrap().to_owned();
-    let backed_up = m.psql("shop", ROWS);
     archived_moment(&m);
     m.cli(&["backup", "control-plane", "--save-kit", m.dir.join("control-plane.kit").to_str().unwrap()]);
     m.cli(&words("backup control-plane --now"));
@@ -83,7 +82,7 @@ fn the_rows_come_back_on_an_empty_machine() {
     let back = recover(&m, &format!("--cluster shop --as-of {time}"));
     assert_eq!(back.code, 0, "{}", back.err);
     m.up();
-    assert_eq!(m.psql("shop", ROWS), backed_up);
+    assert_eq!(m.psql("shop", ROWS), latest, "the WAL after the backup is replayed");
     m.cli(&["backup", "verify", &base]);
     m.cli(&["restore", "run", &base, "--until", &moment, "--new", "later"]);
     assert_eq!(m.psql("later", ROWS), latest);
