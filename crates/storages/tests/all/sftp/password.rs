@@ -90,7 +90,7 @@ async fn a_password_logs_in() {
         reference.storage.secret = Some(Secret::new("password:another"));
         let error = storages.open(&reference, true).await.err().unwrap();
         assert!(
-            error.kind == Kind::Forbidden && error.message.contains("--password-file") && !error.message.contains("another"),
+            error.kind == Kind::Forbidden && error.message.contains("rejected the password") && !error.message.contains("another"),
             "{error:?}"
         );
         reference.storage.secret = Some(Secret::new(format!("password:{PASSWORD}")));
