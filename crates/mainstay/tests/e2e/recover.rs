@@ -206,8 +206,9 @@ fn one_cluster_without_anybodys_memory() {
     assert_eq!(m.psql("pg-again", SUM), before);
     let history = m.cli(&["backup", "list", "pg-again"]);
     let known = history.as_array().unwrap().iter().find(|b| b["id"] == pg.as_str()).unwrap_or_else(|| panic!("{history}"));
-    assert_eq!((&known["status"], &known["proof"], &known["cluster"]), (&"completed".into(), &"verified".into(), &"pg-one".into()));
+    assert_eq!((&known["status"], &known["proof"], &known["cluster"]), (&"completed".into(), &"none".into(), &"pg-one".into()));
     m.cli(&["backup", "verify", &pg]);
+    assert_eq!(m.cli(&["backup", "show", &pg])["proof"], "verified");
     // The same through the server.
     let storage = kept.storage.to_str().unwrap();
     let key = kept.key.to_str().unwrap();
@@ -246,7 +247,11 @@ fn a_moment_of_a_cluster_that_nobody_remembers() {
     let base = history.as_array().unwrap().iter().find(|b| b["cluster"] == "pg-one").unwrap()["id"].as_str().unwrap().to_string();
     let moment = moment.to_string();
     assert_eq!(m.psql("pg-again", "select count(*) from t"), "2", "the WAL is replayed to its end");
-    m.cli(&["restore", "run", &base, "--until", &moment, "--new", "pg-then"]);
+    let verb = ["restore", "run", &base, "--until", &moment, "--new", "pg-then"];
+    let unproven = m.say(&verb);
+    assert!(unproven.code != 0 && unproven.err.contains("cannot be used"), "{}", unproven.err);
+    m.cli(&["backup", "verify", &base]);
+    m.cli(&verb);
     assert_eq!(m.psql("pg-then", "select string_agg(i::text, ',') from t"), "1");
 }
 

@@ -148,8 +148,6 @@ async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     for backup in found.backups.iter().filter(|b| b.error.is_none()) {
         let Ok(kind) = serde_json::from_value::<BackupKind>(backup.kind.clone().into()) else { continue };
         let mut row = backups::adopted(cx.world.now(), &source, kind, backup, &storage);
-        // A backup is published in its storage only after it was verified.
-        row.proof = Proof::Verified;
         if let Some(why) = doubts.remove(&row.id) {
             row.proof = Proof::Suspicious;
             row.checks.push(Check::new(suspicious::PLAUSIBLE, false, why));
@@ -172,7 +170,9 @@ async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     new.setup.recovered_from = Some(s.cluster.clone());
     store::clusters::update(tx, &new).await?;
     if !s.exactly {
-        let points = offsite::inventory(tx, &s.cluster).await?.within(std::slice::from_ref(&s.storage)).restore_points(None);
+        let mut inventory = offsite::inventory(tx, &s.cluster).await?.within(std::slice::from_ref(&s.storage));
+        inventory.backups.iter_mut().filter(|backup| backup.id == s.new.backup).for_each(wal_archive::accept_unverified);
+        let points = inventory.restore_points(None);
         s.new.until = points.iter().find(|point| point.backup == s.new.backup && point.replays_wal).map(|point| point.at);
     }
     let restore = store::restores::get(tx, &s.new.restore).await?;

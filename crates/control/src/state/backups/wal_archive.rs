@@ -13,7 +13,7 @@ use crate::{
 use mainstay_drivers::wal_archive::FoundLog;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, OptionalExtension, Result, StorageId, Time,
-    backup::{Backup, CopyLock},
+    backup::{Backup, CopyLock, Proof},
     log::{Archive, Break, Line, Part},
 };
 use mainstay_operations::Tx;
@@ -95,7 +95,10 @@ pub(crate) async fn note_lock(app: &App, part: &Part, lock: CopyLock) -> Result<
 /// The base backup and the parts for a restore to `until`. The storage must still have them.
 pub async fn choose(app: &App, cluster: &ClusterId, named: Option<&Backup>, until: Time) -> Result<Chosen> {
     let mut conn = app.store.read().await?;
-    let all = Catalogue::load(&mut conn, cluster).await?;
+    let mut all = Catalogue::load(&mut conn, cluster).await?;
+    if let Some(named) = named {
+        all.bases.iter_mut().filter(|base| base.id == named.id).for_each(|base| base.proof = named.proof);
+    }
     // A recovered backup may be of a cluster that is not here.
     let is_kept = store::clusters::get(&mut conn, cluster).await.optional()?.is_some_and(|c| c.log.is_some() && c.deleted_at.is_none());
     drop(conn);
@@ -144,7 +147,17 @@ pub(crate) async fn all_there(app: &App, chosen: &Chosen) -> Result<()> {
 /// What the agent replays. Chosen again at the time of the restore, as a part may have been replaced by a longer one.
 pub(crate) async fn replay_of(app: &App, base: &Backup, until: Option<Time>) -> Result<Option<Replay>> {
     let Some(until) = until else { return Ok(None) };
-    replay(app, &choose(app, &base.cluster, Some(base), until).await?, until).await.map(Some)
+    let mut base = base.clone();
+    accept_unverified(&mut base);
+    replay(app, &choose(app, &base.cluster, Some(&base), until).await?, until).await.map(Some)
+}
+
+/// Lets a backup that was found in a storage be the base of a restore that has begun, which checks every chunk as it reads it. The
+/// result must not be saved.
+pub(crate) fn accept_unverified(base: &mut Backup) {
+    if base.proof == Proof::None {
+        base.proof = Proof::Verified;
+    }
 }
 
 pub(crate) async fn replay(app: &App, chosen: &Chosen, until: Time) -> Result<Replay> {
