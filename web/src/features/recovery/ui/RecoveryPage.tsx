@@ -10,6 +10,7 @@ import { Loaded } from '~/shared/ui/Loaded';
 import { PageHead } from '~/shared/ui/PageHead';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
+import { ownBackupsQuery } from '../queries';
 import { ExportDialog } from './ExportDialog';
 import { KeysCard } from './KeysCard';
 import { LostMachineCard } from './LostMachineCard';
@@ -27,6 +28,7 @@ export function RecoveryPage() {
   const { data: storages } = useQuery(storagesQuery(project));
   const { administrator } = useStanding();
   const [exporting, setExporting] = useOpened();
+  const { data: own } = useQuery({ ...ownBackupsQuery, enabled: administrator });
   return (
     <>
       <PageHead title="Recovery kit">
@@ -46,9 +48,13 @@ export function RecoveryPage() {
               <Sentence tone="good" banner>
                 The recovery key was exported. Keep it on another machine: if this machine is lost, you need the key to open the backups.
               </Sentence>
+            ) : own?.key_saved_at ? (
+              <Sentence tone="warn" banner>
+                No recovery key exported. If this machine is lost, only the control-plane kit opens the backups.
+              </Sentence>
             ) : (
               <Sentence tone="bad" banner>
-                No recovery key exported. If this machine is lost, the backups cannot be opened.
+                No recovery key exported. If this machine is lost, the backups cannot be opened without an administrator’s control-plane kit.
               </Sentence>
             )}
             <div className={classes.cards}>

@@ -32,12 +32,12 @@ pub(super) async fn check(app: &App, plan: &ClusterPlan, watcher: &dyn Watcher, 
             _ if began.elapsed() > SERVES_WITHIN => return Err(not_serving(&view)),
             _ => {}
         }
-        match heir(app, plan, &view).filter(|_| lacks_primary && began.elapsed() > FAILOVER_WITHIN) {
-            Some(heir) => {
-                watcher.note(&format!("promoting {}, as the primary of {} is lost", heir.name, row.name));
+        match best_candidate(app, plan, &view).filter(|_| lacks_primary && began.elapsed() > FAILOVER_WITHIN) {
+            Some(candidate) => {
+                watcher.note(&format!("promoting {}, as the primary of {} is lost", candidate.name, row.name));
                 let by = Actor::mainstay();
-                run(app, &row, watcher, || requests::nodes::promote(app, &by, &row, &heir.name, true, Some(&heir.name))).await?;
-                notes.push(format!("{} was promoted; writes that had not reached it are lost with the old primary", heir.name));
+                run(app, &row, watcher, || requests::nodes::promote(app, &by, &row, &candidate.name, true, Some(&candidate.name))).await?;
+                notes.push(format!("{} was promoted; writes that had not reached it are lost with the old primary", candidate.name));
             }
             None => sleep(POLL).await,
         }
@@ -60,7 +60,7 @@ fn lost_nodes<'a>(app: &'a App, view: &'a ClusterView) -> impl Iterator<Item = &
 }
 
 /// The replica with the most data, if all nodes with data answer as replicas, and it has everything that the storages have.
-fn heir<'a>(app: &App, plan: &ClusterPlan, view: &'a ClusterView) -> Option<&'a Node> {
+fn best_candidate<'a>(app: &App, plan: &ClusterPlan, view: &'a ClusterView) -> Option<&'a Node> {
     if !view.cluster.auto_failover || view.cluster.has_own_failover() {
         return None;
     }
