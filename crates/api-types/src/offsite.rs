@@ -13,7 +13,8 @@ pub struct OffsiteRestorePoint {
     pub to: Option<Time>,
     /// Name of the storage that has the backup. `null` if no data comes back.
     pub storage: Option<String>,
-    /// Why no data comes back: `no_storage`, `no_backup`, `kit_not_saved` or `own_backup_missing`. Otherwise `null`.
+    /// Why no data comes back: `no_storage`, `no_backup`, `kit_not_saved`, `own_backup_missing` or `storage_unreachable`. Otherwise
+    /// `null`.
     pub obstacle: Option<String>,
     /// Summary in one sentence.
     pub sentence: String,

@@ -129,10 +129,10 @@ async fn the_daily_look_is_remembered_and_changes_no_tag() {
     let tag = |r: reqwest::Response| r.headers()["etag"].to_str().unwrap().to_owned();
     let before = tag(s.send("GET", "/storages/local", Some(&s.admin), None, &[]).await);
     assert_eq!(s.get("/storages/local").await["last_check"], Value::Null);
-    check_storages::all(&s.app).await.unwrap();
+    check_storages::all(&s.app, &mut Default::default()).await.unwrap();
     let seen = s.get("/storages/local").await["last_check"].clone();
     assert_eq!(seen["ok"], true);
-    check_storages::all(&s.app).await.unwrap();
+    check_storages::all(&s.app, &mut Default::default()).await.unwrap();
     assert_eq!(s.get("/storages/local").await["last_check"], seen, "once a day is enough");
     assert_eq!(tag(s.send("GET", "/storages/local", Some(&s.admin), None, &[]).await), before);
 }

@@ -120,7 +120,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("tidy", Duration::from_secs(600), |app| async move { restores::delete_replaced_data::all(&app).await });
     tasks.every("disk_use_alerts", Duration::from_secs(600), |app| async move { hosts::disk_use::clear_alerts(&app).await });
     tasks.every("tidy_upgrades", Duration::from_secs(600), |app| async move { restores::delete_replaced_data::upgrades(&app).await });
-    tasks.every("check_storages", Duration::from_secs(15), |app| async move { storages::check_storages::all(&app).await });
+    tasks.with_state("check_storages", Duration::from_secs(15), |app, examined| Box::pin(storages::check_storages::all(app, examined)));
     tasks.every("lock", Duration::from_secs(600), |app| async move { backups::object_lock::all(&app).await });
     tasks.every("recovery_keys", Duration::from_secs(3600), |app| async move { restores::recovery_keys::all(&app).await });
     tasks.every("unknown_machines", Duration::from_secs(3600), |app| async move { hosts::providers::unknown_machines(&app).await });

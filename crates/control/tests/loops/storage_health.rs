@@ -32,7 +32,7 @@ async fn failed_checks(s: &Stand) -> Vec<String> {
 async fn with_second() -> Stand {
     let s = stand().await;
     add_second(&s.desk, None).await.unwrap();
-    check_storages::all(s.app()).await.unwrap();
+    check_storages::all(s.app(), &mut Default::default()).await.unwrap();
     s.clock.pass(60);
     s
 }
@@ -58,7 +58,7 @@ async fn a_failed_backup_causes_checks_until_the_storage_is_back() {
     for (is_down, failed) in [(true, vec!["reach"]), (false, vec![])] {
         s.world.outside.faults.switch("storage.gone.second", is_down);
         s.clock.pass(120);
-        check_storages::all(s.app()).await.unwrap();
+        check_storages::all(s.app(), &mut Default::default()).await.unwrap();
         assert_eq!(failed_checks(&s).await, failed);
     }
 }

@@ -87,6 +87,26 @@ fn a_missing_engine_is_offered_pinned_and_recovered() {
 }
 
 #[test]
+fn the_recovery_of_a_machine_installs_the_build() {
+    let mut m = Mainstay::start();
+    let kit = m.dir.join("control-plane.kit");
+    m.cli(&words(&format!("storage add cloud --kind local --offsite yes --path {}", m.dir.join("cloud").display())));
+    m.cli(&["backup", "control-plane", "--save-kit", kit.to_str().unwrap()]);
+    m.cli(&words("cluster create cache --engine valkey --version 9 --yes"));
+    m.redis("cache", &["set", "a", "kept"]);
+    m.cli(&words("backup create cache"));
+    m.cli(&words("backup control-plane --now"));
+    let builds = directories(&m.data());
+    lose(&mut m);
+
+    let back =
+        said(Command::new(binary()).args(words("recover --all --yes --key")).arg(kit).arg("--data-dir").arg(m.data()).output().unwrap());
+    assert_eq!((back.code, directories(&m.data())), (0, builds), "{back:?}");
+    m.up();
+    assert_eq!(m.redis("cache", &["get", "a"]), "kept");
+}
+
+#[test]
 fn changed_and_lost_files_come_back_and_an_unused_build_goes() {
     let mut m = Mainstay::start();
     m.cli(&words("cluster create cache --engine valkey --version 9 --yes"));

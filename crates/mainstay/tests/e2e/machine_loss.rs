@@ -1,6 +1,7 @@
 //! The machine is lost, and `recover --all` brings everything back.
 
 mod bad_days;
+mod other_places;
 mod rehearsals;
 mod under_writers;
 

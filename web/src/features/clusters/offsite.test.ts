@@ -18,8 +18,8 @@ it('asks for none of a staging copy or a deleted cluster', () => {
 });
 
 it('offers a next step for each obstacle', () => {
-  const steps = ['no_storage', 'no_backup', 'kit_not_saved', 'own_backup_missing', 'unknown'].map((obstacle) => offsiteRemedy(without(obstacle), ['cloud'])?.what);
-  expect(steps).toEqual(['add_storage', 'back_up', 'save_kit', 'wait', undefined]);
+  const steps = ['no_storage', 'no_backup', 'kit_not_saved', 'own_backup_missing', 'storage_unreachable', 'unknown'].map((obstacle) => offsiteRemedy(without(obstacle), ['cloud'])?.what);
+  expect(steps).toEqual(['add_storage', 'back_up', 'save_kit', 'wait', 'check_storage', undefined]);
   expect(offsiteRemedy(cluster(), ['cloud'])).toBeUndefined();
 });
 

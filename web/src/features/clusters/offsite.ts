@@ -2,7 +2,7 @@ import type { Cluster } from '~/api/schema';
 import type { Tone } from '~/shared/lib/statuses';
 
 /** The next step towards an off-site restore point. */
-export type OffsiteRemedy = { what: 'add_storage' | 'save_kit' | 'wait' } | { what: 'back_up'; storage: string };
+export type OffsiteRemedy = { what: 'add_storage' | 'save_kit' | 'wait' | 'check_storage' } | { what: 'back_up'; storage: string };
 
 /** A staging copy gets its data from another cluster. */
 export const needsOffsite = (c: Cluster): boolean => !c.copy && c.status !== 'deleted' && c.status !== 'deleting';
@@ -27,6 +27,8 @@ export function offsiteRemedy(c: Cluster, offsite: readonly string[]): OffsiteRe
       return { what: 'save_kit' };
     case 'own_backup_missing':
       return { what: 'wait' };
+    case 'storage_unreachable':
+      return { what: 'check_storage' };
     default:
       return undefined;
   }

@@ -17,6 +17,8 @@ pub enum Obstacle {
     NoBackup,
     KitNotSaved,
     OwnBackupMissing,
+    /// The storage does not answer, or rejects the login that the kit has. Its data may still be there.
+    StorageUnreachable,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -38,6 +40,7 @@ impl Obstacle {
             Obstacle::NoBackup => "no_backup",
             Obstacle::KitNotSaved => "kit_not_saved",
             Obstacle::OwnBackupMissing => "own_backup_missing",
+            Obstacle::StorageUnreachable => "storage_unreachable",
         }
     }
 
@@ -47,6 +50,7 @@ impl Obstacle {
             Obstacle::NoBackup => "no off-site storage has a good backup of the cluster",
             Obstacle::KitNotSaved => "no saved kit has the current key and login of the off-site storage",
             Obstacle::OwnBackupMissing => "Mainstay's own off-site backup does not know the cluster or its storage yet",
+            Obstacle::StorageUnreachable => "the off-site storage cannot be reached, or rejects the login that the kit has",
         }
     }
 }
@@ -96,6 +100,13 @@ impl Assessment {
         let age = now.seconds_since(cluster.created_at.max(self.storage_added_at));
         let loss = match &self.offsite {
             Ok(_) => format!("all writes to cluster {} since {}", cluster.name, self.outdated(cluster, now)?.at),
+            Err(obstacle @ Obstacle::StorageUnreachable) => {
+                let why = obstacle.reason();
+                return Some(format!(
+                    "cluster {} has no known off-site restore point: {why}; `mainstay doctor` shows what to do",
+                    cluster.name
+                ));
+            }
             Err(Obstacle::NoBackup) if age <= limit.max(GRACE_SECONDS) => return None,
             Err(_) if age <= GRACE_SECONDS => return None,
             Err(obstacle) => format!("all data of cluster {}, as {}", cluster.name, obstacle.reason()),

@@ -9,6 +9,8 @@ use mainstay_model::{
 const UPLOADS_ROW: &str = "uploads";
 /// The rows that fail if the storage takes no data. They fail before the check has uploaded much.
 const OUTAGE_ROWS: [&str; 9] = ["reach", "reachable", "borg", "backups", "directory", "write", "writable", "multipart", "space"];
+/// The rows that fail if the storage cannot be read either: it does not answer, or it rejects the login.
+const REACH_ROWS: [&str; 3] = ["reach", "reachable", "directory"];
 const DAY_SECONDS: f64 = 86_400.0;
 const OUTAGE_SECONDS: f64 = 120.0;
 
@@ -22,6 +24,10 @@ pub struct FailedUpload {
 
 fn is_outage(check: &LastCheck) -> bool {
     check.rows.iter().any(|row| row.failed() && OUTAGE_ROWS.contains(&row.name.as_str()))
+}
+
+pub fn is_unreachable(rows: &[Check]) -> bool {
+    rows.iter().any(|row| row.failed() && REACH_ROWS.contains(&row.name.as_str()))
 }
 
 /// The last check, with a failed row for the uploads that have failed since the storage last took data in a check.

@@ -8,7 +8,7 @@ use crate::{
             overdue::Intervals,
             restore_points::{self, Inventory, RestorePoint},
         },
-        storages::place,
+        storages::{health, place},
     },
     state::{
         backups::{cluster_storages, control_plane_key, groups::LOOKS_BACK, self_backup},
@@ -31,6 +31,8 @@ pub struct Reach {
     offsite: Vec<StorageRow>,
     /// Those of `offsite` that a recovery finds and can log in to.
     reachable: Vec<StorageId>,
+    /// Those that a recovery finds, but that Mainstay could not reach or log in to at their last check.
+    unreachable: Vec<StorageId>,
     kit: Kit,
     groups: Vec<Group>,
 }
@@ -38,8 +40,9 @@ pub struct Reach {
 /// The kit that a recovery would use.
 #[derive(Clone, Copy)]
 enum Kit {
-    /// A recovery knows what Mainstay knew at its newest off-site backup, if there is one.
-    ControlPlane { own_backup_at: Option<Time> },
+    /// A recovery knows what Mainstay knew at its newest off-site backup, if there is one. `is_unreachable` says that none of the
+    /// kit's storages could be reached at its last check.
+    ControlPlane { own_backup_at: Option<Time>, is_unreachable: bool },
     /// The project's kit, if it is saved.
     Project,
 }
@@ -49,21 +52,23 @@ impl Reach {
         let mut offsite = store::storages::list(&mut *app.store.read().await?, project).await?;
         offsite.retain(place::is_offsite);
         if offsite.is_empty() {
-            return Ok(Reach { offsite, reachable: vec![], kit: Kit::Project, groups: vec![] });
+            return Ok(Reach { offsite, reachable: vec![], unreachable: vec![], kit: Kit::Project, groups: vec![] });
         }
         let kit = kit(app).await?;
         let mut conn = app.store.read().await?;
         let known_at = match kit {
-            Kit::ControlPlane { own_backup_at } => own_backup_at,
+            Kit::ControlPlane { own_backup_at, .. } => own_backup_at,
             Kit::Project => recovery_keys::kit_exported_at(&mut conn, project).await?,
         };
         let mut reachable = vec![];
+        let mut unreachable = vec![];
         for row in &offsite {
             if Some(kits::changed_at(&mut conn, row, &offsite).await?) <= known_at {
-                reachable.push(row.id.clone());
+                let list = if is_unreachable(row) { &mut unreachable } else { &mut reachable };
+                list.push(row.id.clone());
             }
         }
-        Ok(Reach { offsite, reachable, kit, groups: store::groups::list(&mut conn, project).await? })
+        Ok(Reach { offsite, reachable, unreachable, kit, groups: store::groups::list(&mut conn, project).await? })
     }
 
     /// The cluster's off-site restore point. `last_good` saves a query if the caller has read the cluster's last good backup.
@@ -83,6 +88,10 @@ impl Reach {
                 return Ok(Ok(self.shown(point, None)));
             }
         }
+        let is_own_backup_unreachable = matches!(self.kit, Kit::ControlPlane { is_unreachable: true, .. });
+        if is_own_backup_unreachable || newest(conn, cluster, last_good, &self.unreachable).await?.is_some() {
+            return Ok(Err(Obstacle::StorageUnreachable));
+        }
         let all: Vec<StorageId> = self.offsite.iter().map(|row| row.id.clone()).collect();
         Ok(Err(match (newest(conn, cluster, last_good, &all).await?, self.kit) {
             (None, _) => Obstacle::NoBackup,
@@ -94,7 +103,7 @@ impl Reach {
     /// Whether a recovery knows of something that was created then. A project's kit finds every cluster by its repository.
     fn knows(&self, created_at: Time) -> bool {
         match self.kit {
-            Kit::ControlPlane { own_backup_at } => own_backup_at.is_some_and(|at| at > created_at),
+            Kit::ControlPlane { own_backup_at, .. } => own_backup_at.is_some_and(|at| at > created_at),
             Kit::Project => true,
         }
     }
@@ -122,14 +131,20 @@ async fn kit(app: &App) -> Result<Kit> {
     let mut rows = self_backup::all_storages(app).await?;
     rows.retain(place::is_offsite);
     let mut backups = vec![];
+    let mut is_any_reached = false;
     for row in &rows {
         let changed_at = kits::changed_at(&mut *app.store.read().await?, row, &rows).await?;
         if Some(changed_at) <= saved_at {
             let last = self_backup::standing(app, row).await?.last;
-            backups.push(last.filter(|last| last.repository.is_some()).map(|last| last.at));
+            backups.push(last.filter(|last| last.repository.is_some() && !is_unreachable(row)).map(|last| last.at));
+            is_any_reached |= !is_unreachable(row);
         }
     }
-    Ok(backups.into_iter().max().map_or(Kit::Project, |own_backup_at| Kit::ControlPlane { own_backup_at }))
+    Ok(backups.into_iter().max().map_or(Kit::Project, |own_backup_at| Kit::ControlPlane { own_backup_at, is_unreachable: !is_any_reached }))
+}
+
+fn is_unreachable(row: &StorageRow) -> bool {
+    row.last_check.as_ref().is_some_and(|check| health::is_unreachable(&check.rows))
 }
 
 /// Whether a control-plane kit was saved that reaches an off-site storage as it is now.

@@ -1,21 +1,51 @@
 //! Checks the health of every storage.
 
-use crate::{App, plan::storages::health::is_check_due, requests::storages};
-use mainstay_model::Result;
-use mainstay_store as store;
+use crate::{
+    App,
+    plan::storages::health::{is_check_due, is_unreachable},
+    requests::storages,
+    state,
+};
+use mainstay_model::{Result, StorageId, Time};
+use mainstay_rpc::verbs::CheckStorage;
+use mainstay_store::{self as store, storages::StorageRow};
+use std::collections::HashMap;
+
+/// For each storage, the time of the newest failed upload whose cause was looked for.
+pub type Examined = HashMap<StorageId, Time>;
 
 /// One after the other, as a storage that does not respond takes at most some seconds.
-pub async fn all(app: &App) -> Result<()> {
+pub async fn all(app: &App, examined: &mut Examined) -> Result<()> {
     let rows = store::storages::all(&mut *app.store.read().await?).await?;
     let failed_at = storages::health::failed_backups(&mut *app.store.read().await?).await?;
-    for row in rows.iter().filter(|row| is_check_due(row.last_check.as_ref(), failed_at.get(&row.id).copied(), app.now())) {
-        // A storage that cannot be checked is recorded as unhealthy.
-        match storages::check(app, row).await {
-            _ if row.last_check.as_ref().is_some_and(|last| !last.ok) => {}
-            Ok(report) if report.rows.iter().any(|r| r.failed()) => tracing::warn!("storage {} is unhealthy", row.name),
-            Ok(_) => {}
-            Err(e) => tracing::warn!("storage {} could not be checked: {e}", row.name),
+    let shown = storages::health::with_uploads(app, rows.clone()).await?;
+    examined.retain(|id, _| rows.iter().any(|row| row.id == *id));
+    for (row, shown) in rows.iter().zip(shown) {
+        let upload_failed_at = shown.last_check.filter(|check| Some(check) != row.last_check.as_ref()).map(|check| check.at);
+        let is_new_failure = upload_failed_at.is_some_and(|at| examined.insert(row.id.clone(), at) != Some(at));
+        let is_due = is_check_due(row.last_check.as_ref(), failed_at.get(&row.id).copied(), app.now());
+        if is_due || (is_new_failure && has_become_unreachable(app, row).await?) {
+            check(app, row).await;
         }
     }
     Ok(())
+}
+
+/// The result is not saved: a check that passes would hide the failed upload, whose cause may be its size.
+async fn has_become_unreachable(app: &App, row: &StorageRow) -> Result<bool> {
+    if row.last_check.as_ref().is_some_and(|check| is_unreachable(&check.rows)) {
+        return Ok(false);
+    }
+    let report = app.agent.look(&CheckStorage { storage: state::storages::spec(&app.store, row).await? }).await;
+    Ok(report.map_or(true, |report| is_unreachable(&report.rows)))
+}
+
+/// A storage that cannot be checked is recorded as unhealthy.
+async fn check(app: &App, row: &StorageRow) {
+    match storages::check(app, row).await {
+        _ if row.last_check.as_ref().is_some_and(|last| !last.ok) => {}
+        Ok(report) if report.rows.iter().any(|r| r.failed()) => tracing::warn!("storage {} is unhealthy", row.name),
+        Ok(_) => {}
+        Err(e) => tracing::warn!("storage {} could not be checked: {e}", row.name),
+    }
 }

@@ -74,6 +74,12 @@ function Remedy({ project, cluster, isBackingUp, remedy }: Props & { remedy: Off
       ) : (
         <span>Ask an administrator of Mainstay to save the control-plane kit.</span>
       );
+    case 'check_storage':
+      return (
+        <LinkButton size="compact-sm" to={`/p/${project}/storages`}>
+          View backup storage
+        </LinkButton>
+      );
     default:
       return <span>Mainstay backs itself up within minutes.</span>;
   }

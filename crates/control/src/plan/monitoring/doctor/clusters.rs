@@ -63,6 +63,7 @@ pub fn backups_only_local(f: &ClusterFacts) -> Option<Gap> {
                 Obstacle::NoStorage | Obstacle::NoBackup => gap.run_in(f.project, &use_storage),
                 Obstacle::KitNotSaved => gap.run("mainstay backup control-plane --save-kit control-plane.kit"),
                 Obstacle::OwnBackupMissing => gap.run("mainstay backup control-plane --now"),
+                Obstacle::StorageUnreachable => gap.run_in(f.project, &format!("storage check {}", assessment.storage)),
             });
         }
     };

@@ -126,6 +126,7 @@ fn backups() {
         (|_| {}, |_| {}, ""),
         (|_| {}, |f| f.schedules[0].is_enabled = false, "no_schedule: schedule resume shop --name nightly"),
         (|_| {}, |f| f.offsite = blocked(Obstacle::NoBackup), "backups_only_local: storage use cloud --cluster shop"),
+        (|_| {}, |f| f.offsite = blocked(Obstacle::StorageUnreachable), "backups_only_local: storage check cloud"),
         (|_| {}, |f| f.offsite = blocked(Obstacle::KitNotSaved), "backups_only_local: backup control-plane --save-kit control-plane.kit"),
         (|_| {}, |f| f.offsite = Some(offsite(NOW.plus_days(-3))), "backups_only_local: storage use cloud --cluster shop"),
         (
