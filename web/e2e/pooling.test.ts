@@ -33,8 +33,13 @@ it('turns pooling on, and the pooled port follows a forced promotion', async () 
 
   await until(async () => shown<Cluster>('show').nodes[1]?.lag_bytes === 0);
   world.server.destroy(nodes[0]?.id ?? '');
-  await until(async () => world.cli('alert', 'list', 'shop', '--output', 'json').includes('--allow-data-loss'));
+  await until(async () => world.cli('alert', 'list', 'shop', '--output', 'json').includes('primary_lost'));
   await clusters.open('shop', 'nodes');
+  await page.getByRole('region', { name: 'Next steps' }).getByRole('button', { name: 'Promote…' }).click();
+  const remedy = new Asking(page, 'Promote shop-2');
+  await remedy.dialog.getByText(/^Writes (after|may be lost)/).waitFor();
+  await remedy.button('Cancel').click();
+  await remedy.dialog.waitFor({ state: 'detached' });
   await page.getByRole('button', { name: 'More actions for shop-2' }).click();
   await page.getByRole('menuitem', { name: /Promote…/ }).click();
   const ask = new Asking(page, 'Promote shop-2');

@@ -1,4 +1,4 @@
-import type { MachinePlan, ProviderRegion } from '../../src/api/schema';
+import type { MachinePlan, ProviderRegion, Remedy } from '../../src/api/schema';
 import { chooseFirst, fill, menu, see, type Step, type Stop } from './guide';
 import { earlier, later, now, plan, refuse, stage, withItem, type Changes } from './responses';
 import { each } from './stops';
@@ -11,6 +11,7 @@ import { each } from './stops';
 const offer: MachinePlan = { name: 'cx22', architecture: 'x86_64', cpus: 2, memory_bytes: 2 ** 32, storage_bytes: 40e9, price: { currency: 'EUR', includes_vat: true, per_hour: 0.0076, per_month: 4.75 } };
 const session = { id: '42', node: 'kept-1', user: 'app', database: 'kept', state: 'active', seconds: 90, query: 'SELECT pg_sleep(600)', blocked_by: [] };
 const operation = { id: 'op_stuck', kind: 'resize', cluster: 'kept', status: 'stuck', percent: 0, sentence: '', steps: [], requested_by: 'user:ada@example.org', created_at: now, failure: 'could not resize kept: the disk is full; free some space' };
+const promotion: Remedy = { action: 'promote', target: 'kept-2', title: 'Promote kept-2', reason: 'the primary kept-1 has crashed', loss: 'after', loses_after: earlier, command: 'mainstay node promote kept kept-2 --allow-data-loss' };
 
 const REPLACED: Record<string, object> = {
   coordination: { available: true, lease_seconds: 6, members: [{ host: 'second', answers: true }], sentence: 'etcd is healthy' },
@@ -24,7 +25,8 @@ const REPLACED: Record<string, object> = {
   'hosts/second/replace': { moves: [], refused: [], removed: true },
   'backups/ID/steps': { steps: [{ title: 'Stop the servers', text: 'Run this on each server.', commands: ['systemctl stop rke2-server'] }] },
   'host-upgrades': operation,
-  'operations/op_stuck': operation,
+  'operations/op_stuck': { ...operation, remedies: [promotion] },
+  'operations/op_late': { ...operation, id: 'op_late', status: 'running', failure: null, point_of_no_return_passed: true },
   'session/sso/look': { name: 'Keycloak', required: false },
   'me/second-factor': { enabled: true, has_password: true, recovery_codes_left: 8, required: false },
   'projects/default/recovery-keys/rotate': { name: 'default', key: 'example' },
@@ -94,5 +96,6 @@ export const STAGED_DIALOGS: Stop[] = [
   ['slot-delete', 'clusters/kept/databases', menu('slot feed'), 'Delete…'],
   ...each('session', 'clusters/kept/activity', ['Cancel query…', 'Terminate session…'], menu('session 42')),
   ['session-ended', 'clusters/kept/activity', refuse(/\/sessions\/42\/terminate/, { status: 404, code: 'session_ended' }), menu('session 42'), 'Terminate session…', 'Terminate session', see('has already ended')],
-  ...each('operation', 'operations?op=op_stuck', ['Skip step…', 'Abandon…']),
+  ...each('operation', 'operations?op=op_stuck', ['Skip step…', 'Abandon…', 'Promote…']),
+  ['operation-interrupt', 'operations?op=op_late', 'Interrupt…'],
 ];

@@ -54,6 +54,7 @@ const kinds: Record<string, string> = {
   object_lock_failed: 'Object lock failed',
   control_plane_replaced: 'Control plane replaced',
   host_cloned: 'Host cloned',
+  data_kept_aside: 'Old data kept aside',
 };
 
 export function alertKind(kind: string): string {

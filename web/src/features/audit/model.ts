@@ -14,6 +14,7 @@ export function resultLook(result: string): Look {
 /** Actions whose names do not read well as words. */
 const actions: Record<string, string> = {
   deleteEarlierControlPlaneBackups: 'Delete Mainstay’s earlier backups',
+  forceCancelOperation: 'Interrupt operation',
   rebuildCoordination: 'Rebuild etcd',
   retireStorage: 'Retire lost storage',
   scheduleRehearsals: 'Schedule recovery rehearsals',

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Cluster } from '~/api/schema';
-import { problemsOf, withoutCommands } from './problems';
+import { mayNeedRepair, problemsOf, withoutCommands } from './problems';
 
 const nodes = [
   { id: 'n1', name: 'shop-1', role: 'primary', status: 'failed' },
@@ -8,10 +8,10 @@ const nodes = [
 ];
 const alert = (kind: string, object = '') => ({ id: kind, kind, object, state: 'open', sentence: kind });
 const cluster = (part: object) => ({ name: 'shop', status: 'running', nodes, ...part }) as Cluster;
-const buttons = (part: object) => problemsOf(cluster(part), false).map((p) => p.remedies.map((r) => r.label).join(', '));
+const buttons = (part: object) => problemsOf(cluster(part), false).map((p) => p.buttons.map((r) => r.label).join(', '));
 
 it('leaves out the commands that have a button, and no others', () => {
-  expect(withoutCommands('shop-1 is down: exit code 1; for details, run `mainstay node logs shop shop-1`. To start it, run `mainstay cluster start shop`')).toBe('shop-1 is down: exit code 1');
+  expect(withoutCommands('shop-1 is down: exit code 1; for details, run `mainstay node logs shop shop-1`. `mainstay cluster repair shop` shows what to do')).toBe('shop-1 is down: exit code 1');
   expect(withoutCommands('CPU above 90.5 %; `mainstay node metrics` shows the use. Add resources')).toBe('CPU above 90.5 %. Add resources');
   const full = 'the disk is full; databases stop: `mainstay disk release` frees 1GB; table `orders` is large';
   expect(withoutCommands(full)).toBe(full);
@@ -25,8 +25,14 @@ it('puts an outage before the status, and that before other alerts', () => {
 });
 
 it('offers what fits the node and the cluster', () => {
-  expect(buttons({ alerts: [alert('node_down', 'n1'), alert('node_down', 'n2'), alert('a_new_kind')] })).toEqual(['View logs, Start cluster…, Promote replica…', 'View logs, Resync…', '']);
+  expect(buttons({ alerts: [alert('node_down', 'n1'), alert('node_down', 'n2'), alert('a_new_kind')] })).toEqual(['View logs', 'View logs', '']);
   expect(buttons({ attached: true, alerts: [alert('node_down', 'n1'), alert('run_missed')] })).toEqual(['', 'Back up now']);
+});
+
+it('asks for remedies only if something is wrong', () => {
+  const asks = (part: object, isStuck = false) => mayNeedRepair(cluster(part), isStuck);
+  expect([asks({}), asks({ status: 'updating' }), asks({ alerts: [alert('cpu_high')] }), asks({ status: 'deleted' }, true)]).toEqual([false, false, false, false]);
+  expect([asks({ status: 'failed' }), asks({ status: 'updating' }, true), asks({ status: 'updating', alerts: [alert('node_down')] })]).toEqual([true, true, true]);
 });
 
 it('does not repeat what the operation says', () => {

@@ -1,23 +1,21 @@
 import type { Alert, Cluster, Role } from '~/api/schema';
-import { OUTAGES } from '~/shared/lib/outages';
+import { OUTAGES, REPAIRABLE } from '~/shared/lib/outages';
 import { lookOf, type Tone } from '~/shared/lib/statuses';
 import type { Dialog } from './ui/dialogContext';
 
 /** A button of a banner. `page` is below the cluster's address, or below the project's if it starts with a slash. */
-export type Remedy = { label: string; dialog: Dialog; needs: Role } | { label: string; page: string; search?: Record<string, string> };
+export type ProblemButton = { label: string; dialog: Dialog; needs: Role } | { label: string; page: string; search?: Record<string, string> };
 
 export interface Problem {
   key: string;
   tone: Tone;
   text: string;
-  remedies: Remedy[];
+  buttons: ProblemButton[];
 }
 
-const act = (label: string, dialog: Dialog, needs: Role = 'admin'): Remedy => ({ label, dialog, needs });
+const act = (label: string, dialog: Dialog, needs: Role = 'admin'): ProblemButton => ({ label, dialog, needs });
 
 const BACK_UP = act('Back up now', { what: 'backup' }, 'operator');
-const START = act('Start cluster…', { what: 'start' }, 'operator');
-const RESYNC = act('Resync…', { what: 'resync' });
 const RELEASE = act('Release reserve…', { what: 'release' }, 'operator');
 const BACKUPS = { label: 'View backups', page: 'backups' };
 const TEST = { label: 'Choose a backup to test', page: 'backups' };
@@ -29,7 +27,7 @@ const HOSTS = { label: 'View hosts', page: '/hosts' };
 const STORAGES = { label: 'View storage', page: '/storages' };
 const STUCK = { label: 'View operation', page: '/operations', search: { show: 'decision' } };
 
-const BY_KIND: Partial<Record<string, Remedy[]>> = {
+const BY_KIND: Partial<Record<string, ProblemButton[]>> = {
   backup_overdue: [BACK_UP, BACKUPS],
   backup_failed: [BACK_UP, BACKUPS],
   run_missed: [BACK_UP],
@@ -57,7 +55,8 @@ const BY_KIND: Partial<Record<string, Remedy[]>> = {
   space_reclaimed: [NODES, BACKUPS],
   cpu_high: [METRICS],
   memory_high: [METRICS],
-  replication_lag: [NODES, RESYNC],
+  primary_lost: [NODES],
+  replication_lag: [NODES],
   host_unreachable: [HOSTS],
   etcd_unwell: [HOSTS],
   writes_blocked: [NODES, SETTINGS],
@@ -71,32 +70,17 @@ const BY_KIND: Partial<Record<string, Remedy[]>> = {
 };
 
 /** What an attached cluster has of them. */
-const OF_BACKUPS = new Set<Remedy>([BACK_UP, BACKUPS, STORAGES, STUCK]);
+const OF_BACKUPS = new Set<ProblemButton>([BACK_UP, BACKUPS, STORAGES, STUCK]);
 
-const logs = (node: string): Remedy => ({ label: 'View logs', page: 'nodes', search: { node } });
-
-/** Of several replicas, the user chooses by their lag. */
-function promote(c: Cluster, shard?: number | null): Remedy[] {
-  const [only, ...others] = c.nodes.filter((n) => n.role === 'replica' && n.status !== 'fenced' && (!shard || n.shard === shard));
-  if (!only) return [];
-  return [others.length === 0 ? act('Promote replica…', { what: 'promote', node: only.name }) : { label: 'Choose a replica to promote', page: 'nodes' }];
-}
-
-function remediesOf(a: Alert, c: Cluster): Remedy[] {
+function buttonsOf(a: Alert, c: Cluster): ProblemButton[] {
   const node = c.nodes.find((n) => n.id === a.object);
-  if (a.kind === 'primary_lost') return c.nodes.some((n) => n.status === 'fenced') ? [RESYNC, NODES] : [...promote(c), ...c.nodes.filter((n) => n.role === 'primary').map((n) => logs(n.name))];
-  if (a.kind === 'node_slow' && node) return [METRICS, logs(node.name)];
-  if (a.kind === 'node_down' && node) {
-    if (node.role === 'replica' || node.status === 'fenced') return [logs(node.name), RESYNC];
-    // A node without a process is started; one that hangs is restarted.
-    const hasProcess = node.status !== 'failed' && node.status !== 'stopped';
-    return [logs(node.name), hasProcess ? act('Restart node…', { what: 'reboot', node: node.name }, 'operator') : START, ...promote(c, node.shard)];
-  }
-  return BY_KIND[a.kind] ?? [];
+  const logs = node ? [{ label: 'View logs', page: 'nodes', search: { node: node.name } }] : [];
+  if (a.kind === 'node_slow') return [METRICS, ...logs];
+  return a.kind === 'node_down' ? logs : (BY_KIND[a.kind] ?? []);
 }
 
-/** Commands for which the dashboard has a page or a dialog. Others must stay in the text, as must advice that decides which writes are lost. */
-const REPLACED = /`(mainstay )?(node (?!remove|[^`]*--allow-data-loss)|cluster (start|resync|reindex|replication)|backup test|host show|operation |coordination show|disk list)/;
+/** Commands for which the dashboard has a page or a dialog. Others must stay in the text. */
+const REPLACED = /`(mainstay )?(node (logs|list|metrics|add|move)|cluster (repair|reindex|replication)|backup test|host show|operation |coordination show|disk list)/;
 
 /** Without the clauses that advise such a command. The first clause says what is wrong, and always stays. */
 export function withoutCommands(sentence: string): string {
@@ -109,18 +93,25 @@ export function withoutCommands(sentence: string): string {
 /** What is wrong with a cluster, the worst first. While `isWorkedOn`, the operation explains a busy status. */
 export function problemsOf(c: Cluster, isWorkedOn: boolean): Problem[] {
   const { tone } = lookOf('cluster', c.status);
-  const problem = (key: string, shade: Tone, text: string, all: Remedy[]): Problem => {
-    const remedies = c.status === 'deleted' ? [] : all.filter((r) => !c.attached || OF_BACKUPS.has(r));
+  const problem = (key: string, shade: Tone, text: string, all: ProblemButton[]): Problem => {
+    const buttons = c.status === 'deleted' ? [] : all.filter((r) => !c.attached || OF_BACKUPS.has(r));
     // This clause also says how much is freed, so the button's name takes the command's place.
-    const named = remedies.includes(RELEASE) ? text.replace('`mainstay disk release`', '“Release reserve”') : text;
-    return { key, tone: shade, text: remedies.length > 0 ? withoutCommands(named) : text, remedies };
+    const named = buttons.includes(RELEASE) ? text.replace('`mainstay disk release`', '“Release reserve”') : text;
+    return { key, tone: shade, text: buttons.length > 0 ? withoutCommands(named) : text, buttons };
   };
   const alerts = (c.alerts ?? []).filter((a) => a.state !== 'cleared');
   const outages = OUTAGES.flatMap((kind) => alerts.filter((a) => a.kind === kind));
   const reason = ['running', 'deleted', 'stopped'].includes(c.status) || (tone === 'busy' && isWorkedOn) ? undefined : c.status_reason;
   return [
-    ...outages.map((a) => problem(a.id, tone === 'bad' ? 'bad' : 'warn', a.sentence, remediesOf(a, c))),
-    ...(reason ? [problem('status', tone, reason, c.status === 'failed' ? [NODES, START] : tone === 'busy' ? [] : [NODES])] : []),
-    ...alerts.filter((a) => !outages.includes(a)).map((a) => problem(a.id, 'warn', a.sentence, remediesOf(a, c))),
+    ...outages.map((a) => problem(a.id, tone === 'bad' ? 'bad' : 'warn', a.sentence, buttonsOf(a, c))),
+    ...(reason ? [problem('status', tone, reason, tone === 'busy' ? [] : [NODES])] : []),
+    ...alerts.filter((a) => !outages.includes(a)).map((a) => problem(a.id, 'warn', a.sentence, buttonsOf(a, c))),
   ];
+}
+
+/** Whether to ask the server for remedies. A busy cluster has some only if its operation is stuck, or if an alert says that a node is unwell. */
+export function mayNeedRepair(c: Cluster, hasStuckOperation: boolean): boolean {
+  if (c.status === 'deleted') return false;
+  const hasAlert = (c.alerts ?? []).some((a) => a.state !== 'cleared' && REPAIRABLE.includes(a.kind));
+  return hasStuckOperation || hasAlert || ['degraded', 'failed', 'unreachable'].includes(c.status);
 }

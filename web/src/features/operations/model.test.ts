@@ -57,7 +57,8 @@ it('shows the restored table, not that the backup was closed after it', () => {
 
 it('offers to cancel only while that undoes it', () => {
   expect(choices(op('a', 'running'))).toEqual(['cancel']);
-  expect(choices({ ...op('a', 'running'), point_of_no_return_passed: true })).toEqual([]);
+  expect(choices({ ...op('a', 'running'), point_of_no_return_passed: true })).toEqual(['force-cancel']);
+  expect(choices(op('a', 'unwinding'))).toEqual(['force-cancel']);
   expect(choices(op('a', 'stuck'))).toEqual(['retry', 'skip', 'abandon']);
   expect(choices(op('a', 'succeeded', '2026-11-20T13:00:00Z'))).toEqual([]);
 });

@@ -64,8 +64,9 @@ export function barsOf(all: readonly Operation[], now: number, read: ReadonlySet
 }
 
 /** Which choices make sense; the server has the last word. */
-export function choices(o: Operation): ('cancel' | 'retry' | 'skip' | 'abandon')[] {
+export function choices(o: Operation): ('cancel' | 'force-cancel' | 'retry' | 'skip' | 'abandon')[] {
   if (o.status === 'stuck') return ['retry', 'skip', 'abandon'];
   if (o.status === 'queued') return ['cancel'];
-  return o.status === 'running' && !o.point_of_no_return_passed ? ['cancel'] : [];
+  if (o.status === 'running' && !o.point_of_no_return_passed) return ['cancel'];
+  return active(o) ? ['force-cancel'] : [];
 }

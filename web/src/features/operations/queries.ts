@@ -3,7 +3,7 @@ import { api, ask } from '~/api/client';
 import { connection } from '~/api/connection';
 import { keys } from '~/api/keys';
 import { wholeList } from '~/api/pages';
-import type { Operation } from '~/api/schema';
+import type { Operation, Remedy } from '~/api/schema';
 import { active } from '~/shared/ui/OperationBar';
 
 const NOUN = 'operations';
@@ -59,7 +59,7 @@ export const operationQuery = (project: string, id: string) =>
     refetchInterval: (query) => pace(query.state.data ? [query.state.data] : undefined),
   });
 
-export type Choice = 'cancel' | 'retry' | 'skip' | 'abandon';
+export type Choice = 'cancel' | 'force-cancel' | 'retry' | 'skip' | 'abandon';
 
 export function useChoose(project: string) {
   const client = useQueryClient();
@@ -67,6 +67,37 @@ export function useChoose(project: string) {
     mutationFn: ({ id, choice }: { id: string; choice: Choice }) =>
       ask(api.POST(`/api/v1/operations/{id}/${choice}`, { params: { path: { id }, query: { project } } })),
     onSuccess: (operation) => began(client, project, operation),
+  });
+}
+
+/** Remedies are not in the event stream, so they have queries of their own. */
+const REMEDIES = 'remedies';
+const REMEDIES_POLL_MS = 5000;
+
+export const clusterRemediesQuery = (project: string, cluster: string) =>
+  queryOptions({
+    queryKey: keys.part(project, REMEDIES, cluster, 'cluster'),
+    queryFn: async () => (await ask(api.GET('/api/v1/clusters/{id}/repair', { params: { path: { id: cluster }, query: { project } } }))).remedies,
+    refetchInterval: REMEDIES_POLL_MS,
+    gcTime: 0,
+  });
+
+/** Of the cluster of an operation that is stuck or has just failed. */
+export const operationRemediesQuery = (project: string, id: string) =>
+  queryOptions({
+    queryKey: keys.part(project, REMEDIES, id, 'operation'),
+    queryFn: async () => (await ask(api.GET('/api/v1/operations/{id}', { params: { path: { id }, query: { project } } }))).remedies ?? [],
+    refetchInterval: ({ state }) => (state.data?.length ? REMEDIES_POLL_MS : false),
+    gcTime: 0,
+  });
+
+export function usePerformRemedy(project: string, cluster: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: ({ remedy: { action, target, loss, loses_after }, key }: { remedy: Remedy; key: string }) =>
+      ask(api.POST('/api/v1/clusters/{id}/repair', { params: { path: { id: cluster }, query: { project }, header: { 'Idempotency-Key': key } }, body: { action, target, loss, loses_after } })),
+    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSettled: () => void client.invalidateQueries({ queryKey: keys.all(project, REMEDIES) }),
   });
 }
 

@@ -25,11 +25,13 @@ const COMMANDS: Partial<Record<string, string>> = {
   'cluster pooling off': '“Off” for pooling in the Settings tab',
   'cluster protect off': '“Termination protection” in the Overview tab',
   'cluster reindex': '“Rebuild indexes”',
+  'cluster repair': '“Next steps” on the cluster’s page',
   'cluster replication sync': '“Sync” replication in the Settings tab',
   'cluster resize': '“Resize”',
   'cluster restart': '“Restart”',
   'cluster resync': '“Resync”',
   'cluster resync --node': '“Resync”@',
+  'cluster resync --node --rewind': '“Resync”@ with a rewind',
   'cluster resync --rewind': '“Resync” with a rewind',
   'cluster rotate': '“Rotate credentials”',
   'cluster settings': 'the Settings tab',
@@ -71,10 +73,12 @@ const COMMANDS: Partial<Record<string, string>> = {
   'node promote': '“Promote”@ in the Nodes tab',
   'node promote --allow-data-loss': '“Promote”@ with “Promote even if recent writes may be lost”',
   'node remove': '“Remove”@ in the Nodes tab',
+  'node remove --allow-data-loss': '“Remove”@ with “Remove even if writes may be lost”',
   'node restart': '“Restart”@ in the Nodes tab',
   'notifier test': '“Send a test”',
   'operation abandon': '“Abandon” in Operations',
   'operation cancel': '“Cancel and undo” in Operations',
+  'operation cancel --force': '“Interrupt” in Operations',
   'operation list': 'the Operations page',
   'operation retry': '“Retry step” in Operations',
   'operation show': 'the Operations page',
@@ -130,10 +134,13 @@ function nameOf(command: string): string | undefined {
 /** These options only repeat the point in time that their sentence names. */
 const POINT_IN_TIME = / \(--from-cluster \S+ --until [^)]+\)/g;
 
+/** Elsewhere, this option is that of a promotion. */
+const REMOVE_ANYWAY = /(?<=remove it anyway, use )--allow-data-loss/;
+
 /** The server words its advice for the command line. This puts the names of buttons and pages in place of the commands. */
 export function withButtonNames(text: string): string {
   // A command without backticks follows a colon and ends its clause. It is matched as a whole, so that it keeps its options if it stays.
-  return text.replace(POINT_IN_TIME, '').replace(/(\b(?:[Rr]un|add) )?(`[^`]+`|--[a-z-]+|(?<=: )mainstay .*?(?=[.;] |\.?$))/gm, (all, verb: string | undefined, command: string) => {
+  return text.replace(POINT_IN_TIME, '').replace(REMOVE_ANYWAY, '“Remove even if writes may be lost”').replace(/(\b(?:[Rr]un|add) )?(`[^`]+`|--[a-z-]+|(?<=: )mainstay .*?(?=[.;] |\.?$))/gm, (all, verb: string | undefined, command: string) => {
     const name = nameOf(command.replaceAll('`', ''));
     if (!name) return all;
     return verb || command.startsWith('mainstay') ? `${verb === 'Run ' ? 'Use' : 'use'} ${name}` : name;

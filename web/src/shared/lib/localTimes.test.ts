@@ -24,6 +24,8 @@ it.each([
   ['if it is gone: mainstay host remove b --gone', 'If it is gone: use “Remove host” for b with “The machine is gone for good”.'],
   ['to go back: mainstay restore run b --to shop --delta', 'To go back: mainstay restore run b --to shop --delta.'],
   ['to apply that: mainstay cluster upgrade shop --to 18.1. It restarts', 'To apply that: use “Upgrade” for 18.1. It restarts.'],
+  ['to remove it anyway, use --allow-data-loss', 'To remove it anyway, use “Remove even if writes may be lost”.'],
+  ['it is down; `mainstay cluster repair shop` shows what to do', 'It is down; “Next steps” on the cluster’s page shows what to do.'],
   ['check `node logs`', 'Check “Logs”.'],
   ['run `mainstay node promote shop shop-3`', 'Use “Promote” for shop-3 in the Nodes tab.'],
   ['turn it off with `cluster protect shop off`', 'Turn it off with “Termination protection” in the Overview tab.'],

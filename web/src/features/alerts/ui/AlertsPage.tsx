@@ -3,8 +3,10 @@ import { Button, Stack } from '@mantine/core';
 import { useInfiniteQuery, useQuery } from '@tanstack/react-query';
 import { Link, useParams } from '@tanstack/react-router';
 import type { Alert } from '~/api/schema';
+import { clusterRemediesQuery, Remedies } from '~/features/operations';
 import { actorName } from '~/shared/lib/actor';
 import { asSentence } from '~/shared/lib/localTimes';
+import { REPAIRABLE } from '~/shared/lib/outages';
 import { useTitle } from '~/shared/lib/title';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { ListView } from '~/shared/ui/ListView';
@@ -136,8 +138,22 @@ function About({ project, alert: a }: { project: string; alert: Alert }) {
   return <>{a.object_name}</>;
 }
 
+/** Loaded on request, as the server probes the cluster for them. */
+function NextSteps({ project, cluster }: { project: string; cluster: string }) {
+  const query = useQuery(clusterRemediesQuery(project, cluster));
+  return (
+    <div className={classes.steps}>
+      <Loaded query={query} things="the next steps">
+        {(remedies) => (remedies.length === 0 ? <Sentence tone="idle">Mainstay has no next step for this cluster.</Sentence> : <Remedies project={project} cluster={cluster} remedies={remedies} />)}
+      </Loaded>
+    </div>
+  );
+}
+
 function Row({ project, alert: a }: { project: string; alert: Alert }) {
   const seen = useAcknowledge(project);
+  const [expanded, setExpanded] = useState(false);
+  const repairable = a.state !== 'cleared' && REPAIRABLE.includes(a.kind) ? a.cluster : undefined;
   return (
     <li className={classes.row}>
       <span className={classes.badge}>
@@ -162,11 +178,17 @@ function Row({ project, alert: a }: { project: string; alert: Alert }) {
         </span>
         <ActError error={seen.error} />
       </div>
+      {repairable ? (
+        <Button variant="default" size="compact-sm" aria-expanded={expanded} onClick={() => setExpanded(!expanded)}>
+          Next steps
+        </Button>
+      ) : null}
       {a.state === 'cleared' || a.acknowledged_at ? null : (
         <ActButton needs="operator" variant="default" size="compact-sm" loading={seen.isPending} onClick={() => seen.mutate(a.id)} aria-label={`Mark as seen: ${asSentence(a.sentence)}`}>
           Mark as seen
         </ActButton>
       )}
+      {repairable && expanded ? <NextSteps project={project} cluster={repairable} /> : null}
     </li>
   );
 }

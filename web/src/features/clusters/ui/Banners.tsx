@@ -3,7 +3,8 @@ import { Group } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Operation } from '~/api/schema';
 import { UndeleteDialog } from '~/features/bin';
-import { clusterOperationsQuery, doneText, ObjectBar, type Banner } from '~/features/operations';
+import { clusterOperationsQuery, clusterRemediesQuery, doneText, ObjectBar, onlyWaitsForOperation, Remedies, type Banner } from '~/features/operations';
+import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { LinkButton } from '~/shared/ui/LinkButton';
 import { Message } from '~/shared/ui/Message';
 import { active } from '~/shared/ui/OperationBar';
@@ -11,7 +12,7 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
 import { isKept } from '../model';
-import { problemsOf, type Problem, type Remedy } from '../problems';
+import { mayNeedRepair, problemsOf, type Problem, type ProblemButton } from '../problems';
 import { clusterBackupsQuery } from '../queries';
 import { useDialog } from './dialogContext';
 
@@ -22,16 +23,16 @@ interface Props {
   cluster: Cluster;
 }
 
-/** What stands above the tabs: one banner, and the others on request. */
+/** What stands above the tabs: one banner, the others on request, and the next steps for an unhealthy cluster. */
 export function Banners({ project, cluster: c }: Props) {
   const id = c.status === 'deleted' ? c.id : undefined;
   const { data: operations } = useQuery(clusterOperationsQuery(project, c.name, id));
-  const button = (remedy: Remedy) => <RemedyButton key={remedy.label} project={project} cluster={c} remedy={remedy} />;
+  const button = (b: ProblemButton) => <BannerButton key={b.label} project={project} cluster={c} button={b} />;
   const banner = (p: Problem): Banner => ({
     key: p.key,
     urgent: p.tone === 'bad' || p.tone === 'unknown',
     render: (more) => (
-      <Sentence tone={p.tone} banner action={p.remedies.length > 0 || more ? <Group gap="xs">{p.remedies.map(button)}{more}</Group> : undefined}>
+      <Sentence tone={p.tone} banner action={p.buttons.length > 0 || more ? <Group gap="xs">{p.buttons.map(button)}{more}</Group> : undefined}>
         <Message text={p.text} />
       </Sentence>
     ),
@@ -42,10 +43,21 @@ export function Banners({ project, cluster: c }: Props) {
     if (o.kind === 'migrate' && o.status === 'running') return button({ label: 'Show migration', dialog: { what: 'migrate' }, needs: 'owner' });
     return awaitsRestart(o) ? button({ label: 'Restart…', dialog: { what: 'restart' }, needs: 'operator' }) : null;
   };
-  return <ObjectBar project={project} cluster={c.name} id={id} result={(o) => resultOf(project, c.name, o)} action={action} others={others} />;
+  return (
+    <>
+      <ObjectBar project={project} cluster={c.name} id={id} result={(o) => resultOf(project, c.name, o)} action={action} others={others} />
+      {mayNeedRepair(c, operations?.items.some((o) => o.status === 'stuck') ?? false) ? <NextSteps project={project} cluster={c} /> : null}
+    </>
+  );
 }
 
-function RemedyButton({ project, cluster, remedy: r }: Props & { remedy: Remedy }) {
+function NextSteps({ project, cluster: c }: Props) {
+  const { data = [], error } = useQuery(clusterRemediesQuery(project, c.name));
+  if (error && data.length === 0) return <ErrorCard error={error} things="the next steps" />;
+  return <Remedies project={project} cluster={c.name} remedies={onlyWaitsForOperation(data) ? [] : data} />;
+}
+
+function BannerButton({ project, cluster, button: r }: Props & { button: ProblemButton }) {
   const open = useDialog();
   if ('dialog' in r) {
     return (

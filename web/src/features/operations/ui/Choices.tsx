@@ -7,21 +7,28 @@ import { ActError } from '~/shared/ui/ErrorCard';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { choices, title } from '../model';
 import { useChoose, type Choice } from '../queries';
+import { INTERRUPT_EFFECT } from '../remedies';
 
-const words: Record<Choice, string> = { cancel: 'Cancel and undo', retry: 'Retry step', skip: 'Skip step…', abandon: 'Abandon…' };
+const words: Record<Choice, string> = { cancel: 'Cancel and undo', 'force-cancel': 'Interrupt…', retry: 'Retry step', skip: 'Skip step…', abandon: 'Abandon…' };
+const verb = (choice: Choice) => words[choice].replace('…', '');
 
-function says(choice: 'skip' | 'abandon', o: Operation): string {
+/** These need a confirmation and the role admin. */
+type Drastic = Exclude<Choice, 'cancel' | 'retry'>;
+const isDrastic = (choice: Choice): choice is Drastic => choice !== 'cancel' && choice !== 'retry';
+
+function says(choice: Drastic, o: Operation): string {
+  if (choice === 'force-cancel') return INTERRUPT_EFFECT;
   const name = currentStep(o);
   const step = name ? `step “${name}”` : 'current step';
   return choice === 'skip'
     ? `The ${step} is not run, and the operation continues with the next step. Check first that the work of this step is already done or is not needed.`
-    : `Stops the operation immediately. Completed steps are not undone, the ${step} is left unfinished, and later steps are not run. You may have to clean up manually.`;
+    : `Stops the operation immediately. Completed steps are not undone, the ${step} is left unfinished, and later steps are not run. If it was switching the primary or the data, the cluster stays closed until you promote a node or restore a backup.`;
 }
 
 /** What can be decided about an operation; what leaves something behind says so first. */
 export function Choices({ project, operation: o }: { project: string; operation: Operation }) {
   const choose = useChoose(project);
-  const [asked, setAsked] = useState<'skip' | 'abandon'>();
+  const [asked, setAsked] = useState<Drastic>();
   const run = (choice: Choice) => choose.mutate({ id: o.id, choice }, { onSuccess: () => setAsked(undefined) });
   return (
     <>
@@ -30,10 +37,10 @@ export function Choices({ project, operation: o }: { project: string; operation:
         {choices(o).map((choice) => (
           <ActButton
             key={choice}
-            needs={choice === 'skip' || choice === 'abandon' ? 'admin' : 'operator'}
+            needs={isDrastic(choice) ? 'admin' : 'operator'}
             variant="default"
             loading={choose.isPending && choose.variables.choice === choice}
-            onClick={() => (choice === 'skip' || choice === 'abandon' ? setAsked(choice) : run(choice))}
+            onClick={() => (isDrastic(choice) ? setAsked(choice) : run(choice))}
           >
             {words[choice]}
           </ActButton>
@@ -43,8 +50,8 @@ export function Choices({ project, operation: o }: { project: string; operation:
         <ConfirmDialog
           opened
           onClose={() => setAsked(undefined)}
-          title={asked === 'skip' ? `Skip a step of “${title(o)}”` : `Abandon “${title(o)}”`}
-          action={asked === 'skip' ? 'Skip step' : 'Abandon'}
+          title={`${asked === 'skip' ? 'Skip a step of' : verb(asked)} “${title(o)}”`}
+          action={verb(asked)}
           danger
           busy={choose.isPending}
           error={choose.error}

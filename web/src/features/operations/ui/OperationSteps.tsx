@@ -1,4 +1,5 @@
 import { Group, Stack, Text } from '@mantine/core';
+import { useQuery } from '@tanstack/react-query';
 import type { Operation } from '~/api/schema';
 import { actorName } from '~/shared/lib/actor';
 import { failureText } from '~/shared/lib/failure';
@@ -9,7 +10,9 @@ import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Sentence } from '~/shared/ui/Sentence';
 import { StepList } from '~/shared/ui/StepList';
 import { Time } from '~/shared/ui/Time';
+import { operationRemediesQuery } from '../queries';
 import { Choices } from './Choices';
+import { Remedies } from './Remedies';
 
 /** All of one operation: its steps, and what can be decided about it. */
 export function OperationSteps({ project, operation: o }: { project: string; operation: Operation }) {
@@ -32,9 +35,16 @@ export function OperationSteps({ project, operation: o }: { project: string; ope
       <RoleGate needs="operator">
         <Choices project={project} operation={o} />
       </RoleGate>
+      {o.cluster && (o.status === 'stuck' || o.status === 'failed') ? <ClusterRemedies project={project} cluster={o.cluster} id={o.id} /> : null}
       <Text size="xs" c="dimmed">
         Operation ID: <code>{o.id}</code>
       </Text>
     </Stack>
   );
+}
+
+/** Without the decisions about the operation itself, whose buttons stand above. */
+function ClusterRemedies({ project, cluster, id }: { project: string; cluster: string; id: string }) {
+  const { data = [] } = useQuery(operationRemediesQuery(project, id));
+  return <Remedies project={project} cluster={cluster} remedies={data.filter((r) => r.target !== id)} />;
 }
