@@ -24,7 +24,7 @@ interface Act {
   size?: NodeSize;
   /** To rent for a new node, in place of `host` and `size`. */
   machine?: MachineOrder;
-  /** Promote even if recent writes may be lost. */
+  /** Promote or remove even if recent writes may be lost. */
   force?: boolean;
   /** After a removal, destroy the node's rented machine. */
   destroy?: boolean;
@@ -44,7 +44,7 @@ function send({ project, cluster, node = '', verb, host, shard, size, machine, f
   const body = dry ? {} : { confirm: node };
   if (verb === 'add') return ask(api.POST('/api/v1/clusters/{id}/nodes', { params: { path: { id: cluster }, query, header }, body: machine ? { shard, machine } : { host, shard, size } }));
   if (verb === 'move') return ask(api.POST('/api/v1/clusters/{id}/nodes/{node}/move', { params: { path, query, header }, body: { host } }));
-  if (verb === 'remove') return ask(api.DELETE('/api/v1/clusters/{id}/nodes/{node}', { params: { path, query, header: { 'If-Match': tag } }, body: destroy ? { ...body, destroy } : body }));
+  if (verb === 'remove') return ask(api.DELETE('/api/v1/clusters/{id}/nodes/{node}', { params: { path, query, header: { 'If-Match': tag } }, body: { ...body, destroy: destroy || undefined, allow_data_loss: force || undefined } }));
   if (verb === 'promote') return ask(api.POST('/api/v1/clusters/{id}/nodes/{node}/promote', { params: { path, query, header }, body: { ...body, allow_data_loss: Boolean(force) } }));
   return ask(api.POST(`/api/v1/clusters/{id}/nodes/{node}/${verb}`, { params: { path, query, header }, body }));
 }

@@ -104,6 +104,7 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
   const button = verb === 'add' ? 'Add node' : `${titles[verb]} ${target}`;
   if (destroying) return <OperationDialog project={project} operation={destroying} onEnd={reloadProviders} onClose={onClose} />;
   const plan = data?.plan;
+  const mayHaveOnlyCopy = [error, run.error].some((e) => isProblem(e) && ['only_copy', 'coverage_unknown'].includes(e.code));
   return (
     <ConfirmDialog
       opened
@@ -153,6 +154,17 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
           description="If the host of the primary does not answer, make sure that this machine is off."
           checked={force}
           onChange={(event) => setForce(event.currentTarget.checked)}
+        />
+      ) : null}
+      {verb === 'remove' && (force || mayHaveOnlyCopy) ? (
+        <Checkbox
+          label="Remove even if writes may be lost"
+          description="Writes that only this node has are deleted permanently."
+          checked={force}
+          onChange={(event) => {
+            run.reset();
+            setForce(event.currentTarget.checked);
+          }}
         />
       ) : null}
     </ConfirmDialog>
