@@ -94,6 +94,11 @@ const ENGINES: &[&str] = &[
 /// The store's own database is PostgreSQL or SQLite, whatever engines there are.
 const MAY_NAME_ENGINES: &[&str] = &["engines", "mainstay/src/demo", "store/src/open.rs"];
 
+/// Verbs that delete or overwrite a node's data. In the control plane, only the module that asks the guard may build them.
+const DESTRUCTIVE: &[&str] =
+    &["DropBeside {", "RemoveNode { node", "RestoreReplica {", "RewindNode {", "Basis::Overwrite", "SwapBack { plan, label: String"];
+const GUARD: &str = "control/src/state/nodes/destroy.rs";
+
 pub fn check(files: &[File]) -> Vec<String> {
     files.iter().filter(|f| !f.is_test()).flat_map(faults_in).collect()
 }
@@ -113,6 +118,9 @@ fn faults_in(file: &File) -> Vec<String> {
         if code.starts_with("pub async fn") && NO_PUBLIC_ASYNC.iter().any(|p| file.path.starts_with(p)) {
             say("pub async fn", "write pub(crate), or the unit tests take much longer to compile");
         }
+        for verb in DESTRUCTIVE.iter().filter(|verb| code.contains(**verb) && file.room() == "control" && file.path != GUARD) {
+            say(verb, "only state/nodes/destroy.rs deletes or overwrites data");
+        }
         for name in ENGINES.iter().filter(|n| code.contains(**n) && !at_home(MAY_NAME_ENGINES)) {
             say(name, "no engine is named outside its room");
         }
@@ -126,6 +134,12 @@ mod tests {
 
     fn file(path: &str, line: &str) -> File {
         File { path: path.into(), lines: vec![line.into()] }
+    }
+
+    #[test]
+    fn only_the_guard_sends_destructive_verbs() {
+        let line = "act(cx, RemoveNode { node }).await";
+        assert_eq!([GUARD, "control/src/ops/x.rs"].map(|path| faults_in(&file(path, line)).len()), [0, 1]);
     }
 
     #[test]

@@ -66,6 +66,12 @@ pub struct Parts {
     pub engine_user: Option<String>,
     pub clock: fn() -> Time,
     pub version: String,
+    /// A starting server that makes no progress for this long hangs. The usual value is [`Parts::STALL`].
+    pub stall: std::time::Duration,
+}
+
+impl Parts {
+    pub const STALL: std::time::Duration = std::time::Duration::from_secs(120);
 }
 
 /// Performs the verbs of `mainstay_rpc`; serve it with [`mainstay_rpc::serve`].

@@ -36,6 +36,9 @@ pub struct Alert {
     /// When the problem was resolved. `null` while the alert is open.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub cleared_at: Option<Time>,
+    /// Next steps, if the alert is open and about the health of a cluster. A page of alerts has them for its first 20 clusters.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<crate::Remedy>,
 }
 
 /// A limit at which an alert is raised.

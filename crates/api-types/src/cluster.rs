@@ -128,6 +128,9 @@ pub struct Cluster {
     /// Open alerts of the cluster, newest first.
     #[serde(default)]
     pub alerts: Vec<crate::Alert>,
+    /// Next steps, with those that lose nothing first. Absent in lists, and if the cluster is healthy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<crate::Remedy>,
 }
 
 /// The version before an upgrade, with the data from the time of the upgrade.

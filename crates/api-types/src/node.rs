@@ -19,6 +19,9 @@ pub struct RemoveNode {
     /// Afterwards, remove its host and destroy that host's rented machine, which must hold nothing else. Only for administrators.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub destroy: bool,
+    /// Remove the node although it may have writes that no other node has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_data_loss: bool,
 }
 
 /// A node of a cluster: one database server.

@@ -48,6 +48,9 @@ pub struct Operation {
     /// The object that the operation creates. Only in the response that starts the operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object: Option<ObjectRef>,
+    /// Next steps for its cluster, if the operation is stuck or has just failed. Absent in lists, and if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<crate::Remedy>,
 }
 
 impl Operation {

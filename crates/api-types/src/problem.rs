@@ -30,4 +30,7 @@ pub struct Problem {
     /// What to install before the request is repeated. Absent if no engine is missing, or Mainstay cannot install it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub install: Option<crate::InstallOffer>,
+    /// Next steps, if the request was refused because its cluster is not healthy. Otherwise absent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<crate::Remedy>,
 }

@@ -150,6 +150,7 @@ async fn guarded(shared: &Shared, endpoint: &Endpoint, request: Request, next: N
     let mut act = Act::new(endpoint, request.uri().path(), peer);
     let (parts, content) = request.into_parts();
     let response = admit(shared, &mut act, parts, content, next).await.unwrap_or_else(carried);
+    let response = crate::remedies::add_to_refusal(&shared.app, &act, response).await;
     let response = standing::while_allowed(&shared.app, &act, response);
     let planned = act.is_dry_run && response.status().is_success();
     // Unauthenticated clients cannot fill the audit log: only the first requests of a flood are recorded.

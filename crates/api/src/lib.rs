@@ -22,6 +22,7 @@ mod limit_gauges;
 mod limited;
 mod problem;
 mod rate;
+mod remedies;
 mod routes;
 mod shared;
 mod standing;

@@ -5,8 +5,8 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use mainstay_api_types::Problem;
-use mainstay_model::{Error, ErrorCode, Kind};
+use mainstay_api_types::{Problem, Remedy};
+use mainstay_model::{Error, ErrorCode, Kind, remedy};
 
 pub fn fault(response: &Response) -> Option<&Error> {
     response.extensions().get::<Carried>().map(|c| &c.0)
@@ -55,7 +55,8 @@ fn of_kind(kind: Kind) -> StatusCode {
 /// The final response: errors of handlers and of the framework become a problem document with the request ID.
 pub fn told(mut response: Response, request_id: &str) -> Response {
     if let Some(Carried(error)) = response.extensions_mut().remove::<Carried>() {
-        let mut problem = answer(&error, request_id);
+        let remedies = response.extensions_mut().remove::<Offered>().map(|offered| offered.0).unwrap_or_default();
+        let mut problem = answer(&error, remedies, request_id);
         let allow = response.headers_mut().remove(header::ALLOW);
         problem.headers_mut().extend(allow.map(|a| (header::ALLOW, a)));
         return problem;
@@ -64,7 +65,7 @@ pub fn told(mut response: Response, request_id: &str) -> Response {
     if !status.is_client_error() && !status.is_server_error() {
         return response;
     }
-    answer(&refused_by_framework(status), request_id)
+    answer(&refused_by_framework(status), vec![], request_id)
 }
 
 fn refused_by_framework(status: StatusCode) -> Error {
@@ -75,22 +76,25 @@ fn refused_by_framework(status: StatusCode) -> Error {
 }
 
 /// Creates the problem document. Server errors are logged here, once.
-fn answer(error: &Error, request_id: &str) -> Response {
+fn answer(error: &Error, remedies: Vec<Remedy>, request_id: &str) -> Response {
     let status = status(error);
     if status.is_server_error() {
         tracing::error!(request_id, code = error.code.as_str(), inside = error.inside, "a request failed: {error}");
     }
+    // That message already says what to do about the operation.
+    let advice = remedy::advice(&remedies).filter(|_| error.code != ErrorCode::OperationInProgress);
     let problem = Problem {
         r#type: format!("about:blank#{}", error.code),
         title: status.canonical_reason().unwrap_or("Error").into(),
         status: status.as_u16(),
-        detail: plain(&error.message),
+        detail: plain(&advice.map_or_else(|| error.message.clone(), |advice| format!("{}; {advice}", error.message))),
         code: error.code.to_string(),
         request_id: request_id.into(),
         field: error.field.as_deref().map(plain),
         operation: error.operation.clone(),
         choices: error.choices.iter().map(|c| plain(c)).collect(),
         install: error.install.as_deref().cloned(),
+        remedies,
     };
     let body = serde_json::to_vec(&problem).unwrap_or_default();
     let mut response = (status, Body::from(body)).into_response();
@@ -123,6 +127,10 @@ impl IntoResponse for Fault {
         response
     }
 }
+
+/// The remedies of a refusal, for its problem document.
+#[derive(Debug, Clone)]
+pub struct Offered(pub Vec<Remedy>);
 
 #[derive(Debug, Clone)]
 pub struct Carried(pub Error);

@@ -201,6 +201,7 @@ pub fn operation(v: View) -> dto::Operation {
         output: v.output,
         point_of_no_return_passed: v.point_of_no_return_passed,
         object: None,
+        remedies: vec![],
     }
 }
 

@@ -63,6 +63,8 @@ pub struct Options {
     pub promote_max_lag_bytes: u64,
     /// How long a planned promotion waits until the replica has received everything.
     pub catch_up_ms: u64,
+    /// How long nodes may take to run again after they were started. Other waits for nodes are parts or multiples of it.
+    pub settle: Duration,
     /// How long the data that a restore replaced is kept.
     pub previous_days: i64,
     pub final_backup_days: i64,
@@ -125,6 +127,7 @@ impl Default for Options {
             hold_ms: 8_000,
             promote_max_lag_bytes: 64 * 1024 * 1024,
             catch_up_ms: 30_000,
+            settle: Duration::from_secs(60),
             previous_days: 3,
             dashboard_url: None,
             final_backup_days: 15,

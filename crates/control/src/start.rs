@@ -2,7 +2,7 @@
 
 use crate::{
     App, Parts,
-    ops::{self, monitoring::notices::Notices},
+    ops::{self, listener::ClusterListener},
     plan::monitoring::metrics::RECENT_SECONDS,
     requests::{people::projects, storages},
     state::{hosts, journal::StoreDatabase},
@@ -16,7 +16,8 @@ impl App {
     /// Opens the journal and puts the services together. Nothing runs before `runner.start`.
     pub async fn open(parts: Parts) -> Result<Arc<App>> {
         let journal = Journal::open(Arc::new(StoreDatabase(parts.store.clone()))).await?;
-        let runner = Runner::new(journal, ops::registry().heard_by(Notices), parts.clock.clone(), parts.runner_options.clone()).await?;
+        let runner =
+            Runner::new(journal, ops::registry().heard_by(ClusterListener), parts.clock.clone(), parts.runner_options.clone()).await?;
         let app = Arc::new(App::new(parts, runner.clone()));
         runner.set_world(Arc::downgrade(&app));
         projects::ensure_default(&app).await?;

@@ -46,6 +46,12 @@ pub trait Failover: Send + Sync {
         Ok(None)
     }
 
+    /// Whether the position of a running replica also counts what is no write, such as published messages. Its files are then
+    /// compared with the primary's, and not its position.
+    fn compares_files(&self) -> bool {
+        false
+    }
+
     /// By how much a replica is ahead of the primary's files.
     fn lacks(&self, end: &LogEnd, replica: &Position) -> u64 {
         end.lacks(replica)

@@ -39,6 +39,21 @@ pub trait MultiPrimary: Send + Sync {
         Ok(())
     }
 
+    /// Asks the serving `node` for data that only `absent` has, which does not serve. The result names that data for people.
+    async fn sole_copies(&self, _node: &Node, _absent: &Upstream) -> Result<Option<String>> {
+        Ok(None)
+    }
+
+    /// Moves the data of the serving `node` to the others before it is removed. An error if they do not take it.
+    async fn evacuate(&self, _node: &Node) -> Result<()> {
+        Ok(())
+    }
+
+    /// Lets the serving `node` take data again after [`MultiPrimary::evacuate`].
+    async fn end_evacuation(&self, _node: &Node) -> Result<()> {
+        Ok(())
+    }
+
     /// At the running `node`: `leaving` no longer counts towards the majority. Where the nodes vote, it may still run.
     /// Forgotten already is done. Others notice by themselves that a node has left.
     async fn leave(&self, _node: &Node, _leaving: &Upstream) -> Result<()> {

@@ -15,6 +15,11 @@ pub trait Server: Send + Sync {
         Ok(node.clone())
     }
 
+    /// An error with the code `data_lost` if the stopped node lacks files without which it would start empty. It changes nothing.
+    async fn check_data(&self, _node: &Node) -> Result<()> {
+        Ok(())
+    }
+
     /// Files to write and the process to run, from the plan alone. Pure. Does not say whether the
     /// node is primary or replica: that lives in the data directory, which survives restarts.
     fn service(&self, node: &Node) -> Service;

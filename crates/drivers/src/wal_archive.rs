@@ -71,6 +71,20 @@ pub async fn found_with_damage(storage: &dyn Storage, cluster: &ClusterId) -> Re
     Ok((all, parts.iter().filter_map(|part| Some((part.label.created_at, damaged.get(&part.id)?.clone()))).collect()))
 }
 
+/// Where a replay stops.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReplayGoal {
+    pub until: Time,
+    /// Whether `until` only stands for the end of the archive, which it is after.
+    pub is_end: bool,
+}
+
+impl std::fmt::Display for ReplayGoal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.is_end { f.write_str("the end of the archive") } else { self.until.fmt(f) }
+    }
+}
+
 #[async_trait]
 pub trait WalArchive: Send + Sync {
     /// Makes the running primary hold its log until it is in `spool`, and says what process takes it
@@ -106,7 +120,7 @@ pub trait WalArchive: Send + Sync {
     async fn replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()>;
 
     /// With the isolated instance running: replays, or waits until it has, and says where that stopped.
-    async fn replayed(&self, node: &Node, until: Time) -> Result<Check>;
+    async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check>;
 }
 
 /// Where an archive ends.

@@ -85,10 +85,14 @@ impl Failure {
             Some(e) if e.kind == Kind::Integrity => Exit::Integrity,
             _ => Exit::Failed,
         };
+        let advice = mainstay_model::remedy::advice(&o.remedies).map(|advice| format!("; {advice}")).unwrap_or_default();
         let message = match o.status {
             OperationStatus::Cancelled => format!("{what} was cancelled (operation {id})"),
-            OperationStatus::Stuck => format!("{failure}; use `mainstay operation retry {id}`, `skip {id}` or `abandon {id}`"),
-            _ => format!("{failure}{options} (operation {id})"),
+            OperationStatus::Stuck if advice.is_empty() => {
+                format!("{failure}; use `mainstay operation retry {id}`, `skip {id}` or `abandon {id}`")
+            }
+            OperationStatus::Stuck => format!("{failure}{advice}"),
+            _ => format!("{failure}{options} (operation {id}){advice}"),
         };
         Failure::new(exit, message)
     }

@@ -131,6 +131,8 @@ pub enum AlertKind {
     ControlPlaneReplaced,
     /// Another machine runs with the identity of a host.
     HostCloned,
+    /// A node was rebuilt, and its old data may have writes that exist nowhere else. That data is kept for some days.
+    DataKeptAside,
 }
 
 impl AlertKind {
@@ -197,6 +199,7 @@ impl AlertKind {
             AlertKind::ObjectLockFailed => "object_lock_failed",
             AlertKind::ControlPlaneReplaced => "control_plane_replaced",
             AlertKind::HostCloned => "host_cloned",
+            AlertKind::DataKeptAside => "data_kept_aside",
         }
     }
 

@@ -270,6 +270,13 @@ pub struct Setup {
     /// The cluster of another installation that this one was recovered from. Its backups are listed with this cluster's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered_from: Option<ClusterId>,
+    /// The kind of an operation that was abandoned while the roles or the data of the nodes differed from the records. The endpoints
+    /// stay closed until a forced promotion or a restore has decided which data counts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interrupted_by: Option<String>,
+    /// An operation that may have paused or refused clients was not completed or rolled back. The next start lets them in again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_start_due: bool,
 }
 
 impl Setup {

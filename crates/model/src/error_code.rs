@@ -68,6 +68,7 @@ pub enum ErrorCode {
     CodeNeeded, CodeUsed, CommonPassword, LoginDenied, LoginExpired, SecondFactorRequired, SetupExpired, TooManyCodes, TooManyLogins,
     WrongCode,
     SsoNotSet, SsoProtocol, SsoRefused, SsoRequired, SsoStateInvalid, SsoTokenInvalid, SsoUnreachable, SsoUntested,
+    CoverageUnknown, Interrupted, RemedyChanged,
     KeysInDoubt, NotShardable, ShardDown, Sharded, SlotsMoving, SlotsOutdated,
     HostKeyUnknown, MachineInUse, MachineLimit, MachineNotOurs, MachineSilent, MachineUnfit, PriceChanged, ProviderCredentials,
     ProviderInUse, ProviderProtocol, ProviderQuota, ProviderRateLimit, ProviderRefused, ProviderUnreachable, SoldOut, SshFailed, SshRefused,

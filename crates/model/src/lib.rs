@@ -52,6 +52,7 @@ pub mod project;
 pub mod provider;
 pub mod reading;
 pub mod rehearsal;
+pub mod remedy;
 pub mod restore;
 pub mod retention;
 pub mod role;

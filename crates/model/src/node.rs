@@ -167,6 +167,9 @@ pub struct Observed {
     /// Its host knows the node, but has never had its complete data, as after a first restore that failed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_blank: bool,
+    /// It had its complete data, but that is gone now, or a part without which it must not start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_data_lost: bool,
     /// It answers, but too late for a probe. Its state is unknown then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub slow: bool,
@@ -227,6 +230,11 @@ impl Observed {
         self.missing || self.is_blank
     }
 
+    /// Whether it cannot start before it gets data, although its directory may have remains.
+    pub fn lacks_data(&self) -> bool {
+        self.has_no_data() || self.is_data_lost
+    }
+
     pub fn is_held_back(&self) -> bool {
         !self.held_back_for.is_empty()
     }
@@ -252,6 +260,7 @@ impl Observed {
             waits_for_replica: None,
             missing: false,
             is_blank: false,
+            is_data_lost: false,
             slow: false,
             detail: Some(why.into()),
             blocked: None,

@@ -2,11 +2,12 @@
 //! or abandon once it is stuck.
 
 use crate::{
+    extent::Extent,
     handle::{StepHandle, child_failed},
     journal,
     lock::{Lock, held_by},
     next::{to_do, to_undo},
-    operation::{Cx, End},
+    operation::{Cx, End, Step, Unfinished},
     progress::Progress,
     record::{Ending, Record},
     recovery::fitting,
@@ -23,7 +24,38 @@ use tokio_util::sync::CancellationToken;
 /// The code of an operation's error that a person gave up.
 const ABANDONED: ErrorCode = ErrorCode::Abandoned;
 
+/// What may be decided about an operation now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Choices {
+    pub may_cancel: bool,
+    pub may_retry: bool,
+    pub may_abandon: bool,
+    /// Whether another operation could take its place if it were stuck.
+    pub would_give_way: bool,
+    /// Whether it or a part of it has left roles or data that differ from the records.
+    pub is_diverged: bool,
+}
+
 impl<W: Send + Sync + 'static> Runner<W> {
+    pub async fn choices(&self, id: &OperationId) -> Result<Choices> {
+        let mut connection = self.inner.journal.pool().acquire().await.map_err(journal::store_error)?;
+        let record = read(&mut connection, id).await?;
+        self.choices_in(&mut connection, &record).await
+    }
+
+    pub(crate) async fn choices_in(&self, tx: &mut crate::Tx, record: &Record) -> Result<Choices> {
+        let family = with_descendants(tx, record.clone()).await?;
+        let entry = |record: &Record| fitting(record, self.entry(&record.kind)).ok();
+        let is_diverged = family.iter().any(|part| entry(part).is_some_and(|entry| Extent::new(part, entry.steps()).is_diverged));
+        Ok(Choices {
+            may_cancel: cancellable(record).is_ok(),
+            may_retry: record.status == Status::Stuck && entry(record).is_some() && has_its_lock(tx, record).await.is_ok(),
+            may_abandon: family.iter().all(|part| part.status == Status::Stuck),
+            would_give_way: !is_diverged && entry(record).is_some_and(|entry| entry.gives_way()),
+            is_diverged,
+        })
+    }
+
     /// Asks for the operation to be undone. A second time it changes nothing.
     pub async fn cancel(&self, id: &OperationId, requested_by: &str) -> Result<View> {
         let (wanted, by) = (id.clone(), requested_by.to_string());
@@ -175,8 +207,13 @@ impl<W: Send + Sync + 'static> Runner<W> {
             record.generation = journal::next_generation(tx, self.now()).await.map_err(journal::store_error)?;
             // An operation that cannot be read has nothing to record, but must release its lock.
             if let Ok(entry) = fitting(&record, self.entry(&record.kind)) {
-                let cx = self.bare_cx(&record)?;
+                let cx = self.bare_cx(&record, entry.steps())?;
                 within(self.options().stall, "finished", entry.finished(End::Abandoned, &cx, tx, &mut record.state)).await?;
+                if cx.extent.has_disrupted {
+                    let (is_last, is_diverged) = (record.parent.is_none(), cx.extent.is_diverged);
+                    self.leave_unfinished(tx, &Unfinished { kind: &record.kind, key: record.cluster_key.as_deref(), is_last, is_diverged })
+                        .await?;
+                }
             }
             let why = record.stuck_error.take().map_or_else(String::new, |e| format!(": {e}"));
             record.error = Some(Error::failed(ABANDONED, format!("abandoned by {by} while it was stuck{why}")));
@@ -188,15 +225,26 @@ impl<W: Send + Sync + 'static> Runner<W> {
         .boxed()
     }
 
-    async fn replace(&self, tx: &mut crate::Tx, generation: i64, record: &Record) -> Result<()> {
+    async fn leave_unfinished(&self, tx: &mut crate::Tx, unfinished: &Unfinished<'_>) -> Result<()> {
+        match self.inner.registry.listener() {
+            Some(listener) => listener.left_unfinished(unfinished, &*self.require_world()?, tx).await,
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) async fn replace(&self, tx: &mut crate::Tx, generation: i64, record: &Record) -> Result<()> {
         let saved = journal::save(tx, generation, record).await.map_err(|e| self.write_error(e))?;
         saved.map(|_| ()).ok_or_else(|| Error::unavailable(journal::BUSY, "the operation was changed by another request; try again"))
     }
 
-    fn bare_cx(&self, record: &Record) -> Result<Cx<W>> {
-        let world = self.world().ok_or_else(|| Error::unavailable(ErrorCode::Stopping, "Mainstay is starting or stopping; try again"))?;
+    fn require_world(&self) -> Result<Arc<W>> {
+        self.world().ok_or_else(|| Error::unavailable(ErrorCode::Stopping, "Mainstay is starting or stopping; try again"))
+    }
+
+    pub(crate) fn bare_cx(&self, record: &Record, plan: &[Step]) -> Result<Cx<W>> {
         Ok(Cx {
-            world,
+            world: self.require_world()?,
+            extent: Extent::new(record, plan),
             operation: record.id.clone(),
             generation: record.generation,
             requested_by: record.requested_by.clone(),
@@ -210,16 +258,28 @@ impl<W: Send + Sync + 'static> Runner<W> {
         })
     }
 
-    async fn changed(&self, id: &OperationId) -> Result<View> {
+    pub(crate) async fn changed(&self, id: &OperationId) -> Result<View> {
         self.publish(id);
         self.wake();
         self.get(id).await
     }
 }
 
-async fn read(tx: &mut crate::Tx, id: &OperationId) -> Result<Record> {
+pub(crate) async fn read(tx: &mut crate::Tx, id: &OperationId) -> Result<Record> {
     let found = journal::load(tx, id).await.map_err(journal::store_error)?;
     found.ok_or_else(|| Error::not_found("operation", id.as_str()))
+}
+
+/// The operation and all of its parts that have not ended.
+pub(crate) async fn with_descendants(tx: &mut crate::Tx, record: Record) -> Result<Vec<Record>> {
+    let mut family = vec![record];
+    let mut next = 0;
+    while let Some(parent) = family.get(next) {
+        let children = journal::children(tx, &parent.id).await.map_err(journal::store_error)?;
+        family.extend(children);
+        next += 1;
+    }
+    Ok(family)
 }
 
 async fn stuck_children(tx: &mut crate::Tx, id: &OperationId) -> Result<Vec<Record>> {
@@ -278,16 +338,17 @@ fn stuck(r: Record) -> Result<Record> {
     Err(Error::conflict(ErrorCode::NotStuck, why))
 }
 
-fn cancellable(r: &Record) -> Result<()> {
+pub(crate) fn cancellable(r: &Record) -> Result<()> {
     let name = format!("{} ({})", r.kind, r.id);
+    let interrupt = format!("to interrupt it where it is, run `mainstay operation cancel {} --force`", r.id);
     let refuse = |code, why| Err(Error::conflict(code, why));
     match r.status {
         s if s.is_final() => refuse(ErrorCode::AlreadyFinished, format!("{name} has already finished: it {}", past(s))),
         Status::Stuck => refuse(ErrorCode::Stuck, format!("{name} is stuck; {}", ways_out(&r.id))),
         _ if r.ending == Some(Ending::Failed) => {
-            refuse(ErrorCode::AlreadyUnwinding, format!("{name} failed and is already being rolled back"))
+            refuse(ErrorCode::AlreadyUnwinding, format!("{name} failed and is already being rolled back; {interrupt}"))
         }
-        _ if r.past_return => refuse(ErrorCode::PastNoReturn, format!("{name} can no longer be cancelled or rolled back")),
+        _ if r.past_return => refuse(ErrorCode::PastNoReturn, format!("{name} can no longer be cancelled or rolled back; {interrupt}")),
         _ => Ok(()),
     }
 }

@@ -33,6 +33,10 @@ impl<W: Send + Sync + 'static> Handle for StepHandle<W> {
         self.runner.publish(&self.operation);
     }
 
+    fn set_stalled(&self) {
+        self.progress.set_stalled();
+    }
+
     fn is_cancelled(&self) -> bool {
         self.cancel.is_cancelled()
     }

@@ -9,8 +9,10 @@ pub mod operation;
 
 mod choices;
 mod clock;
+mod extent;
 mod failure;
 pub mod faults;
+mod force_cancel;
 mod handle;
 #[cfg(feature = "harness")]
 pub mod harness;
@@ -31,12 +33,13 @@ mod submit;
 mod view;
 mod watch;
 
+pub use choices::Choices;
 pub use clock::{Clock, SystemClock};
 pub use faults::{Faults, NoFaults, Point, Verdict, When};
 pub use journal::{Database, Journal};
 pub use lock::{Lock, Subject};
 pub use operation::{
-    Aside, Cx, DbOf, EffectOf, End, Ended, GivesWay, Listener, Operation, Registry, Step, StepKind, Tx, Undo, UndoDbOf, UndoEffectOf,
+    Aside, Cx, DbOf, EffectOf, End, Ended, Listener, Operation, Registry, Step, StepKind, Tx, Undo, UndoDbOf, UndoEffectOf, Unfinished,
 };
 pub use run::ways_out;
 pub use runner::{Retry, Runner, RunnerOptions};

@@ -52,11 +52,13 @@ pub(crate) fn held_by(holder: &Record) -> Error {
     let cluster = holder.cluster.as_deref().filter(|name| !name.is_empty()).unwrap_or("it");
     let out = ways_out(&holder.id);
     let cancel = format!("wait for it to end, or cancel it: `mainstay operation cancel {}`", holder.id);
+    let interrupt = format!("wait for it to end, or interrupt it: `mainstay operation cancel {} --force`", holder.id);
     let (state, mend) = match holder.status {
-        Status::Stuck => ("is stuck", &*out),
-        Status::Unwinding => ("is being rolled back", "wait for it to end"),
-        Status::Queued => ("is queued", &*cancel),
-        _ => ("is running", &*cancel),
+        Status::Stuck => ("is stuck", out),
+        Status::Unwinding => ("is being rolled back", interrupt),
+        Status::Queued => ("is queued", cancel),
+        _ if holder.past_return => ("is running", interrupt),
+        _ => ("is running", cancel),
     };
     let message = format!("{cluster} is locked by {} ({}), which {state}; {mend}", operation_title(&holder.kind), holder.id);
     Error::conflict(ErrorCode::OperationInProgress, message).with_operation(holder.id.as_str())

@@ -40,7 +40,7 @@ pub(crate) fn to_undo(record: &Record, plan: &[Step]) -> Option<usize> {
 
 /// An effect that failed or was interrupted may have happened, in part or whole; a `db` step that
 /// failed was rolled back.
-fn left_something(status: StepStatus, kind: StepKind) -> bool {
+pub(crate) fn left_something(status: StepStatus, kind: StepKind) -> bool {
     match status {
         StepStatus::Done | StepStatus::Undoing => true,
         StepStatus::Running | StepStatus::Failed => kind == StepKind::Effect,
@@ -49,7 +49,7 @@ fn left_something(status: StepStatus, kind: StepKind) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::{
         lock::Lock,
@@ -65,7 +65,7 @@ mod tests {
         Step::db("record", "Records", Undo::With),
     ];
 
-    fn record(statuses: [StepStatus; 4]) -> Record {
+    pub fn record(statuses: [StepStatus; 4]) -> Record {
         let mut steps = pending(PLAN);
         steps.iter_mut().zip(statuses).for_each(|(s, status)| s.status = status);
         Record {

@@ -1,6 +1,7 @@
 //! What an operation is: a kind, a table of steps, and one function for each way of running them.
 
 use crate::{
+    extent::Extent,
     lock::Lock,
     step_table::{StepEnum, StepTable},
 };
@@ -38,31 +39,33 @@ pub struct Step {
     pub undo: Undo,
     /// From the moment this step starts the operation only goes forward.
     pub point_of_no_return: bool,
+    /// From this step on, clients may be paused or refused. [`Operation::check`] runs just before the first such step.
+    pub disrupts: bool,
+    /// One of the consecutive steps between which roles or data differ from the records.
+    pub diverges: bool,
     /// What the step does, for `--dry-run`.
     pub title: &'static str,
 }
 
 impl Step {
     pub const fn db(name: &'static str, title: &'static str, undo: Undo) -> Self {
-        Step { name, kind: StepKind::Db, undo, point_of_no_return: false, title }
+        Step { name, kind: StepKind::Db, undo, point_of_no_return: false, disrupts: false, diverges: false, title }
     }
     pub const fn effect(name: &'static str, title: &'static str, undo: Undo) -> Self {
-        Step { name, kind: StepKind::Effect, undo, point_of_no_return: false, title }
+        Step { name, kind: StepKind::Effect, undo, point_of_no_return: false, disrupts: false, diverges: false, title }
     }
     pub const fn no_return(mut self) -> Self {
         self.point_of_no_return = true;
         self
     }
-}
-
-/// Whether another operation that needs the lock may take the place of a stuck one, which is then abandoned. Only where
-/// what the stuck one leaves is whole, and any later operation can begin with it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GivesWay {
-    Never,
-    /// Only if it was going forward and had no way back.
-    PastReturn,
-    Always,
+    pub const fn disrupts(mut self) -> Self {
+        self.disrupts = true;
+        self
+    }
+    pub const fn diverges(mut self) -> Self {
+        self.diverges = true;
+        self
+    }
 }
 
 /// A durable operation over the services `W` (its world).
@@ -83,7 +86,16 @@ pub trait Operation: Send + Sync + 'static {
     const STEPS: &'static [Step] = <Self::Steps as StepTable>::ALL;
     /// What it locks when a person asks for it.
     const LOCK: Lock = Lock::Exclusive;
-    const GIVES_WAY: GivesWay = GivesWay::Never;
+    /// Whether another operation that needs the lock may take its place while it is stuck, which abandons it. It never does
+    /// while roles or data differ from the records ([`Step::diverges`]).
+    const GIVES_WAY: bool = false;
+
+    /// An error if the operation could not finish now. It changes nothing, and runs before clients are disturbed.
+    fn check(&self, world: &Self::World, state: &Self::State) -> impl Future<Output = Result<()>> + Send {
+        const { assert!(!any_disrupts(Self::STEPS), "an operation that disrupts clients must implement `check`") };
+        let _ = (world, state);
+        std::future::ready(Ok(()))
+    }
 
     fn effect(&self, step: EffectOf<Self>, cx: &Cx<Self::World>, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send;
 
@@ -129,11 +141,6 @@ pub trait Operation: Send + Sync + 'static {
         true
     }
 
-    /// Whether another operation could begin with what this one has left so far. If not, it does not give way.
-    fn is_whole(&self, _state: &Self::State) -> bool {
-        true
-    }
-
     /// The names of the steps that are not needed.
     fn idle_steps(&self, state: &Self::State) -> Vec<&'static str> {
         let names = Self::STEPS.iter().map(|step| step.name);
@@ -156,6 +163,13 @@ pub type UndoDbOf<O> = <<O as Operation>::Steps as StepTable>::UndoDb;
 fn without_steps<S: StepEnum>(_: S) -> std::future::Ready<Result<()>> {
     const { assert!(S::COUNT == 0, "an operation has steps for a method that it does not implement") };
     std::future::ready(Ok(()))
+}
+
+const fn any_disrupts(steps: &[Step]) -> bool {
+    match steps {
+        [] => false,
+        [first, rest @ ..] => first.disrupts || any_disrupts(rest),
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -201,6 +215,18 @@ pub struct Ended<'a> {
     pub end: End<'a>,
 }
 
+/// An operation that has disturbed clients, and of which a user or another operation has skipped a step or given up the rest.
+#[derive(Debug, Clone, Copy)]
+pub struct Unfinished<'a> {
+    pub kind: &'a str,
+    /// Of its subject, where it has one.
+    pub key: Option<&'a str>,
+    /// Whether it has ended and has no parent, so that no operation works on the subject any more.
+    pub is_last: bool,
+    /// Whether it has ended while roles or data differed from the records.
+    pub is_diverged: bool,
+}
+
 /// Told of every end there is, beside the operation itself.
 #[async_trait]
 pub trait Listener<W>: Send + Sync + 'static {
@@ -208,6 +234,14 @@ pub trait Listener<W>: Send + Sync + 'static {
     /// end itself are committed together. An error is the end's error: only what must not be lost
     /// belongs here.
     async fn ended(&self, ended: &Ended<'_>, world: &W, tx: &mut Tx) -> Result<()>;
+
+    /// Runs in the transaction of the skip, or in that of the abandonment after [`Operation::finished`].
+    async fn left_unfinished(&self, _unfinished: &Unfinished<'_>, _world: &W, _tx: &mut Tx) -> Result<()> {
+        Ok(())
+    }
+
+    /// The running steps of these operations were dropped. What they have started elsewhere should be stopped too.
+    async fn interrupted(&self, _operations: &[OperationId], _world: &W) {}
 }
 
 /// What a step is given besides its state.
@@ -219,6 +253,7 @@ pub struct Cx<W> {
     pub generation: i64,
     pub requested_by: String,
     pub(crate) handle: Arc<dyn Handle>,
+    pub(crate) extent: Extent,
 }
 
 impl<W> Clone for Cx<W> {
@@ -229,6 +264,7 @@ impl<W> Clone for Cx<W> {
             generation: self.generation,
             requested_by: self.requested_by.clone(),
             handle: self.handle.clone(),
+            extent: self.extent.clone(),
         }
     }
 }
@@ -242,6 +278,19 @@ impl<W> Cx<W> {
     /// What programs need to know of the running step, so that they do not read its sentence. Set it before that.
     pub fn set_facts(&self, facts: impl Serialize) {
         self.handle.set_facts(serde_json::to_value(facts).unwrap_or_default());
+    }
+    /// The error for a wait that has seen no progress for too long. The step is not tried again, as it would only wait again.
+    pub fn stalled(&self, sentence: impl Into<String>) -> Error {
+        self.handle.set_stalled();
+        Error::timed_out(sentence)
+    }
+    /// Whether the step may have had an effect that was not undone.
+    pub fn has_begun(&self, step: impl StepEnum) -> bool {
+        self.extent.begun.contains(&step.name())
+    }
+    /// Whether the step has completed or was skipped, and the operation has not turned back.
+    pub fn has_passed(&self, step: impl StepEnum) -> bool {
+        self.extent.passed.contains(&step.name())
     }
     /// Becomes true when the operation was cancelled and can still be undone.
     pub fn is_cancelled(&self) -> bool {
@@ -284,6 +333,7 @@ impl Drop for Aside {
 pub(crate) trait Handle: Send + Sync {
     fn progress(&self, part: Option<f64>, sentence: &str);
     fn set_facts(&self, facts: serde_json::Value);
+    fn set_stalled(&self);
     fn is_cancelled(&self) -> bool;
     fn set_aside(&self, aside: bool);
     async fn cancelled(&self);
@@ -339,7 +389,8 @@ pub(crate) trait Erased<W>: Send + Sync {
     async fn db(&self, step: &str, undo: bool, cx: &Cx<W>, tx: &mut Tx, state: &mut serde_json::Value) -> Result<()>;
     async fn finished(&self, end: End<'_>, cx: &Cx<W>, tx: &mut Tx, state: &mut serde_json::Value) -> Result<()>;
     fn idle_steps(&self, state: &serde_json::Value) -> Result<Vec<&'static str>>;
-    fn gives_way(&self, past_return: bool, state: &serde_json::Value) -> bool;
+    fn gives_way(&self) -> bool;
+    async fn check(&self, world: &W, state: &serde_json::Value) -> Result<()>;
     fn output(&self, state: &serde_json::Value) -> Result<serde_json::Value>;
 }
 
@@ -388,9 +439,11 @@ impl<O: Operation> Erased<O::World> for Typed<O> {
     fn idle_steps(&self, state: &serde_json::Value) -> Result<Vec<&'static str>> {
         Ok(self.0.idle_steps(&read::<O::State>(state)?))
     }
-    fn gives_way(&self, past_return: bool, state: &serde_json::Value) -> bool {
-        let may = O::GIVES_WAY == GivesWay::Always || O::GIVES_WAY == GivesWay::PastReturn && past_return;
-        may && read::<O::State>(state).ok().is_none_or(|state| self.0.is_whole(&state))
+    fn gives_way(&self) -> bool {
+        O::GIVES_WAY
+    }
+    async fn check(&self, world: &O::World, state: &serde_json::Value) -> Result<()> {
+        self.0.check(world, &read::<O::State>(state)?).await
     }
     fn output(&self, state: &serde_json::Value) -> Result<serde_json::Value> {
         let typed = read::<O::State>(state)?;

@@ -28,6 +28,7 @@ pub(crate) struct Progress {
     inner: Mutex<Inner>,
     child_failed: AtomicBool,
     child_stuck: AtomicBool,
+    stalled: AtomicBool,
 }
 
 /// One look at it.
@@ -50,7 +51,12 @@ impl Default for Progress {
     fn default() -> Self {
         let (step, sentence) = (String::new(), String::new());
         let inner = Inner { step, done: 0, total: 0, part: 0.0, sentence, facts: Value::Null, fresh: false, said: Instant::now() };
-        Progress { inner: Mutex::new(inner), child_failed: AtomicBool::new(false), child_stuck: AtomicBool::new(false) }
+        Progress {
+            inner: Mutex::new(inner),
+            child_failed: AtomicBool::new(false),
+            child_stuck: AtomicBool::new(false),
+            stalled: AtomicBool::new(false),
+        }
     }
 }
 
@@ -67,7 +73,7 @@ impl Progress {
             fresh: false,
             said: Instant::now(),
         };
-        self.forget_children();
+        self.forget_failures();
     }
 
     /// `part` never goes back within a step.
@@ -94,12 +100,22 @@ impl Progress {
     pub fn again(&self) {
         let mut inner = self.inner.lock();
         (inner.part, inner.said) = (0.0, Instant::now());
-        self.forget_children();
+        self.forget_failures();
     }
 
-    fn forget_children(&self) {
+    fn forget_failures(&self) {
         self.child_failed.store(false, Ordering::Relaxed);
         self.child_stuck.store(false, Ordering::Relaxed);
+        self.stalled.store(false, Ordering::Relaxed);
+    }
+
+    pub fn set_stalled(&self) {
+        self.stalled.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether this attempt has ended for lack of progress.
+    pub fn is_stalled(&self) -> bool {
+        self.stalled.load(Ordering::Relaxed)
     }
 
     /// A sign of life without news.

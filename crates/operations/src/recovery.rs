@@ -197,7 +197,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
             Ok(()) => drop(paused.remove(id)),
             Err(Stop::Fatal(e)) => self.die(Some(e)),
             Err(Stop::Shutdown) => {}
-            Err(Stop::Lost) => tracing::warn!(operation = %id, "another runner has the operation now"),
+            Err(Stop::Lost) => tracing::warn!(operation = %id, "the operation was interrupted, or another runner has it now"),
             Err(Stop::Journal(e)) => {
                 let failures = paused.get(id).map_or(0, |p| p.failures) + 1;
                 tracing::error!(operation = %id, failures, error = %e, inside = e.inside, "the journal was not written; reading the operation anew");

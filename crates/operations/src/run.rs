@@ -13,6 +13,7 @@ use crate::{
     progress::Progress,
     record::{Ending, Record},
     runner::{Runner, Stop},
+    step::within,
     view::{Status, StepStatus},
 };
 use futures::StreamExt;
@@ -116,6 +117,9 @@ impl<W: Send + Sync + 'static> Run<W> {
         let step = self.plan()[at];
         self.progress.begin(step.name, self.record.steps_done(), self.plan().len(), step.title);
         self.runner.publish(&self.record.id);
+        if let Some(e) = self.refusal_before(at).await? {
+            return self.fail_between_steps(e).await;
+        }
         let outcome = match self.start(at, step).await? {
             Outcome::Done => self.attempts(at, false).await?,
             other => other,
@@ -127,6 +131,29 @@ impl<W: Send + Sync + 'static> Run<W> {
             Outcome::Failed(e) if self.record.past_return || step.point_of_no_return => self.stuck(Some(at), e).await,
             Outcome::Failed(e) => self.turn_back(Some((at, e))).await,
         }
+    }
+
+    /// Why the operation must not begin to disrupt clients, if this is the step that would. Much time may have passed since the
+    /// request was checked.
+    async fn refusal_before(&self, at: usize) -> Result<Option<Error>, Stop> {
+        let is_first =
+            self.plan().iter().zip(&self.record.steps).position(|(step, seen)| step.disrupts && seen.status != StepStatus::Skipped);
+        if is_first != Some(at) || self.record.steps[at].status != StepStatus::Pending || self.record.past_return {
+            return Ok(None);
+        }
+        let options = self.runner.options();
+        let mut failures = 0;
+        while let Err(e) = within(options.stall, "the check", self.entry.check(&self.world, &self.record.state)).await {
+            failures += 1;
+            if self.is_cancelled() {
+                break;
+            }
+            if failures >= options.retry.tries || !e.is_transient() {
+                return Ok(Some(e));
+            }
+            self.pause(failures, &e, true).await?;
+        }
+        Ok(None)
     }
 
     /// Records that an effect is about to start, as it may have happened if we crash.
@@ -221,7 +248,7 @@ impl<W: Send + Sync + 'static> Run<W> {
                     let again = failures < self.runner.options().retry.tries && (e.is_transient() || !back);
                     match (again, back) {
                         (true, _) => self.pause(failures, &e, back).await?,
-                        (false, true) => return self.fail_at_the_end(e).await,
+                        (false, true) => return self.fail_between_steps(e).await,
                         (false, false) => return self.stuck(None, e).await,
                     }
                 }
@@ -229,8 +256,8 @@ impl<W: Send + Sync + 'static> Run<W> {
         }
     }
 
-    /// Nothing but the last note failed, and the way back is open.
-    async fn fail_at_the_end(&mut self, e: Error) -> Result<(), Stop> {
+    /// A check or the last note has failed, and the way back is open.
+    async fn fail_between_steps(&mut self, e: Error) -> Result<(), Stop> {
         let edit = |r: &mut Record| {
             (r.status, r.ending, r.error) = (Status::Unwinding, Some(Ending::Failed), Some(e.clone()));
             r.sentence = format!("failed, rolling back: {e}");

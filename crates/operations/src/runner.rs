@@ -295,6 +295,11 @@ impl<W: Send + Sync + 'static> Runner<W> {
         self.inner.tasks.close();
     }
 
+    /// How long a step may go without progress.
+    pub fn stall(&self) -> Duration {
+        self.options().stall
+    }
+
     pub(crate) fn options(&self) -> &RunnerOptions {
         &self.inner.options
     }

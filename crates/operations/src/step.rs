@@ -2,6 +2,7 @@
 
 use crate::{
     choices::rejoin,
+    extent::Extent,
     faults::{Verdict, When},
     handle::StepHandle,
     journal::{self, Trouble, trouble},
@@ -35,6 +36,7 @@ enum Dropped {
 impl<W: Send + Sync + 'static> Run<W> {
     /// Tries a step until it is done, or it does not make sense to try again. Where there is no
     /// way back every failure is tried again, otherwise only those that may pass by themselves.
+    /// A step that has made no progress is never tried again.
     pub async fn attempts(&mut self, at: usize, undo: bool) -> Result<Outcome, Stop> {
         let step = self.plan()[at];
         let back = self.may_turn_back(&step);
@@ -42,6 +44,7 @@ impl<W: Send + Sync + 'static> Run<W> {
         loop {
             match self.attempt(at, Spot { step: step.name, undo }).await? {
                 Outcome::Failed(e) if self.progress.child_stuck() => return Ok(Outcome::Held(e)),
+                Outcome::Failed(e) if self.progress.is_stalled() || e.code == ErrorCode::EngineHangs => return Ok(Outcome::Failed(e)),
                 Outcome::Failed(e) => {
                     failures += 1;
                     let passes = !back || e.is_transient() && !self.progress.child_failed() && !self.cancel.is_cancelled();
@@ -125,6 +128,7 @@ impl<W: Send + Sync + 'static> Run<W> {
 
     fn stalled(&self, step: &Step) -> Error {
         let stall = self.runner.options().stall;
+        self.progress.set_stalled();
         Error::timed_out(format!("{} made no progress for {stall:?} and was interrupted", step.name))
     }
 
@@ -166,6 +170,7 @@ impl<W: Send + Sync + 'static> Run<W> {
                 cancel,
                 may_have_children,
             }),
+            extent: Extent::new(&self.record, self.plan()),
         }
     }
 
@@ -273,6 +278,14 @@ impl<W: Send + Sync + 'static> Run<W> {
                 within(stall, "finished", self.entry.finished(end, &cx, tx, &mut next.state)).await?;
                 if let Some(listener) = self.runner.inner.registry.listener() {
                     within(stall, "finished", listener.ended(&ended(next, end), &self.world, tx)).await?;
+                    // A step that a user has skipped may have been the one that lets clients in again.
+                    let has_skipped =
+                        next.steps.iter().any(|step| step.status == crate::view::StepStatus::Skipped && step.finished_at.is_some());
+                    if has_skipped && cx.extent.has_disrupted && !matches!(end, End::Stuck(_)) {
+                        let (kind, key) = (&next.kind, next.cluster_key.as_deref());
+                        let unfinished = crate::operation::Unfinished { kind, key, is_last: next.parent.is_none(), is_diverged: false };
+                        within(stall, "finished", listener.left_unfinished(&unfinished, &self.world, tx)).await?;
+                    }
                 }
                 if end == End::Succeeded {
                     next.output = self.entry.output(&next.state)?;
@@ -283,7 +296,7 @@ impl<W: Send + Sync + 'static> Run<W> {
     }
 }
 
-fn ended<'a>(r: &'a Record, end: End<'a>) -> Ended<'a> {
+pub(crate) fn ended<'a>(r: &'a Record, end: End<'a>) -> Ended<'a> {
     Ended {
         id: &r.id,
         kind: &r.kind,

@@ -7,6 +7,8 @@ pub trait StepEnum: Copy + Send + Sync + 'static {
     const COUNT: usize;
 
     fn parse(name: &str) -> Option<Self>;
+
+    fn name(self) -> &'static str;
 }
 
 /// The enum of all steps of an operation, with the subsets that the methods of [`Operation`](crate::Operation) get.
@@ -32,13 +34,13 @@ pub trait StepTable: StepEnum {
 /// those that have an undo.
 #[macro_export]
 macro_rules! steps {
-    ($($variant:ident = $kind:ident($name:tt, $title:literal, $undo:ident $(($why:expr))?) $(.$flag:ident())?,)+) => {
+    ($($variant:ident = $kind:ident($name:tt, $title:literal, $undo:ident $(($why:expr))?) $(.$flag:ident())*,)+) => {
         $crate::steps!(@define Steps $($variant $name)+);
         $crate::steps!(@sort [] [] [] [] $($kind $undo $variant $name)+);
 
         impl $crate::StepTable for Steps {
             const ALL: &'static [$crate::Step] =
-                &[$($crate::Step::$kind($name, $title, $crate::steps!(@undo $undo $($why)?)) $(.$flag())?),+];
+                &[$($crate::Step::$kind($name, $title, $crate::steps!(@undo $undo $($why)?)) $(.$flag())*),+];
 
             type Effect = Effect;
             type Db = Db;
@@ -80,6 +82,12 @@ macro_rules! steps {
                     _ => None,
                 }
             }
+
+            fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
         }
     };
 }
@@ -96,6 +104,13 @@ impl<A: StepEnum, B: StepEnum> StepEnum for Chain<A, B> {
 
     fn parse(name: &str) -> Option<Self> {
         A::parse(name).map(Chain::Own).or_else(|| B::parse(name).map(Chain::Then))
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Chain::Own(step) => step.name(),
+            Chain::Then(step) => step.name(),
+        }
     }
 }
 

@@ -6,7 +6,6 @@ use crate::{
     lock::{Lock, Subject, held_by},
     operation::Tx,
     record::{Record, pending},
-    recovery::fitting,
     runner::{NotCommitted, Runner, Stop, WRITES, collision},
     view::{Status, StepStatus},
 };
@@ -81,23 +80,24 @@ impl<W: Send + Sync + 'static> Runner<W> {
         .await
     }
 
-    /// Whether the operation is stuck and would be abandoned for another one that wants its lock.
-    pub async fn gives_way(&self, id: &OperationId) -> Result<bool> {
-        let record = self.inner.journal.get(id).await?;
-        Ok(record.is_some_and(|r| self.is_out_of_the_way(&r)))
+    /// An error if the operation could not finish now. See [`Operation::check`](crate::Operation::check).
+    pub async fn check(&self, submit: &Submit) -> Result<()> {
+        match self.entry(submit.kind).zip(self.world()) {
+            Some((entry, world)) => entry.check(&world, &submit.state).await,
+            None => Ok(()),
+        }
     }
 
-    fn is_out_of_the_way(&self, r: &Record) -> bool {
-        let entry = fitting(r, self.entry(&r.kind)).ok();
-        r.status == Status::Stuck && entry.is_some_and(|e| e.gives_way(r.past_return && r.ending.is_none(), &r.state))
+    /// Whether the operation is stuck and would be abandoned for another one that wants its lock.
+    pub async fn gives_way(&self, id: &OperationId) -> Result<bool> {
+        Ok(self.get(id).await?.status == Status::Stuck && self.choices(id).await?.would_give_way)
     }
 
     /// Abandons a stuck operation that holds the lock, if it allows that.
     async fn take_place(&self, tx: &mut Tx, holder: &Record, next: &Record) -> Result<()> {
-        if !self.is_out_of_the_way(holder) {
+        if holder.status != Status::Stuck || !self.choices_in(tx, holder).await?.would_give_way {
             return Err(held_by(holder));
         }
-        tracing::warn!(operation = %holder.id, kind = holder.kind, "was stuck and is abandoned for {} ({})", next.kind, next.id);
         self.abandon_in(tx, &holder.id, &format!("{}, for {} ({})", next.requested_by, next.kind, next.id)).await
     }
 

@@ -93,6 +93,7 @@ pub const READ_ONLY: &[&str] = &[
     ExamineHost::NAME,
     FindDeletions::NAME,
     FindLargeKeys::NAME,
+    FindSoleCopies::NAME,
     ListBuilds::NAME,
     ListConnections::NAME,
     ListDatabases::NAME,
@@ -112,6 +113,7 @@ pub const READ_ONLY: &[&str] = &[
     PollRoutes::NAME,
     Probe::NAME,
     RecommendSettings::NAME,
+    ReplicasData::NAME,
     ResolveBuild::NAME,
     RouteStatuses::NAME,
     SearchBuilds::NAME,
@@ -127,6 +129,7 @@ pub const READ_ONLY: &[&str] = &[
 pub fn since(verb: &str) -> u32 {
     match verb {
         AllowRewind::NAME | RewindNode::NAME | StartRewound::NAME => 4,
+        EndEvacuation::NAME | EvacuateNode::NAME | FindSoleCopies::NAME => 5,
         CheckAssertions::NAME | CountDatabase::NAME | MaskBeside::NAME | Reindex::NAME | VerifySource::NAME => 2,
         HoldLog::NAME | InstallEtcd::NAME | ResumeLog::NAME | SetWatch::NAME | TakeOwnUser::NAME => 2,
         ListPrepared::NAME | ReplicasData::NAME | TrySettings::NAME => 3,

@@ -14,6 +14,7 @@ mod console;
 mod database;
 mod extensions;
 mod extract;
+pub mod failures;
 mod handover;
 mod hold;
 mod members;
@@ -80,7 +81,7 @@ pub struct FakeEngine {
 const VERSIONS: [&str; 2] = ["3.1.4", "4.0.1"];
 const PROGRAM: &str = "/fake/bin";
 /// What keeps a process from taking writes.
-pub const PAUSES: [&str; 3] = ["paused", HELD, REFUSES];
+pub const PAUSES: [&str; 4] = ["paused", HELD, REFUSES, failures::HANGS];
 /// In a process's memory while it lets no client in.
 const REFUSES: &str = "refuses clients";
 /// While it is there, only an isolated start is right.
@@ -106,6 +107,7 @@ fn comes_up(machine: &FakeRuntime, spec: &InstanceSpec) -> Result<(), String> {
     let data = PathBuf::from(fake_runtime::argument(spec, "--data").unwrap_or_default());
     read_db(&data).map_err(|e| format!("no database in {}: {e}", data.display()))?;
     shelves::fit(spec)?;
+    failures::refuse_broken(&data)?;
     let address = fake_runtime::argument(spec, "--listen");
     if address.is_some() && data.join(RECOVERY).exists() {
         return Err("recovery of this data was never ended".into());
@@ -184,7 +186,7 @@ impl FakeEngine {
         let program = self.program();
         let startup = self.faults.delay_of("engine.startup");
         let of = |(id, p): (InstanceId, fake_runtime::Process)| {
-            let ours = p.runs() && p.spec.program == program;
+            let ours = failures::works(&p) && p.spec.program == program;
             let data = PathBuf::from(p.argument("--data")?);
             let isolated = p.argument("--listen").is_none();
             let (paused, starting) = (PAUSES.iter().any(|key| p.memory.contains_key(*key)), p.since.elapsed() < startup);
@@ -244,7 +246,7 @@ impl FakeEngine {
     fn observe(&self, node: &Node, now: Time) -> Result<Observed> {
         let _world = self.world.lock();
         self.replicate()?;
-        let Some(server) = self.server_on(&node.paths.data) else { return Ok(Observed::unknown(now, "connection refused")) };
+        let Some(server) = self.server_on(&node.paths.data) else { return Ok(failures::without_answer(node, now)) };
         let db = read_db(&server.data)?;
         let lag = db.upstream.as_ref().map(|u| self.linked(&server.data, u));
         let mut seen = Observed::unknown(now, "");
@@ -424,7 +426,7 @@ impl mainstay_drivers::engine::Server for FakeEngine {
             slow_log_file: None,
             sandbox: None,
         };
-        Service { files: vec![settings_file(node)], spec, ready_within: Duration::from_secs(5) }
+        Service { files: vec![settings_file(node)], spec, ready_within: Duration::ZERO }
     }
 
     async fn bootstrap(&self, node: &Node) -> Result<()> {

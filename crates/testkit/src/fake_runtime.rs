@@ -293,7 +293,7 @@ impl Runtime for FakeRuntime {
     async fn usage(&self, id: &InstanceId) -> Result<Usage> {
         let running = self.instance(id).state == InstanceState::Running;
         Ok(if running {
-            Usage { cpu_seconds: 0.5, memory_bytes: 1 << 20, open_files: Some(8), ..Usage::default() }
+            Usage { cpu_seconds: 0.5, memory_bytes: 1 << 20, open_files: Some(8), disk_read_bytes: Some(0), disk_written_bytes: Some(0) }
         } else {
             Usage::default()
         })

@@ -219,11 +219,11 @@ impl Remote for Connected {
 }
 
 /// Every host is the agent at this socket.
-pub(super) struct OneAgent(pub PathBuf);
+pub(super) struct OneAgent(pub PathBuf, pub Arc<crate::hosts::Hosts>);
 
 impl Network for OneAgent {
-    fn agent(&self, _: &Host) -> mainstay_rpc::Agent {
-        mainstay_rpc::Agent::on_socket(self.0.clone()).expect("the path of a socket")
+    fn agent(&self, host: &Host) -> mainstay_rpc::Agent {
+        self.1.agent(host, self.0.clone())
     }
 
     fn fingerprint(&self) -> Result<String> {

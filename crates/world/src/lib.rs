@@ -9,6 +9,7 @@
 mod clients;
 pub mod cloud;
 mod facts;
+pub mod hosts;
 mod snapshot;
 
 pub use clients::{Ack, Clients};
@@ -48,6 +49,8 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
+const STORE_KEY: [u8; 32] = [7; 32];
+
 pub struct World {
     pub outside: Arc<FakeWorld>,
     pub clients: Arc<Clients>,
@@ -59,6 +62,9 @@ pub struct World {
     storages: Mutex<Option<Arc<dyn Storages>>>,
     /// Control planes opened while this is set back up their own database.
     pub backs_itself_up: AtomicBool,
+    /// For agents and control planes started from now on: how long a node may go without progress.
+    pub stall: Mutex<Option<Duration>>,
+    pub hosts: Arc<hosts::Hosts>,
     agent: Mutex<Option<tokio::runtime::Runtime>>,
 }
 
@@ -111,6 +117,8 @@ impl World {
             clock: Mutex::new(Arc::new(SystemClock)),
             storages: Mutex::default(),
             backs_itself_up: AtomicBool::new(false),
+            stall: Mutex::default(),
+            hosts: Arc::default(),
             agent: Mutex::default(),
         };
         world.start_agent().await?;
@@ -145,11 +153,19 @@ impl World {
         *self.storages.lock() = Some(storages);
     }
 
+    /// From now on, nodes on other hosts can be backed up and restored.
+    pub async fn relay_storages(&self) -> Result<()> {
+        let (storages, hosts) = (self.outside.storages.clone(), self.hosts.clone());
+        self.set_storages(Arc::new(hosts::Relay { storages, hosts, sealer: Sealer::from_key(STORE_KEY) }));
+        self.kill_agent().await;
+        self.start_agent().await
+    }
+
     pub fn store(&self) -> Store {
         self.store.lock().clone()
     }
 
-    fn socket(&self) -> PathBuf {
+    pub fn socket(&self) -> PathBuf {
         self.outside.scratch().join("agent.sock")
     }
 
@@ -186,6 +202,7 @@ impl World {
             engine_user: None,
             clock: mainstay_testkit::now,
             version: "0.0.0".into(),
+            stall: self.stall.lock().unwrap_or(AgentParts::STALL),
         }
     }
 
@@ -212,6 +229,7 @@ impl World {
                 machine_timeout: Duration::from_millis(500),
                 default_storage: self.outside.scratch().join("storage"),
                 control_plane_copies: self.backs_itself_up.load(Ordering::Relaxed).then_some(copies),
+                settle: self.stall.lock().unwrap_or(Options::default().settle),
                 ..Options::default()
             },
             runner_options: options,
@@ -230,7 +248,7 @@ impl World {
     /// For this control plane and all later ones.
     pub async fn allow_hosts(&self, app: &App) -> Result<()> {
         self.cloud.account.lock().is_open = true;
-        requests::hosts::open(app, Arc::new(cloud::OneAgent(self.socket())), Some(cloud::FIRST_HOST), None).await
+        requests::hosts::open(app, Arc::new(cloud::OneAgent(self.socket(), self.hosts.clone())), Some(cloud::FIRST_HOST), None).await
     }
 
     /// A control plane that works without disturbance.
@@ -283,7 +301,7 @@ impl World {
 
 async fn open_store(outside: &FakeWorld) -> Result<Store> {
     let url = mainstay_store::sqlite_url(&outside.scratch().join("mainstay.db"))?;
-    Store::open(&url, Sealer::from_key([7; 32])).await
+    Store::open(&url, Sealer::from_key(STORE_KEY)).await
 }
 
 impl Drop for World {

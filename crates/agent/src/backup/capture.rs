@@ -10,7 +10,8 @@ use crate::{
         snapshot_copy,
     },
     host::files::blocking,
-    node::{lifecycle::refuse_past, probe::tree_bytes, registry::Wanted, volumes::DATA},
+    host::tree::tree_bytes,
+    node::{lifecycle::refuse_past, registry::Wanted, volumes::DATA},
     peers::barrier::FarMember,
     text,
 };

@@ -3,7 +3,7 @@
 use crate::{
     agent::{Act, Agent},
     host::files::blocking,
-    node::probe::tree_bytes,
+    host::tree::tree_bytes,
 };
 use mainstay_drivers::{
     engine::{Need, Resource, Share},

@@ -26,5 +26,6 @@ mod peer_ports;
 pub mod pooler;
 pub mod report;
 mod setup;
+pub(crate) mod tree;
 pub(crate) mod users;
 pub mod watcher;

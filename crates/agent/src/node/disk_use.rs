@@ -3,10 +3,8 @@
 use crate::{
     agent::{Act, Agent},
     host::files::blocking,
-    node::{
-        probe::tree_bytes,
-        registry::{Record, served},
-    },
+    host::tree::tree_bytes,
+    node::registry::{Record, served},
     wal::{archive::trim, spool},
 };
 use mainstay_drivers::{

@@ -1,7 +1,9 @@
 //! Reports progress for work that cannot tell how far it is. An operation without any progress counts as stuck and is
 //! started again; the work itself has to notice whether it hangs.
 
+use crate::node::locks::cancelled;
 use mainstay_drivers::progress::Progress;
+use mainstay_model::Result;
 use std::{pin::pin, time::Duration};
 
 const EVERY: Duration = Duration::from_secs(60);
@@ -9,6 +11,19 @@ const EVERY: Duration = Duration::from_secs(60);
 /// Reports every minute for how long `work` has been running. `doing` is for example `checking the files`.
 pub(crate) async fn going_on<T>(progress: &Progress, doing: &str, work: impl Future<Output = T>) -> T {
     heard(EVERY, progress, doing, work).await
+}
+
+/// The same, and the work is dropped when its call is cancelled.
+pub(crate) async fn cancellable<T>(progress: &Progress, doing: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let cancellation = async {
+        while !progress.is_cancelled() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        done = going_on(progress, doing, work) => done,
+        () = cancellation => Err(cancelled()),
+    }
 }
 
 async fn heard<T>(every: Duration, progress: &Progress, doing: &str, work: impl Future<Output = T>) -> T {

@@ -33,7 +33,7 @@ const REPLAY_SECONDS: f64 = 60.0;
 
 enum Verdict {
     Start,
-    /// No replica that answered has more, but a host is silent.
+    /// No replica that answered has more than the primary's log, but a host is silent.
     Unsure,
     Hold(HeldBack),
 }
@@ -43,10 +43,16 @@ impl RestartGuard for Agent {
     /// The hold is recorded by the next attempt to start the node, which has the node's lock.
     async fn objection(&self, instance: &InstanceId) -> Option<String> {
         let record = self.registry.find(&NodeId::parse(&instance.0)?).ok()??;
-        match self.compare(&record).await {
-            Verdict::Hold(held) => Some(held.reason),
-            Verdict::Start | Verdict::Unsure => None,
+        if let Verdict::Hold(held) = self.compare(&record).await {
+            return Some(held.reason);
         }
+        // Started empty, a node that votes could elect one that lacks acknowledged writes.
+        if let Some(loss) = self.data_loss(&record).await {
+            return Some(loss.message);
+        }
+        // The new process may begin another history.
+        let forgotten = self.registry.change(&record.plan.id, |record| record.history = None).await;
+        forgotten.err().map(|e| e.message)
     }
 }
 
@@ -88,12 +94,20 @@ impl Agent {
             // A running replica has also received what a server sends as it shuts down, which is in no file.
             replicas.retain(|replica| replica.running.is_none());
         }
+        if let Some(history) = record.history.as_ref().filter(|_| data == StoredData::Snapshot) {
+            // A replica of an earlier process has nothing that was written since, however new its data looks.
+            replicas.retain(|replica| replica.running.as_ref().is_none_or(|position| position.history == *history));
+        }
         let has_crashed_before_stop = record.stop.is_some_and(|stop| !stop.was_running);
         let best = best_copies(&data, &replicas, with_stopped || has_crashed_before_stop, |end, replica| failover.lacks(end, replica));
         match best.first() {
             Some(first) => Verdict::Hold(HeldBack {
                 replicas: best.iter().map(|replica| replica.node.clone()).collect(),
                 reason: format!("held back, as the replica {} has writes that its files lack", first.name),
+            }),
+            None if is_silent && is_incomplete(record, &data) => Verdict::Hold(HeldBack {
+                replicas: vec![],
+                reason: "held back, as its files lack recent writes that a replica on a host that does not answer may have".into(),
             }),
             None if is_silent => Verdict::Unsure,
             None => Verdict::Start,
@@ -114,14 +128,11 @@ impl Agent {
         hosts.filter(|host| own.as_ref().is_some_and(|own| own != host)).collect()
     }
 
-    /// `None` if the host is silent. One with an older agent refuses the question.
+    /// `None` if the host is silent, cannot read its replicas, or is too old for the question.
     async fn replicas_on(&self, host: &HostId, ask: &ReplicasData) -> Option<Vec<ReplicaData>> {
         let Some(peer) = self.dial_peer(host) else { return Some(vec![]) };
         timeout(HOST_TIMEOUT, peer.look(&CoversFirstHost {})).await.ok()?.ok()?;
-        match timeout(READ_TIMEOUT, peer.look(ask)).await.ok()? {
-            Err(e) if e.code == ErrorCode::AgentUnreachable => None,
-            replicas => Some(replicas.unwrap_or_default()),
-        }
+        timeout(READ_TIMEOUT, peer.look(ask)).await.ok()?.ok()
     }
 
     pub(crate) async fn replicas_data(&self, verb: ReplicasData, _: &Act) -> Result<Vec<ReplicaData>> {
@@ -146,13 +157,25 @@ impl Agent {
         let running = seen.position.clone().filter(|_| seen.serves());
         let started_at = self.parts.runtime.inspect(&served(&plan.id)).await.ok().and_then(|instance| instance.started_at);
         let has_replayed = running.is_some() && started_at.is_some_and(|at| seen.at.seconds_since(at) > REPLAY_SECONDS);
-        let files = if has_replayed { None } else { self.stored(plan).await.filter(|stored| stored.role == NodeRole::Replica) };
+        let compares_files = self.engine(&plan.engine).ok()?.abilities().failover.is_some_and(|failover| failover.compares_files());
+        let files =
+            if has_replayed && !compares_files { None } else { self.stored(plan).await.filter(|stored| stored.role == NodeRole::Replica) };
         let stored = match files.map(|files| files.data) {
             Some(StoredData::Log(end)) => Some(end.position),
             Some(StoredData::Nothing) | None if running.is_none() => return None,
             _ => None,
         };
+        let running = running.map(|position| stored.clone().filter(|_| compares_files).unwrap_or(position));
         Some(ReplicaData { node: plan.id.clone(), name: plan.name.clone(), running, stored })
+    }
+}
+
+/// Whether the files of a primary are known to lack writes. Its replicas would delete theirs as soon as they follow it again.
+fn is_incomplete(record: &Record, data: &StoredData) -> bool {
+    match data {
+        StoredData::Nothing => true,
+        StoredData::Snapshot => !ended_cleanly(record),
+        StoredData::Log(_) => false,
     }
 }
 

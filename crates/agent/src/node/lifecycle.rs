@@ -160,7 +160,11 @@ impl Agent {
                 Wanted::Running => Some(Stop { generation: record.generation, was_running: self.runs(&verb.node).await? }),
                 Wanted::Stopped => record.stop,
             };
+            let is_waiting = Box::pin(self.waits_for_members(&record.plan)).await;
             self.registry.put(Record { wanted: Wanted::Stopped, stop, ..record }).await?;
+            if is_waiting {
+                self.parts.runtime.stop(&registry::served(&verb.node), StopMode::Kill).await?;
+            }
         }
         self.stop_cleanly(&registry::served(&verb.node), act).await?;
         Ok(Done {})
@@ -363,6 +367,7 @@ impl Agent {
             rebuild: None,
             held_asides: Default::default(),
             stop: None,
+            history: None,
         })
     }
 
@@ -430,7 +435,8 @@ impl Agent {
         going_on(&act.progress, &format!("waiting until {} is ready", node.plan.name), engine.started(node)).await?;
         let awaited = Awaited::served(node, &service, &act.progress);
         let seen = self.wait_until(&awaited, good).await?;
-        self.registry.change(&node.plan.id, |r| r.role = seen.role).await?;
+        let history = seen.position.as_ref().filter(|_| is_primary(&seen)).map(|position| position.history.clone());
+        self.registry.change(&node.plan.id, |r| (r.role, r.history) = (seen.role, history)).await?;
         Ok(seen)
     }
 
@@ -454,10 +460,7 @@ fn refuse_fenced(record: &Record) -> Result<()> {
     if !record.fenced {
         return Ok(());
     }
-    let sentence = format!(
-        "{} is no longer the primary and may have writes that no other node has; rebuild it with `cluster resync`",
-        record.plan.name
-    );
+    let sentence = format!("{} is no longer the primary and may have writes that no other node has", record.plan.name);
     Err(Error::conflict(ErrorCode::Fenced, sentence))
 }
 

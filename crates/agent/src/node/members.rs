@@ -2,7 +2,12 @@
 
 use crate::{
     agent::{Act, Agent},
-    node::{heartbeat::going_on, lifecycle::Entry, membership::Start, ready::is_ready},
+    node::{
+        heartbeat::{cancellable, going_on},
+        lifecycle::Entry,
+        membership::Start,
+        ready::is_ready,
+    },
 };
 use mainstay_drivers::{
     engine::{Node, NodePlan, Upstream},
@@ -13,7 +18,7 @@ use mainstay_model::{
     Error, ErrorCode, Result,
     node::{EngineState, Observed, Position},
 };
-use mainstay_rpc::verbs::{BeginCluster, Done, LastPosition, MayStop};
+use mainstay_rpc::verbs::{BeginCluster, Done, EndEvacuation, EvacuateNode, FindSoleCopies, LastPosition, MayStop};
 
 impl Agent {
     pub(crate) async fn begin_cluster(&self, verb: BeginCluster, act: &Act) -> Result<Done> {
@@ -65,6 +70,36 @@ impl Agent {
             .await?;
         }
         Ok(Done {})
+    }
+
+    pub(crate) async fn find_sole_copies(&self, verb: FindSoleCopies, _: &Act) -> Result<Option<String>> {
+        let node = self.running_node(&verb.plan).await?;
+        self.multi_primary(&node)?.sole_copies(&node, &verb.absent).await
+    }
+
+    pub(crate) async fn evacuate_node(&self, verb: EvacuateNode, act: &Act) -> Result<Done> {
+        if is_ready(&self.probe_one(&verb.plan).await) {
+            let node = self.node(&verb.plan).await?;
+            cancellable(&act.progress, "moving its data to the other nodes", self.multi_primary(&node)?.evacuate(&node)).await?;
+        }
+        Ok(Done {})
+    }
+
+    pub(crate) async fn end_evacuation(&self, verb: EndEvacuation, _: &Act) -> Result<Done> {
+        if is_ready(&self.probe_one(&verb.plan).await) {
+            let node = self.node(&verb.plan).await?;
+            self.multi_primary(&node)?.end_evacuation(&node).await?;
+        }
+        Ok(Done {})
+    }
+
+    /// Whether the node looks for others that do not vote. Such a server ignores a request to stop.
+    pub(crate) async fn waits_for_members(&self, plan: &NodePlan) -> bool {
+        let members = self.engine(&plan.engine).ok().and_then(|engine| engine.abilities().multi_primary);
+        let has_peers = plan.peers.as_ref().is_some_and(|peers| !peers.is_empty());
+        has_peers
+            && members.is_some_and(|members| members.bootstrap().is_some())
+            && self.probe_one(plan).await.state == EngineState::Starting
     }
 
     /// Copies what a new node needs before its first start.

@@ -2,13 +2,17 @@
 
 use crate::{
     agent::{Act, Agent},
-    host::files::blocking,
-    node::{membership, ready::LOOK, registry::served, volumes::DATA},
+    host::{files::blocking, tree::tree_bytes},
+    node::{
+        membership,
+        ready::LOOK,
+        registry::{Record, served},
+        volumes::DATA,
+    },
     text::clean,
 };
 use mainstay_drivers::{
     engine::{Engine, Node, NodePlan},
-    files,
     runtime::InstanceState,
 };
 use mainstay_model::{
@@ -17,7 +21,7 @@ use mainstay_model::{
     node::{EngineState, Observed},
 };
 use mainstay_rpc::verbs::{Measure, Measured, NodeLogs, NodeMeasured, NodeUsage, NodeUsageReply, PollNodes, Probe, UnloggedTables};
-use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The time limit of a probe, even if the runtime hangs.
 const PROBE: Duration = Duration::from_secs(4);
@@ -47,22 +51,20 @@ impl Agent {
     async fn observe(&self, plan: &NodePlan) -> Result<Observed> {
         let now = (self.parts.clock)();
         let Some(record) = self.registry.find(&plan.id)? else {
-            let name = &plan.cluster_name;
-            let sentence = format!(
-                "is not on this host any more; if another node has the data, make sure that it is the primary and run `mainstay cluster \
-                 resync {name}`; only if none has, restore a backup with `mainstay restore run BACKUP --to {name}`"
-            );
-            return Ok(Observed { missing: true, ..Observed::unknown(now, sentence) });
+            return Ok(Observed { missing: true, ..Observed::unknown(now, "is not on this host any more") });
         };
         if self.is_attached(plan) {
             return Ok(self.look(self.engine(&plan.engine)?.as_ref(), &self.node(plan).await?).await);
         }
         let no_process = |state, detail| Observed { state, ..Observed::unknown(now, detail) };
         let instance = self.parts.runtime.inspect(&served(&plan.id)).await?;
+        let loss = if instance.state == InstanceState::Running { None } else { self.data_loss(&record).await };
+        let is_data_lost = loss.is_some();
         let seen = match instance.state {
             InstanceState::Stopped | InstanceState::Crashed { .. } if let Some(held) = record.held_back.clone() => {
                 Observed { held_back_for: held.replicas, ..no_process(EngineState::Crashed, held.reason) }
             }
+            InstanceState::Crashed { .. } if let Some(loss) = &loss => no_process(EngineState::Crashed, clean(&loss.message)),
             InstanceState::Stopped if !record.initialised && record.asides.values().all(|is_complete| !is_complete) => {
                 Observed { is_blank: true, ..no_process(EngineState::Stopped, "stopped".into()) }
             }
@@ -82,7 +84,20 @@ impl Agent {
         };
         let kill = self.leads.kills.lock().get(&plan.id).cloned();
         let kernel = self.kernel_reports.lock().get(&plan.id).cloned().map(Box::new);
-        Ok(Observed { crashes: Some(instance.crashes), crash: instance.crash, kill, kernel, ..seen })
+        Ok(Observed { crashes: Some(instance.crashes), crash: instance.crash, kill, kernel, is_data_lost, ..seen })
+    }
+
+    /// Why the node, which has no process, must not start with what is left of its data. `None` also if that cannot be checked.
+    pub(crate) async fn data_loss(&self, record: &Record) -> Option<Error> {
+        if !record.initialised || self.is_attached(&record.plan) {
+            return None;
+        }
+        let (volumes, plan) = (self.volumes.clone(), record.plan.clone());
+        let check = async {
+            blocking(move || volumes.has_data(&plan)).await?;
+            self.engine(&record.plan.engine)?.server()?.check_data(&self.node(&record.plan).await?).await
+        };
+        check.await.err().filter(|e| matches!(e.code, ErrorCode::DataMissing | ErrorCode::DataLost))
     }
 
     /// Probes a node that clients use.
@@ -155,16 +170,4 @@ impl Agent {
     fn known(&self, node: &NodeId) -> Result<()> {
         self.registry.get(node).map(drop)
     }
-}
-
-/// Disk use of all files below `dir`. Symbolic links are not followed.
-pub(crate) fn tree_bytes(dir: &Path) -> u64 {
-    use std::os::unix::fs::MetadataExt;
-    let entries = files::read_dir(dir).into_iter().flatten().flatten();
-    let size = |entry: files::DirEntry| match entry.metadata() {
-        Ok(found) if found.is_dir() => tree_bytes(&entry.path()),
-        Ok(found) => found.blocks() * 512,
-        Err(_) => 0,
-    };
-    entries.map(size).sum()
 }

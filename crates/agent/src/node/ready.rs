@@ -1,9 +1,11 @@
 //! Waits until an engine is ready. The wait ends if the process ends, or if there is no sign of progress for a long
-//! time. Recovery of a large database may take hours; progress is visible in the log and in the CPU time.
+//! time. Recovery of a large database may take hours; [`Counters`] show whether it gets anywhere.
 
 use crate::{
     agent::Agent,
-    node::{heartbeat::going_on, locks::cancelled, membership, registry::served},
+    host::files::blocking,
+    host::tree::tree_bytes,
+    node::{counters::Counters, heartbeat::going_on, locks::cancelled, membership, registry::served},
     text::clean,
 };
 use mainstay_drivers::{
@@ -23,8 +25,6 @@ const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// Measuring an engine reads all processes of the machine.
 const SIGN_EVERY: Duration = Duration::from_secs(2);
-/// An engine without any sign of progress for this long hangs.
-const STALL: Duration = Duration::from_secs(120);
 /// The time limit for one probe of a running engine.
 pub(crate) const LOOK: Duration = Duration::from_secs(3);
 /// How far behind a replica may be and still count as up to date.
@@ -83,9 +83,9 @@ impl Agent {
         let engine = self.engine(&awaited.node.plan.engine)?;
         let members =
             engine.abilities().multi_primary.filter(|_| awaited.node.plan.peers.is_some() && awaited.node.exposure == Exposure::Served);
-        let stall = STALL.max(awaited.ready_within);
+        let stall = self.parts.stall.max(awaited.ready_within);
         let begun = Instant::now();
-        let (mut sign, mut measured, mut moved, mut pause) = (None, begun, begun, FIRST_PAUSE);
+        let (mut highest, mut measured, mut moved, mut pause) = (Counters::default(), begun, begun, FIRST_PAUSE);
         loop {
             self.still_runs(awaited).await?;
             let seen = self.look(engine.as_ref(), awaited.node).await;
@@ -96,27 +96,17 @@ impl Agent {
             if awaited.progress.is_cancelled() {
                 return Err(cancelled());
             }
-            if let Some(members) = members {
-                members.admit(awaited.node).await?;
-            }
-            // A node that waits for votes logs every election that it begins.
-            let waits_for_votes = members.is_some_and(|m| m.bootstrap().is_none()) && seen.link_up == Some(false);
-            if measured.elapsed() >= SIGN_EVERY {
-                let now = Some(match self.sign_of_life(awaited, &seen).await {
-                    (seen, ..) if waits_for_votes => (seen, 0, 0),
-                    // Clients and attempts to connect keep it busy, and bring it no further.
-                    (seen, ..) if is_ready(&seen) && seen.link_up == Some(false) => {
-                        (Observed { position: seen.position, ..Observed::unknown(seen.at, "") }, 0, 0)
-                    }
-                    sign => sign,
-                });
+            if measured.elapsed() >= SIGN_EVERY.min(stall / 8) {
+                let now = self.counters(awaited, &seen, moved.elapsed() > stall / 2).await;
                 measured = Instant::now();
-                if now != sign {
-                    (sign, moved) = (now, measured);
+                if highest.advance(&now) {
+                    moved = measured;
+                } else if moved.elapsed() > stall {
+                    return Err(self.hangs(awaited, &seen).await);
                 }
             }
-            if moved.elapsed() > stall {
-                return Err(self.hangs(awaited, &seen).await);
+            if let Some(members) = members {
+                members.admit(awaited.node).await?;
             }
             sleep(pause).await;
             pause = (pause * 3 / 2).min((begun.elapsed() / 20).clamp(2 * FIRST_PAUSE, LONGEST_PAUSE));
@@ -176,9 +166,7 @@ impl Agent {
         let why = seen.detail.clone().unwrap_or_else(|| format!("{:?}", seen.state).to_lowercase());
         let (cluster, said) = (&awaited.node.plan.cluster_name, self.last_words(&awaited.instance).await);
         let sentence = match awaited.node.exposure {
-            Exposure::Served => {
-                format!("{name} is running, but not ready: {why}; restart it with `mainstay node restart {cluster} {name}`")
-            }
+            Exposure::Served => format!("{name} is running, but makes no progress and is not ready: {why}"),
             Exposure::Isolated => format!(
                 "the temporary instance for {cluster} did not become ready: {why}; the cluster is not affected, so check the load of the \
                  host and try again"
@@ -195,9 +183,34 @@ impl Agent {
         if lines.is_empty() { "; its log is empty".into() } else { format!("; the end of its log: {}", lines.join(" | ")) }
     }
 
-    async fn sign_of_life(&self, awaited: &Awaited<'_>, seen: &Observed) -> (Observed, u64, u64) {
+    /// The size of the data is measured only if `is_thorough`, as that reads all of its directories.
+    async fn counters(&self, awaited: &Awaited<'_>, seen: &Observed, is_thorough: bool) -> Counters {
+        let position = seen.position.as_ref().map(|position| position.bytes);
+        // Clients and attempts to connect keep a ready server busy, and bring it no further.
+        if is_ready(seen) && seen.link_up == Some(false) {
+            return Counters { position, ..Counters::default() };
+        }
         let log_bytes = tokio::fs::metadata(awaited.log_file).await.map_or(0, |m| m.len());
         let usage = self.parts.runtime.usage(&awaited.instance).await.unwrap_or_default();
-        (Observed { at: Default::default(), ..seen.clone() }, log_bytes, usage.cpu_seconds as u64)
+        let disk_bytes =
+            usage.disk_read_bytes.zip(usage.disk_written_bytes).map(|(read, written)| read + written.saturating_sub(log_bytes));
+        let data = awaited.node.paths.data.clone();
+        let data_bytes = if is_thorough { blocking(move || Ok(tree_bytes(&data))).await.ok() } else { None };
+        let is_alone = !self.may_wait_for_others(awaited.node, seen);
+        Counters {
+            position,
+            memory_bytes: Some(usage.memory_bytes),
+            disk_bytes,
+            data_bytes,
+            // A recovery reads or writes data. A server that only logs may be refusing the probes.
+            log_bytes: (is_alone && disk_bytes.is_none()).then_some(log_bytes),
+            cpu_seconds: is_alone.then_some(usage.cpu_seconds as u64),
+        }
+    }
+
+    fn may_wait_for_others(&self, node: &Node, seen: &Observed) -> bool {
+        let has_peers = node.plan.peers.as_ref().is_some_and(|peers| !peers.is_empty());
+        let was_replica = self.registry.get(&node.plan.id).is_ok_and(|record| record.role == Some(NodeRole::Replica));
+        node.exposure == Exposure::Served && (has_peers || was_replica || seen.role == Some(NodeRole::Replica))
     }
 }

@@ -42,7 +42,7 @@ pub(crate) struct Record {
     /// again.
     pub initialised: bool,
     pub wanted: Wanted,
-    /// The role after the last change. Only for messages.
+    /// The role after the last change.
     pub role: Option<NodeRole>,
     /// Directories that were moved aside, and whether each contains a complete database.
     #[serde(default)]
@@ -71,6 +71,9 @@ pub(crate) struct Record {
     /// How the node was stopped. It is forgotten when the node starts or gets other data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<Stop>,
+    /// The history of its positions when it last ran as the primary. `None` if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -100,6 +103,7 @@ impl Record {
         self.asides.entry(aside.into()).or_insert(self.initialised);
         self.held_asides.extend(self.held_back.take().map(|held| (aside.into(), held)));
         self.stop = None;
+        self.history = None;
         self.rebuild = None;
         if self.fenced {
             self.fenced_asides.insert(aside.into());

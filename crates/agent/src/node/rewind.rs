@@ -7,9 +7,8 @@ use crate::{
     agent::{Act, Agent},
     host::files::blocking,
     node::{
-        heartbeat::going_on,
+        heartbeat::cancellable,
         lifecycle::Entry,
-        locks::cancelled,
         ready::is_in_step,
         registry::{Record, Wanted, served},
         volumes::{DATA, Label, Stands},
@@ -27,7 +26,7 @@ use mainstay_model::{
     output::{Rebuild, RebuildMethod},
 };
 use mainstay_rpc::verbs::{AllowRewind, Done, RewindNode, StartRewound};
-use std::{io, path::Path, time::Duration};
+use std::{io, path::Path};
 
 impl Agent {
     pub(crate) async fn allow_rewind(&self, verb: AllowRewind, act: &Act) -> Result<Done> {
@@ -70,7 +69,9 @@ impl Agent {
         old.paths.data = old.paths.root.join(&verb.aside);
         let data = old.paths.data.clone();
         blocking(move || Ok(drop_cache(&data)?)).await?;
-        let plan = self.rewinder(&verb.plan)?.examine(&old, &verb.upstream, progress).await?;
+        // What a crash can have lost depends on the settings of that time.
+        let crashed = Node { plan: old.plan.tuned(&record.runs_with.unwrap_or_else(|| old.plan.tuning())), ..old.clone() };
+        let plan = self.rewinder(&verb.plan)?.examine(&crashed, &verb.upstream, progress).await?;
         let give_up = |record: &mut Record| {
             record.asides.insert(verb.aside.clone(), false);
             record.fenced_asides.insert(verb.aside.clone());
@@ -141,16 +142,4 @@ fn drop_cache(dir: &Path) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-async fn cancellable<T>(progress: &Progress, doing: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let cancellation = async {
-        while !progress.is_cancelled() {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::select! {
-        done = going_on(progress, doing, work) => done,
-        () = cancellation => Err(cancelled()),
-    }
 }

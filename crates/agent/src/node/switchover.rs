@@ -66,7 +66,7 @@ impl Agent {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         going_on(&act.progress, "promoting the node", self.failover(&node)?.promote(&node, &verb.replicas)).await?;
-        self.registry.change(&verb.plan.id, |r| r.role = Some(NodeRole::Primary)).await?;
+        self.registry.change(&verb.plan.id, |r| (r.role, r.history) = (Some(NodeRole::Primary), None)).await?;
         Ok(Done {})
     }
 

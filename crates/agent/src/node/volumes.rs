@@ -278,22 +278,19 @@ impl Volumes {
         }
     }
 
+    /// An error if the database is gone, with or without the node's root.
+    pub fn has_data(&self, plan: &NodePlan) -> Result<()> {
+        let missing = || self.refused(plan, "it does not exist; mount the volume that contains it").with_code(ErrorCode::DataMissing);
+        self.data_is_there(&self.root(&plan.id)?.ok_or_else(missing)?, plan)
+    }
+
     /// An error if the complete database is gone.
     pub fn data_is_there(&self, root: &Root, plan: &NodePlan) -> Result<()> {
         match root.stands(DATA)? {
             Stands::Filled => Ok(()),
             Stands::Nothing | Stands::Empty => {
-                let way_out = match plan.peers.as_ref().is_some_and(|peers| !peers.is_empty()) {
-                    true => {
-                        format!("copy it from the other nodes with `mainstay cluster resync {} --node {}`", plan.cluster_name, plan.name)
-                    }
-                    false => "restore a backup".into(),
-                };
-                let sentence = format!(
-                    "the data of {} is missing: {} is empty. Mount the volume that contains the data, or {way_out}",
-                    plan.name,
-                    root.path.join(DATA).display()
-                );
+                let place = root.path.join(DATA);
+                let sentence = format!("the data of {} is missing: {} is empty, or its volume is not mounted", plan.name, place.display());
                 Err(Error::integrity(sentence).with_code(ErrorCode::DataMissing))
             }
         }

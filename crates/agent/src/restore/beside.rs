@@ -22,7 +22,7 @@ use mainstay_drivers::{
     engine::{Exposure, Node, NodePlan, Restore},
     runtime::{InstanceId, StopMode},
     storage::{Sink, SnapshotEntryKind, Storage},
-    wal_archive::PIECES,
+    wal_archive::{PIECES, ReplayGoal},
 };
 use mainstay_model::{
     Error, ErrorCode, Kind, NodeId, Result,
@@ -314,7 +314,8 @@ impl Agent {
     async fn checked(&self, beside: &Beside<'_>, facts: &Facts) -> Result<Vec<Check>> {
         let backups = self.backups(&beside.verb.plan.engine)?;
         let Some(replay) = &beside.verb.replay else { return good(backups.check(&beside.node, facts).await?) };
-        let mut checks = good(vec![self.wal_archive(&beside.verb.plan.engine)?.replayed(&beside.node, replay.until).await?])?;
+        let goal = ReplayGoal { until: replay.until, is_end: replay.is_end };
+        let mut checks = good(vec![self.wal_archive(&beside.verb.plan.engine)?.replayed(&beside.node, goal).await?])?;
         checks.extend(good(backups.check(&beside.node, facts).await?)?);
         Ok(checks)
     }

@@ -4,10 +4,10 @@
 use crate::{
     agent::{Act, Agent},
     host::files::blocking,
+    host::tree::tree_bytes,
     node::{
         heartbeat::going_on,
         lifecycle::{Entry, beside_key},
-        probe::tree_bytes,
         ready::{Awaited, is_ready},
         volumes::{Label, Stands},
     },

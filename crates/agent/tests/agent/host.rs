@@ -49,6 +49,7 @@ impl Host {
             engine_user: self.engine_user.clone(),
             clock: mainstay_testkit::now,
             version: "0.0.0".into(),
+            stall: Parts::STALL,
         }
     }
 

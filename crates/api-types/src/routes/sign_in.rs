@@ -1,4 +1,4 @@
-//! The rows of the table of routes with which people sign in and manage their own account.
+//! The rows of the table of routes with which people sign in and manage accounts.
 
 /// Calls a macro with these rows, followed by the others.
 #[macro_export]
@@ -60,6 +60,17 @@ macro_rules! with_sign_in_routes { ($callback:ident; $($others:tt)*) => { $callb
         sign_in_with_sso() with FinishSso -> reply<SsoRedirect>: Post "/session/sso", "Finish single sign-on", OPEN discreet => finish;
         show_sso_link() -> reply<SsoLink>: Get "/me/sso", "Show whether the current user is linked", KNOWN => show_link;
         start_sso_link() with LinkSso -> reply<SsoRedirect>: Post "/me/sso", "Start to link the current user", KNOWN discreet => link;
+    }
+    "users" in users {
+        list_users() -> list<User>: Get "/users", "List users", ADMINISTRATOR => list;
+        show_user(id) -> reply<User>: Get "/users/{id}", "Show a user", ADMINISTRATOR => show;
+        patch_user(id) with PatchUser -> reply<User>: Patch "/users/{id}",
+            "Disable a user or change administrator rights", ADMINISTRATOR checked => patch;
+        delete_user(id) with Confirm -> no_content: Delete "/users/{id}", "Delete a user", ADMINISTRATOR checked => delete;
+        create_password_link(id) -> created<LinkMade>: Post "/users/{id}/password-link",
+            "Create a link to set a new password", ADMINISTRATOR checked => password_link;
+        create_first_link() -> created<LinkMade>: Post "/users/first-link",
+            "Create a link for the first administrator", ADMINISTRATOR checked => first_link;
     }
     $($others)*
 }}}

@@ -1,4 +1,4 @@
-//! The routes of the API, one row each. Those of signing in are in `sign_in.rs`.
+//! The routes of the API, one row each. Those of users and signing in are in `sign_in.rs`.
 //!
 //! ```text
 //! "tag" in module_of_the_handlers {
@@ -40,17 +40,6 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
             "Invite a user to a project", OWNER checked => invite;
         withdraw_invitation(id, invitation) -> no_content: Delete "/projects/{id}/invitations/{invitation}",
             "Revoke an invitation", OWNER checked => withdraw;
-    }
-    "users" in users {
-        list_users() -> list<User>: Get "/users", "List users", ADMINISTRATOR => list;
-        show_user(id) -> reply<User>: Get "/users/{id}", "Show a user", ADMINISTRATOR => show;
-        patch_user(id) with PatchUser -> reply<User>: Patch "/users/{id}",
-            "Disable a user or change administrator rights", ADMINISTRATOR checked => patch;
-        delete_user(id) with Confirm -> no_content: Delete "/users/{id}", "Delete a user", ADMINISTRATOR checked => delete;
-        create_password_link(id) -> created<LinkMade>: Post "/users/{id}/password-link",
-            "Create a link to set a new password", ADMINISTRATOR checked => password_link;
-        create_first_link() -> created<LinkMade>: Post "/users/first-link",
-            "Create a link for the first administrator", ADMINISTRATOR checked => first_link;
     }
     "engines" in engines {
         list_engines() -> list<Engine>: Get "/engines", "List database engines", VIEWER => list;
@@ -446,12 +435,18 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
             "Add a storage to a cluster and back it up there", ADMIN dry => add;
         retire_storage(id) with Confirm -> no_content: Post "/storages/{id}/retire", "Forget a lost backup storage", OWNER dry => retire;
     }
+    "repair" in repair {
+        show_repair(id) -> reply<Repair>: Get "/clusters/{id}/repair", "Show the remedies of a cluster", VIEWER => show;
+        repair_cluster(id) with PerformRemedy -> operation: Post "/clusters/{id}/repair", "Perform a remedy", OPERATOR => perform;
+    }
     "operations" in operations {
         list_operations() -> list<Operation>: Get "/operations", "List operations", VIEWER query(OPERATION_FILTERS) => list;
         show_operation(id) -> reply<Operation>: Get "/operations/{id}", "Show an operation", VIEWER for_copies => show;
         watch_operation(id) -> reply<Operation>: Get "/operations/{id}/events",
             "Follow an operation", VIEWER media("text/event-stream") for_copies => events;
         cancel_operation(id) -> reply<Operation>: Post "/operations/{id}/cancel", "Cancel an operation", OPERATOR guarded => cancel;
+        force_cancel_operation(id) -> reply<Operation>: Post "/operations/{id}/force-cancel",
+            "Interrupt an operation where it is", ADMIN guarded => force_cancel;
         retry_operation(id) -> reply<Operation>: Post "/operations/{id}/retry",
             "Retry the failed step of an operation", OPERATOR guarded => retry;
         skip_operation(id) -> reply<Operation>: Post "/operations/{id}/skip", "Skip the failed step of an operation", ADMIN guarded => skip;

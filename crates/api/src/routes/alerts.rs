@@ -4,7 +4,7 @@ use crate::{
     auth::Caller,
     body::{Json as Body, Query},
     problem::Answer,
-    routes::answers::page,
+    remedies,
     shared::Shared,
     views,
 };
@@ -43,7 +43,8 @@ async fn cluster(s: &Shared, c: &Caller, q: &Query) -> Result<Option<Cluster>> {
 pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let cluster = cluster(&s, &c, &q).await?.map(|c| c.id);
     let filter = AlertFilter { project: Some(c.project.id.clone()), cluster, open: open(&q)? };
-    Ok(page(alerts::list(&s.app, &filter, &q.paging()?).await?, views::alert).into_response())
+    let found = alerts::list(&s.app, &filter, &q.paging()?).await?;
+    Ok(Json(dto::List { items: remedies::with_alerts(&s.app, found.items).await, next: found.next }).into_response())
 }
 
 async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Alert> {
@@ -53,7 +54,7 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Alert> {
 }
 
 pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
-    Ok(Json(views::alert(get(&s, &c, &id).await?)).into_response())
+    Ok(Json(remedies::with_alerts(&s.app, vec![get(&s, &c, &id).await?]).await.pop()).into_response())
 }
 
 pub(crate) async fn acknowledge(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {

@@ -61,7 +61,12 @@ use mainstay_model::{
 async fn shown(s: &Shared, c: &Caller, cluster: &Cluster) -> Answer {
     let view = clusters::show(&s.app, cluster).await?;
     let hosts = on_cluster::host(s).await;
-    Ok(with_etag(&on_cluster::tag(cluster), Json(limited::redact_cluster(&c.actor, views::cluster(view, &hosts)))))
+    let remedies = crate::remedies::of_view(&s.app, &c.actor, &view).await;
+    let mut shown = dto::Cluster { remedies, ..views::cluster(view, &hosts) };
+    for alert in shown.alerts.iter_mut().filter(|alert| crate::remedies::is_about_health(alert.kind)) {
+        alert.remedies.clone_from(&shown.remedies);
+    }
+    Ok(with_etag(&on_cluster::tag(cluster), Json(limited::redact_cluster(&c.actor, shown))))
 }
 
 pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
@@ -373,7 +378,7 @@ pub(crate) async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer 
     // Only the rewind itself finds out how much differs.
     let rewinds = b.rewind && topology.nodes.iter().any(|node| chosen.contains(&node.id) && node.is_fenced());
     let bytes = if rewinds { None } else { impact::seed_bytes(app, &topology, chosen.len()).await };
-    let would = would.number("bytes_to_copy", bytes);
+    let would = would.warning(nodes::rebuild_warnings(app, &cluster, &chosen).await?).number("bytes_to_copy", bytes);
     let would = would.number("connections_cut", impact::clients(app, &topology, &chosen).await);
     would.locking(cluster.id.as_str()).planned(&on.shared).await
 }

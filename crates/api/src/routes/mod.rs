@@ -41,6 +41,7 @@ pub mod projects;
 mod providers;
 pub mod recovery;
 mod rehearsals;
+mod repair;
 mod resize;
 pub mod restores;
 pub mod retention;

@@ -30,7 +30,6 @@ use mainstay_control::{
         },
     },
     plan::{
-        backups::damage,
         clusters::resize::in_words,
         nodes::{candidate::Loss, leader::spans_hosts},
     },
@@ -41,7 +40,7 @@ use mainstay_control::{
     },
     state::{
         clusters::{running, slots, topology::Topology, unlogged},
-        nodes::multi_primary,
+        nodes::{destroy, multi_primary},
     },
 };
 use mainstay_model::{Error, ErrorCode, Result, cluster::Cluster, leader::Replication, node::Node};
@@ -182,7 +181,7 @@ pub(crate) async fn remove(
         let clients = impact::clients(&s.app, &topology, std::slice::from_ref(&node.id)).await;
         let alone = cluster.shard_of(&node.id).filter(|_| left == 0);
         let alone = alone.map(|shard| format!("shard {} will have no replica, so nothing takes over if its primary fails", shard.number));
-        let only_copy = nodes::lost_writes(&s.app, &node.id, &node.name);
+        let only_copy = destroy::coverage(&s.app, &topology, node).await?.risk(&node.name);
         let summary = format!("node {} and its data will be deleted", node.name);
         let would = match &destroyed {
             Some(machines) => {
@@ -199,7 +198,8 @@ pub(crate) async fn remove(
             .planned(&s)
             .await;
     }
-    let operation = nodes::remove_with(&s.app, &c.actor, &cluster, &node, b.confirm.as_deref(), destroyed).await?;
+    let how = nodes::Removal { confirm: b.confirm.as_deref(), allow_data_loss: b.allow_data_loss, machines: destroyed };
+    let operation = nodes::remove_with(&s.app, &c.actor, &cluster, &node, how).await?;
     Ok(warned(accepted(&s, &operation, None).await?, warnings))
 }
 
@@ -215,7 +215,7 @@ pub(crate) async fn promote(
     if q.is_true("dry_run") {
         running(&cluster)?;
         multi_primary::refuse_promotion(&cluster)?;
-        let node = replica(&topology, &node)?;
+        let node = nodes::find(&topology, &node)?;
         if cluster.is_sharded() {
             let would = in_shard(node, &nodes::promotion(&s.app, &topology, node, b.allow_data_loss).await?);
             return would.locking(cluster.id.as_str()).planned(&s).await;
@@ -224,7 +224,7 @@ pub(crate) async fn promote(
         let promotion = nodes::promotion(&s.app, &topology, node, b.allow_data_loss).await?;
         let lost_slots = match &promotion {
             Promotion::Planned(_) => slots::lost_by_promotion(&s.app, &topology).await,
-            Promotion::Forced(_) => slots::lost_by_forced_promotion(&s.app, &topology, &node.id).await?,
+            Promotion::Forced(_) | Promotion::Reinstated => slots::lost_by_forced_promotion(&s.app, &topology, &node.id).await?,
         };
         let would = match promotion {
             // The old primary becomes a replica.
@@ -234,8 +234,9 @@ pub(crate) async fn promote(
             Promotion::Forced(loss) => {
                 forced(&topology, node, &loss)?.number("replicas_left", Some(impact::replicas_without(&topology, &node.id)))
             }
+            Promotion::Reinstated => reinstated(&cluster, node),
         };
-        let emptied = damage::emptied(&unlogged::unlogged(&s.app, &topology).await);
+        let emptied = unlogged::warning(&s.app, &topology).await?;
         let would = would
             .warning(emptied.into_iter().chain(lost_slots).collect())
             .number("connections_cut", impact::sessions(&s.app, &cluster.id, true).await);
@@ -252,7 +253,9 @@ fn in_shard(node: &Node, how: &Promotion) -> Would<'static> {
         Promotion::Planned(_) => {
             would.also("writes to the shard will wait until it has caught up, so no data will be lost").number("bytes_lost", Some(0))
         }
-        Promotion::Forced(_) => would.warning(vec!["writes that only the old primary has will be lost; how many is unknown".into()]),
+        Promotion::Forced(_) | Promotion::Reinstated => {
+            would.warning(vec!["writes that only the old primary has will be lost; how many is unknown".into()])
+        }
     }
 }
 
@@ -270,6 +273,15 @@ fn handed_over(cluster: &Cluster, node: &Node, lag: u64, keeps_sessions: bool) -
             false => "the old primary will become a replica; new connections will wait, and open connections will be closed",
         })
         .number("bytes_lost", Some(0))
+}
+
+fn reinstated(cluster: &Cluster, node: &Node) -> Would<'static> {
+    Would::of::<forced::ForcePromote>(format!(
+        "{} will be started as the primary of {}, with the data that it has",
+        node.name, cluster.name
+    ))
+    .also("all other nodes will be stopped and fenced, and keep their data")
+    .warning(vec![format!("writes that {} lacks will be lost; how many is unknown", node.name)])
 }
 
 fn forced(topology: &Topology, node: &Node, loss: &Loss) -> Result<Would<'static>> {

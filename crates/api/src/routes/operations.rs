@@ -74,14 +74,25 @@ pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller
 }
 
 pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
-    shown(get(&s, &c, &id).await?)
+    let view = get(&s, &c, &id).await?;
+    Ok(with_etag(&tag(&view), Json(with_remedies(&s, &c, view).await)))
+}
+
+async fn with_remedies(s: &Shared, c: &Caller, view: View) -> dto::Operation {
+    let remedies = crate::remedies::of_operation(&s.app, &c.actor, &view).await;
+    dto::Operation { remedies, ..views::operation(view) }
 }
 
 pub(crate) async fn events(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let view = get(&s, &c, &id).await?;
     let stream = until_over(s.app.runner.watch(&view.id)).take_until(s.shutdown.clone().cancelled_owned());
-    let stream = stream.map(move |view| redact_operation(&c.actor, view));
-    let events = stream.map(|v| Ok::<_, Infallible>(Event::default().json_data(views::operation(v)).unwrap_or_default()));
+    let events = stream.then(move |view| {
+        let (s, c) = (s.clone(), c.clone());
+        async move {
+            let operation = with_remedies(&s, &c, redact_operation(&c.actor, view)).await;
+            Ok::<_, Infallible>(Event::default().json_data(operation).unwrap_or_default())
+        }
+    });
     Ok(Sse::new(events).keep_alive(KeepAlive::new().interval(Duration::from_secs(15))).into_response())
 }
 
@@ -106,6 +117,17 @@ async fn chosen(s: &Shared, c: &Caller, id: &str, headers: &HeaderMap) -> Answer
 pub(crate) async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
     shown(s.app.runner.cancel(&id, &c.actor.name).await?)
+}
+
+pub(crate) async fn force_cancel(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Answer {
+    let id = chosen(&s, &c, &id, &headers).await?;
+    let view = s.app.runner.force_cancel(&id, &c.actor.name).await?;
+    Ok(with_etag(&tag(&view), Json(with_remedies(&s, &c, view).await)))
 }
 
 pub(crate) async fn retry(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {

@@ -88,8 +88,10 @@ pub(crate) async fn run(
     headers: HeaderMap,
     Body(b): Body<dto::RestoreRequest>,
 ) -> Answer {
-    if b.to.is_some() {
+    if let Some(to) = &b.to {
         c.require(Role::Admin)?;
+        // A refusal then has the remedies of that cluster. The plan reports a name that is wrong.
+        super::on_cluster::find(&s, &c, to).await.ok();
     }
     let request = request(b);
     if q.is_true("dry_run") {

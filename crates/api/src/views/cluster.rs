@@ -33,9 +33,8 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
     let endpoint = |a: &SocketAddress| dto::Endpoint { host: a.host.clone(), port: a.port, url: v.url_form.with(a) };
     let pooling = pooling(&v, endpoint);
     let shards = v.cluster.setup.shards.iter().filter(|_| v.cluster.deleted_at.is_none()).map(|one| shard(&v, one)).collect();
-    let warnings = warnings(&v, hosts);
+    let (warnings, notes) = (warnings(&v, hosts), notes(&v));
     let (maintenance_window, last_maintenance) = (maintenance_window(&v), last_maintenance(&v));
-    let notes = notes(&v);
     let point_in_time = (v.log.keeping.is_some() || !v.log.spans.is_empty()).then(|| point_in_time(v.log));
     dto::Cluster {
         id: v.cluster.id.to_string(),
@@ -88,6 +87,7 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         warnings,
         notes,
         alerts: v.alerts.into_iter().map(alert).collect(),
+        remedies: vec![],
     }
 }
 
@@ -205,6 +205,7 @@ pub fn alert(a: mainstay_model::alert::Alert) -> dto::Alert {
         acknowledged_at: a.acknowledged_at,
         acknowledged_by: a.acknowledged_by,
         cleared_at: a.cleared_at,
+        remedies: vec![],
     }
 }
 

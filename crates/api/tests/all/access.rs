@@ -109,7 +109,7 @@ fn the_table_says_what_was_agreed() {
     let agreed = [
         (
             Need::Role(Role::Viewer),
-            "listEngineBuilds listClusters showCluster showActivity listBackups showBackup listSchedules showSchedule previewSchedule planRestore listOperations watchOperation \
+            "listEngineBuilds listClusters showCluster showRepair showActivity listBackups showBackup listSchedules showSchedule previewSchedule planRestore listOperations watchOperation \
              followChanges listPlans listStorages listNotifiers showNotifier listAlerts showAlert showThresholds listDisks listDrills listAssertions \
              showRestoreSteps listHosts showHost showCoordination listGroups showGroup listGroupBackups showGroupBackup listGroupSchedules previewGroupSchedule",
         ),
@@ -117,12 +117,12 @@ fn the_table_says_what_was_agreed() {
             Need::Role(Role::Operator),
             "createBackup copyBackup verifyBackup drillBackup pinBackup undeleteBackup testNotifier acknowledgeAlert releaseReserve \
              backUpGroup restoreGroup pinGroupBackup unpinGroupBackup \
-             runRestore rebootNode startCluster restartCluster",
+             runRestore repairCluster rebootNode startCluster restartCluster",
         ),
         (
             Need::Role(Role::Admin),
             "installEngine updateEngines verifyEngine createCluster reindexCluster createExtension removeExtension upgradeCluster cancelUpgrade undoUpgrade copyCluster refreshCopy stopCluster moveEndpoint rotateCredentials showCredentials setAllowList setPooling patchSettings patchThresholds addNode removeNode promoteNode \
-             moveNode resyncCluster createGroup setGroup deleteGroup setGroupSchedule setSchedule pauseSchedule resumeSchedule removeSchedule downloadBackup deleteBackup setBackupPolicy applyBackupPolicy undoRestore extractTable openBackup showBackupContents queryBackup exportTable setAssertions tryAssertions openTerminal \
+             moveNode resyncCluster forceCancelOperation createGroup setGroup deleteGroup setGroupSchedule setSchedule pauseSchedule resumeSchedule removeSchedule downloadBackup deleteBackup setBackupPolicy applyBackupPolicy undoRestore extractTable openBackup showBackupContents queryBackup exportTable setAssertions tryAssertions openTerminal \
              listAudit exportAudit",
         ),
         (

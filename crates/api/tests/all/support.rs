@@ -175,6 +175,7 @@ pub async fn serve_world() -> Served {
         engine_user: None,
         clock: mainstay_testkit::now,
         version: "0.0.0".into(),
+        stall: mainstay_agent::Parts::STALL,
     };
     let agent = mainstay_agent::Agent::open(parts).await.unwrap();
     let served = over(agent, Some(world)).await;

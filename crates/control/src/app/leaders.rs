@@ -43,17 +43,23 @@ pub struct Stored {
     /// Former primaries that are to become replicas, each with the time of the next attempt.
     pub to_bring_back: BTreeMap<NodeId, Time>,
     pub asides: Vec<Aside>,
+    /// Nodes that an abandoned promotion has fenced before it promoted any. The next start of their cluster releases them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub to_release: BTreeSet<NodeId>,
     /// The last one of each cluster.
     pub takeovers: BTreeMap<ClusterId, Takeover>,
 }
 
-/// The data that a former primary had.
+/// The data that a node had before it was rebuilt.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Aside {
     pub cluster: ClusterId,
     pub node: NodeId,
     pub label: String,
     pub since: Time,
+    /// Set if it may have writes that exist nowhere else, and nobody has been told that they are lost. An alert says so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub risk: Option<String>,
 }
 
 #[derive(Default)]

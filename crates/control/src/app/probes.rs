@@ -1,7 +1,7 @@
 //! What the latest probe of each node has found.
 
 use crate::plan::nodes::candidate::LastKnown;
-use mainstay_model::{NodeId, node::Observed};
+use mainstay_model::{NodeId, Time, node::Observed};
 use parking_lot::Mutex;
 use std::{collections::HashMap, time::Instant};
 
@@ -13,6 +13,21 @@ struct LastProbe {
     began: Instant,
     /// The last position before the node stopped reporting one.
     earlier_position: Option<LastKnown>,
+    /// When it was last seen connected to its primary.
+    connected_at: Option<Time>,
+    /// The first of the probes in a row that did not find it serving and connected.
+    unwell_since: Option<Time>,
+}
+
+impl LastProbe {
+    fn note_times(&mut self) {
+        let seen = &self.observed;
+        if seen.serves() && seen.link_up == Some(true) {
+            self.connected_at = Some(seen.at);
+        }
+        let is_well = seen.serves() && seen.link_up != Some(false);
+        self.unwell_since = self.unwell_since.or(Some(seen.at)).filter(|_| !is_well);
+    }
 }
 
 impl Probes {
@@ -24,7 +39,9 @@ impl Probes {
     pub fn note(&self, node: NodeId, observed: Observed, began: Instant) -> bool {
         let mut all = self.0.lock();
         let Some(probe) = all.get_mut(&node) else {
-            all.insert(node, LastProbe { observed, began, earlier_position: None });
+            all.entry(node)
+                .or_insert(LastProbe { observed, began, earlier_position: None, connected_at: None, unwell_since: None })
+                .note_times();
             return true;
         };
         if probe.began > began {
@@ -37,7 +54,17 @@ impl Probes {
         if let Some(position) = before.position.filter(|_| probe.observed.position.is_none()) {
             probe.earlier_position = Some((position, before_at));
         }
+        probe.note_times();
         has_changed
+    }
+
+    pub(crate) fn connected_at(&self, node: &NodeId) -> Option<Time> {
+        self.0.lock().get(node)?.connected_at
+    }
+
+    /// `None` if the node is well, or was never probed.
+    pub(crate) fn unwell_since(&self, node: &NodeId) -> Option<Time> {
+        self.0.lock().get(node)?.unwell_since
     }
 
     /// The last known position of a node, and its time.

@@ -5,6 +5,7 @@
 pub mod backups;
 pub mod clusters;
 pub mod hosts;
+pub mod listener;
 pub mod monitoring;
 pub mod nodes;
 pub mod restores;

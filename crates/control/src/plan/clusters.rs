@@ -4,6 +4,7 @@ pub mod certificates;
 pub mod collations;
 pub mod migration;
 pub mod plans_file;
+pub mod remedies;
 pub mod resize;
 pub mod settings;
 pub mod sizes;

@@ -13,6 +13,7 @@ pub mod login;
 pub mod maintenance_window;
 pub mod migrations;
 pub mod pooling;
+pub mod remedies;
 pub mod resize;
 pub mod settings;
 pub mod start_empty;
@@ -145,6 +146,10 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
             })
         }
     }
+}
+
+pub async fn get(app: &App, id: &ClusterId) -> Result<Cluster> {
+    store::clusters::get(&mut *app.store.read().await?, id).await
 }
 
 /// Looks at the nodes now.
@@ -284,8 +289,8 @@ async fn status_of(app: &App, cluster: &Cluster, nodes: &[NodeView]) -> Result<(
     let problem = full_disk.or(blocked).or(trouble).or(slow).or(sorting);
     let mut status = status::cluster_status(cluster, &rows);
     if let Some(better) = nodes.iter().find(|better| nodes.iter().any(|n| n.observed.held_back_for.contains(&better.node.id))) {
-        let (name, way_out) = (&better.node.name, crate::plan::nodes::better_copy::way_out(cluster.name.as_str(), &better.node.name));
-        let reason = format!("the primary is held back, as the replica {name} has writes that its files lack. {way_out}");
+        let hint = mainstay_model::remedy::hint(cluster.name.as_str());
+        let reason = format!("the primary is held back, as the replica {} has writes that its files lack; {hint}", better.node.name);
         status.1 = if status.0 == ClusterStatus::Failed { Some(reason) } else { status.1 };
     }
     if cluster.is_sharded() {

@@ -13,16 +13,13 @@ use crate::{
         nodes::{
             add_node, move_node,
             promote::{self, forced},
-            remove_node, resync,
+            remove_node, resync, resync_node,
             shards::promote as in_shard,
         },
     },
     plan::{
         hosts::placement::Placement,
-        nodes::{
-            better_copy,
-            candidate::{self, Loss},
-        },
+        nodes::candidate::{self, Loss},
     },
     requests::{
         self,
@@ -35,7 +32,7 @@ use crate::{
         clusters::topology::Topology,
         hosts::{engines, placement},
         monitoring::probe,
-        nodes::{multi_primary, shards},
+        nodes::{destroy, multi_primary, shards},
     },
 };
 use mainstay_model::{
@@ -100,22 +97,25 @@ pub async fn plan_rebuild(
     }
     state::monitoring::probe::look(app, &topology).await?;
     for node in topology.nodes.iter().filter(|node| chosen.contains(&node.id)) {
-        let seen = app.observed(&node.id);
-        if better_copy::is_writable_replica(topology.cluster.role_of(&node.id), node, &seen) {
-            return Err(better_copy::writable_refusal(cluster.name.as_str(), &node.name));
-        }
-        better_copy::may_rebuild(cluster.name.as_str(), node, &seen)?;
+        let coverage = destroy::coverage_as_seen(app, &topology, node).await?;
+        resync_node::allow_rebuild(&topology.cluster, node, &app.observed(&node.id), &coverage)?;
     }
+    // The others may need them for their majority.
+    chosen.sort_by_key(|node| app.with_observed(node, |seen| seen.serves() && seen.link_up != Some(false)));
     let copied = if cluster.is_multi_primary() { Some(multi_primary::copied(app, &topology, &chosen).await?) } else { None };
     let state = resync::State { cluster: cluster.id.clone(), nodes: chosen, rewinds, rebuilt: vec![] };
     Ok((state, copied.cloned()))
 }
 
-/// The warning before a replica is removed that has more than its primary.
-pub fn lost_writes(app: &App, node: &mainstay_model::NodeId, name: &str) -> Option<String> {
-    app.observed(node)
-        .is_ahead
-        .then(|| format!("{name} has writes that the primary lacks; they will be lost unless another replica has them"))
+/// The warnings before these nodes are rebuilt, by the latest probes.
+pub async fn rebuild_warnings(app: &App, cluster: &Cluster, nodes: &[NodeId]) -> Result<Vec<String>> {
+    let topology = shards::load(app, &cluster.id).await?;
+    let mut warnings = vec![];
+    for node in topology.nodes.iter().filter(|node| nodes.contains(&node.id)) {
+        let risk = destroy::coverage_as_seen(app, &topology, node).await?.risk(&node.name);
+        warnings.extend(risk.map(|risk| format!("{risk}; its old data will be kept for {} days", app.options.previous_days)));
+    }
+    Ok(warnings)
 }
 
 /// Finds a node of the cluster by ID or name.
@@ -257,7 +257,6 @@ pub async fn plan_move(app: &App, topology: &Topology, nodes: &[String], to: Opt
         let why = format!("the nodes of {} must be on one host; restore a backup to a new cluster instead", cluster.name);
         return Err(Error::conflict(ErrorCode::MultiPrimary, why));
     }
-    topology.nodes.iter().try_for_each(|node| app.agent.agent(node.host.as_ref()).map(drop))?;
     for node in nodes {
         multi_primary::may_move(app, topology, find(topology, node)?).await?;
     }
@@ -309,27 +308,28 @@ pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Res
     Ok(node)
 }
 
-pub async fn remove(app: &App, by: &Actor, cluster: &Cluster, node: &str, confirm: Option<&str>) -> Result<OperationId> {
-    remove_with(app, by, cluster, node, confirm, None).await
+/// How a node is removed.
+#[derive(Default)]
+pub struct Removal<'a> {
+    pub confirm: Option<&'a str>,
+    /// Whether it is removed although it may have writes that no other node has.
+    pub allow_data_loss: bool,
+    /// Its machine is destroyed afterwards, as planned.
+    pub machines: Option<Machines>,
 }
 
-/// The same, and then its machine is destroyed as planned.
-pub async fn remove_with(
-    app: &App,
-    by: &Actor,
-    cluster: &Cluster,
-    node: &str,
-    confirm: Option<&str>,
-    machines: Option<Machines>,
-) -> Result<OperationId> {
+pub async fn remove(app: &App, by: &Actor, cluster: &Cluster, node: &str, confirm: Option<&str>) -> Result<OperationId> {
+    remove_with(app, by, cluster, node, Removal { confirm, ..Removal::default() }).await
+}
+
+pub async fn remove_with(app: &App, by: &Actor, cluster: &Cluster, node: &str, how: Removal<'_>) -> Result<OperationId> {
     let topology = shards::load(app, &cluster.id).await?;
     let node = removable(app, &topology, node).await?;
-    app.agent.agent(node.host.as_ref())?;
-    app::confirmed(confirm, &node.name)?;
-    let state =
-        remove_node::State { cluster: cluster.id.clone(), node: node.id.clone(), peer: topology.peer(node)?, ends_read_only: false };
+    app::confirmed(how.confirm, &node.name)?;
+    let (peer, accepts_loss) = (topology.peer(node)?, how.allow_data_loss);
+    let state = remove_node::State { cluster: cluster.id.clone(), node: node.id.clone(), peer, ends_read_only: false, accepts_loss };
     let instead = multi_primary::instead_of(app, &topology, &node.id);
-    let Some(machines) = machines else { return submit_to::<remove_node::RemoveNode>(app, by, cluster, &state, instead).await };
+    let Some(machines) = how.machines else { return submit_to::<remove_node::RemoveNode>(app, by, cluster, &state, instead).await };
     let state = with_machines::State { first: state, machines };
     submit_to::<WithMachines<remove_node::RemoveNode>>(app, by, cluster, &state, instead).await
 }
@@ -340,6 +340,8 @@ pub enum Promotion {
     Planned(u64),
     /// Without waiting for the primary; the data that only the primary has may be lost.
     Forced(Loss),
+    /// The node is started with the data that it has, and all others are fenced.
+    Reinstated,
 }
 
 /// Whether open connections can continue on the new primary after a planned promotion.
@@ -352,15 +354,23 @@ pub async fn promotion(app: &App, topology: &Topology, node: &Node, allow_data_l
     multi_primary::refuse_promotion(&topology.cluster)?;
     if topology.cluster.is_sharded() {
         return match in_shard::check(app, topology, &node.id, false) {
+            _ if topology.is_primary(node) => Err(is_primary(node)),
             Err(e) if allow_data_loss && candidate::is_about_loss(&e) => {
                 in_shard::check(app, topology, &node.id, true).map(|_| Promotion::Forced(Loss::default()))
             }
             planned => planned.map(Promotion::Planned),
         };
     }
-    match promote::may_promote(app, topology, &node.id).await {
-        // All nodes have to follow the new primary.
-        Ok(lag) => topology.replicas().try_for_each(|n| app.agent.agent(n.host.as_ref()).map(drop)).map(|()| Promotion::Planned(lag)),
+    let planned = promote::may_promote(app, topology, &node.id).await;
+    if allow_data_loss && forced::may_reinstate(app, topology, node) {
+        return Ok(Promotion::Reinstated);
+    }
+    state::clusters::preconditions::refuse_interrupted(&topology.cluster)?;
+    if topology.is_primary(node) {
+        return Err(is_primary(node));
+    }
+    match planned {
+        Ok(lag) => Ok(Promotion::Planned(lag)),
         Err(e) if allow_data_loss && candidate::is_about_loss(&e) => {
             forced::may_force(app, topology, &node.id).await.map(Promotion::Forced)
         }
@@ -380,21 +390,23 @@ pub async fn promote(
     multi_primary::refuse_promotion(cluster)?;
     let topology = shards::load(app, &cluster.id).await?;
     let node = find(&topology, node)?;
-    if topology.is_primary(node) {
-        return Err(Error::conflict(ErrorCode::IsPrimary, format!("{} is already the primary", node.name)));
-    }
-    app::confirmed(confirm, &node.name)?;
     let how = promotion(app, &topology, node, allow_data_loss).await?;
+    app::confirmed(confirm, &node.name)?;
     if cluster.is_sharded() {
         let state = in_shard::State { cluster: cluster.id.clone(), node: node.id.clone(), force: matches!(how, Promotion::Forced(_)) };
         return submit::<in_shard::PromoteInShard>(app, by, cluster, &state).await;
     }
-    if let Promotion::Forced(expected) = how {
-        let state = forced::State { expected, ..forced::State::new(&cluster.id, &node.id, &topology.primary()?.id) };
-        return submit::<forced::ForcePromote>(app, by, cluster, &state).await;
+    let old = &topology.primary()?.id;
+    let state = forced::State::new(&cluster.id, &node.id, old);
+    match how {
+        Promotion::Planned(_) => submit::<promote::Promote>(app, by, cluster, &promote::State::new(&cluster.id, &node.id, old)).await,
+        Promotion::Forced(expected) => submit::<forced::ForcePromote>(app, by, cluster, &forced::State { expected, ..state }).await,
+        Promotion::Reinstated => submit::<forced::ForcePromote>(app, by, cluster, &forced::State { reinstates: true, ..state }).await,
     }
-    let state = promote::State::new(&cluster.id, &node.id, &topology.primary()?.id);
-    submit::<promote::Promote>(app, by, cluster, &state).await
+}
+
+fn is_primary(node: &Node) -> Error {
+    Error::conflict(ErrorCode::IsPrimary, format!("{} is already the primary", node.name))
 }
 
 pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Result<OperationId> {
@@ -402,18 +414,12 @@ pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Res
     let topology = Topology::load(app, &cluster.id).await?;
     let node = find(&topology, node)?;
     if node.is_fenced() {
-        return Err(Error::conflict(
-            ErrorCode::Fenced,
-            format!(
-                "{} is fenced and cannot start; `cluster resync --rewind` rebuilds it, and keeps the writes that only it has",
-                node.name
-            ),
-        ));
+        return Err(Error::conflict(ErrorCode::Fenced, format!("{} is fenced and cannot start before it is rebuilt", node.name)));
     }
     if cluster.primary.as_ref() == Some(&node.id) {
         refuse_before_replicas(app, &topology).await?;
     }
-    let state = restart_node::State { cluster: cluster.id.clone(), node: node.id.clone(), takes_own_user: false };
+    let state = restart_node::State { is_alone: true, ..restart_node::State::new(&cluster.id, &node.id) };
     submit::<restart_node::RestartNode>(app, by, cluster, &state).await
 }
 

@@ -4,6 +4,7 @@ pub mod control_plane_kit;
 mod delta;
 pub mod disaster;
 pub mod extract;
+mod kept_data;
 pub mod open;
 pub mod planning;
 pub mod reconcile;
@@ -13,6 +14,7 @@ pub mod recovery_kit;
 pub mod recycle_bin;
 pub mod rehearsals;
 pub mod source;
+mod space;
 pub mod stale_database;
 
 pub use planning::{Planned, plan};
@@ -56,7 +58,7 @@ pub async fn run(app: &App, by: &Actor, project: &ProjectId, request: &RestoreRe
     start(app, by, project, planned).await
 }
 
-async fn start(app: &App, by: &Actor, project: &ProjectId, planned: Planned) -> Result<(Restore, OperationId)> {
+pub(crate) async fn start(app: &App, by: &Actor, project: &ProjectId, planned: Planned) -> Result<(Restore, OperationId)> {
     let prepared = prepare(app, by, project, planned, None).await?;
     let row = prepared.row.clone();
     let mut tx = app.store.begin_write().await?;
@@ -164,6 +166,7 @@ pub(crate) fn prepare_into(
         returning: vec![],
         delta: None,
         reseeded: Default::default(),
+        coverages: Default::default(),
         shards: slot_map::for_restore(&target, planned.backup.facts.as_ref()),
         cluster: target.id.clone(),
         restore: row.id.clone(),
@@ -297,7 +300,7 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     }
     let aside = restore.previous_label.clone().zip(restore.previous_node.clone());
     let backup = restore.safety_backup.as_ref().map_or(String::new(), |b| format!("; backup {b} was made before the restore"));
-    if restore.status == RestoreStatus::Failed {
+    if restore.status == RestoreStatus::Failed && aside.is_none() {
         return Err(gone(&format!("it failed{backup}")));
     }
     if restore.skipped_safety_backup {
@@ -335,6 +338,7 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     }
     let replaced_at = restore.previous_until.map_or(restore.started_at, |until| until.plus_days(-app.options.previous_days));
     let returning = state::restores::db_users::returning_from(app, &cluster.id, &cluster.engine, replaced_at).await?;
-    let state = undo_restore::State { cluster: cluster.id.clone(), restore: restore.id.clone(), node, aside, voters, returning };
+    let coverages = Default::default();
+    let state = undo_restore::State { cluster: cluster.id.clone(), restore: restore.id.clone(), node, aside, voters, returning, coverages };
     Ok((cluster, state))
 }

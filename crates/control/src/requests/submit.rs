@@ -79,6 +79,7 @@ async fn write<O: Operation>(
         clusters::managed(cluster)?;
     }
     let submit = submit::submission::<O>(state, Some(submit::subject(cluster)), lock, &by.name)?;
+    app.runner.check(&submit).await?;
     let mut tx = app.store.begin_write().await?;
     let operation = app.runner.submit_in(&mut tx, submit).await?;
     clusters::unchanged(&mut tx, cluster).await?;

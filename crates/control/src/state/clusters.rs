@@ -4,6 +4,7 @@ pub mod certificates;
 pub mod gateways;
 pub mod plans;
 pub mod pooling;
+pub mod preconditions;
 pub(crate) mod rolling_update;
 pub mod routes;
 pub mod settings;

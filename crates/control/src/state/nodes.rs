@@ -1,5 +1,6 @@
 //! What is shared about nodes: replication, promotion, failover and shards.
 
+pub mod destroy;
 pub mod leaders;
 pub mod multi_primary;
 pub mod replication;

@@ -4,6 +4,7 @@
 pub mod backups;
 pub mod clusters;
 pub mod hosts;
+pub mod interrupt;
 pub mod monitoring;
 pub mod nodes;
 pub mod people;
@@ -94,6 +95,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("found_builds", Duration::from_secs(60), |app| async move { crate::state::hosts::found_builds::share(&app).await });
     tasks.every("heartbeat", Duration::from_secs(60), |app| async move { monitoring::heartbeat::all(&app).await });
     tasks.every("bring_back", Duration::from_secs(2), |app| async move { nodes::rejoin::all(&app).await });
+    tasks.every("kept_aside", Duration::from_secs(5), |app| async move { nodes::kept_aside::all(&app).await });
     tasks.with_state("shards", Duration::from_secs(2), |app, unspread| Box::pin(nodes::shards::all(app, unspread)));
     tasks.every("pooling", Duration::from_secs(3), |app| async move { clusters::pooling::all(&app).await });
     tasks.every("firewalls", Duration::from_secs(3), |app| async move { hosts::providers::firewalls(&app).await });

@@ -130,7 +130,7 @@ async fn switched_off_it_says_what_to_type() {
         desk.run_task("fail_over").await.unwrap();
     }
     let said = told(&desk).await;
-    assert!(said.len() == 1 && said[0].contains("`mainstay node promote shop shop-2 --allow-data-loss`"), "{said:?}");
+    assert!(said.len() == 1 && said[0].contains("`mainstay cluster repair shop`"), "{said:?}");
     assert_eq!(s.settled(&desk).await.primary, Some(old));
     let id = nodes::promote(&desk.app, &somebody(), &s.shop, "shop-2", true, Some("shop-2")).await.unwrap();
     desk.done(&id).await.unwrap();

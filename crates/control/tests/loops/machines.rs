@@ -37,7 +37,7 @@ use mainstay_model::{AllowEntry, Error, ErrorCode, NodeId, OperationId, Result, 
 use mainstay_operations::{Operation, Status};
 use mainstay_world::{Desk, World, cluster, ended, project, somebody, wish};
 
-async fn open(world: &World, app: &App) -> Result<()> {
+pub async fn open(world: &World, app: &App) -> Result<()> {
     world.allow_hosts(app).await?;
     provider_accounts::add(app, "cloud", "hetzner", None, provider_accounts::Wish { token: Some(Secret::new("t")), ..Default::default() })
         .await
@@ -49,7 +49,7 @@ async fn order(app: &App, count: usize) -> Result<Ordered> {
     machines::plan(app, &order, count, None, &Apart::InRowsOf(count)).await
 }
 
-async fn add_host(app: &App) -> Result<OperationId> {
+pub async fn add_host(app: &App) -> Result<OperationId> {
     add::submit(app, &somebody(), &project(app).await?.id, &order(app, 1).await?.hosts[0]).await
 }
 
@@ -191,7 +191,14 @@ impl Story for Vacated {
             Vacated::Node => {
                 let topology = state::clusters::topology::Topology::load(app, &shop.id).await?;
                 let (machines, _) = destruction::with_node(app, &administrator(), nodes::find(&topology, "shop-2")?).await?;
-                nodes::remove_with(app, &administrator(), &shop, "shop-2", Some("shop-2"), Some(machines)).await
+                nodes::remove_with(
+                    app,
+                    &administrator(),
+                    &shop,
+                    "shop-2",
+                    nodes::Removal { confirm: Some("shop-2"), allow_data_loss: false, machines: Some(machines) },
+                )
+                .await
             }
         }
     }

@@ -175,9 +175,11 @@ async fn a_node_that_cannot_be_asked_is_named() {
     s.world.outside.faults.fail("engine.last_position", 1, Error::failed(ErrorCode::Io, "its disk is missing"));
     let id = clusters::start(s.app(), &somebody(), &s.now().await).await.unwrap();
     let refused = s.desk.done(&id).await.unwrap_err();
-    assert!(refused.message.contains("its disk is missing") && refused.message.contains("`mainstay node remove shop shop-1`"), "{refused}");
-    // What the error says to do.
-    let id = nodes::remove(s.app(), &somebody(), &s.now().await, "shop-1", Some("shop-1")).await.unwrap();
+    assert!(refused.message.contains("its disk is missing") && refused.message.contains("shop-1"), "{refused}");
+    let unasked = nodes::remove(s.app(), &somebody(), &s.now().await, "shop-1", Some("shop-1")).await.unwrap_err();
+    assert_eq!(unasked.code, ErrorCode::CoverageUnknown);
+    let how = nodes::Removal { confirm: Some("shop-1"), allow_data_loss: true, machines: None };
+    let id = nodes::remove_with(s.app(), &somebody(), &s.now().await, "shop-1", how).await.unwrap();
     s.desk.done(&id).await.unwrap();
     s.desk.done(&clusters::start(s.app(), &somebody(), &s.now().await).await.unwrap()).await.unwrap();
     assert_eq!(s.rows(1), s.rows(2));

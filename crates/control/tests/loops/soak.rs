@@ -4,6 +4,7 @@
 //! `MAINSTAY_SEED` repeats the decisions of a run, `MAINSTAY_SOAK_VERBS` says how many verbs: 100, or 5000 with
 //! `make soak`.
 
+use crate::dice::Dice;
 use async_trait::async_trait;
 use mainstay_control::{
     App,
@@ -31,28 +32,6 @@ use std::{
     },
     time::{Duration, Instant},
 };
-
-/// Splitmix: small, and the same everywhere.
-struct Dice(u64);
-
-impl Dice {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-    fn below(&mut self, n: usize) -> usize {
-        (self.next() % n.max(1) as u64) as usize
-    }
-    fn one_in(&mut self, n: usize) -> bool {
-        self.below(n) == 0
-    }
-    fn of<T: Clone>(&mut self, all: &[T]) -> Option<T> {
-        (!all.is_empty()).then(|| all[self.below(all.len())].clone())
-    }
-}
 
 /// Faults of the runner: any step may fail, any reply get lost, any moment be the last.
 struct Chaos {

@@ -33,7 +33,7 @@ pub(super) fn observe(standing: &Named, following: Option<&Named>, idle: bool, n
     };
     if idle {
         seen.link_up = Some(false);
-        seen.detail = Some("this replica does not replicate; restart it, or rebuild it with `cluster resync`".into());
+        seen.detail = Some("this replica does not replicate".into());
     }
     if let Some(status) = following {
         let is_running = |thread: &str| status.get(thread).is_some_and(|said| said == "Yes");
@@ -56,6 +56,6 @@ fn trouble(status: &Named) -> String {
     match (text("Last_SQL_Error"), text("Last_IO_Error")) {
         ("", "") => format!("not connected to the primary {primary} yet"),
         ("", why) => format!("disconnected from the primary {primary}: {why}"),
-        (why, _) => format!("a change of the primary {primary} could not be applied: {why}; rebuild this replica with `cluster resync`"),
+        (why, _) => format!("a change of the primary {primary} could not be applied: {why}"),
     }
 }

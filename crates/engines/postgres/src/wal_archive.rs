@@ -26,7 +26,7 @@ use mainstay_drivers::{
     engine::Node,
     files,
     runtime::{InstanceSpec, Signal},
-    wal_archive::{Archived, Keeper, PIECES, Piece, Reach, WalArchive},
+    wal_archive::{Archived, Keeper, PIECES, Piece, Reach, ReplayGoal, WalArchive},
 };
 use mainstay_engine_support::{arg, environment, private_file, remove_dir};
 use mainstay_model::{Error, ErrorCode, Time, backup::Check};
@@ -157,16 +157,16 @@ impl WalArchive for Postgres {
         node.put_files(vec![private_file(auto_conf(&node.paths.data), settings)]).await
     }
 
-    async fn replayed(&self, node: &Node, until: Time) -> Result<Check> {
+    async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check> {
         const LAST: &str = "SELECT extract(epoch FROM pg_last_xact_replay_timestamp())::float8";
         let session = recovered(node).await?;
         let last: Option<f64> = session.query_one_scalar(LAST, &[]).await.map_err(sql("reading how far the WAL was replayed"))?;
         let last = last.map(|seconds| Time((seconds * 1e6).round() as i64));
         let detail = match last {
-            Some(last) => format!("replayed to {until}: the last transaction is from {last}"),
-            None => format!("replayed to {until}: no transaction finished since the backup"),
+            Some(last) => format!("replayed to {goal}: the last transaction is from {last}"),
+            None => format!("replayed to {goal}: no transaction finished since the backup"),
         };
-        Ok(Check::new("replay", last.is_none_or(|last| last <= until), detail))
+        Ok(Check::new("replay", last.is_none_or(|last| last <= goal.until), detail))
     }
 }
 

@@ -43,6 +43,10 @@ impl Failover for RedisFamily {
         held(node, &admin(node).await?.info().await?)
     }
 
+    fn compares_files(&self) -> bool {
+        true
+    }
+
     async fn stored(&self, node: &Node) -> Result<Option<Stored>> {
         crate::stored::read(node).await
     }

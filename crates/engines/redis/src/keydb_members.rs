@@ -125,6 +125,10 @@ impl MultiPrimary for RedisFamily {
         Ok(())
     }
 
+    async fn sole_copies(&self, _node: &Node, _absent: &Upstream) -> Result<Option<String>> {
+        Err(Error::conflict(ErrorCode::CoverageUnknown, "KeyDB acknowledges a write before the other nodes have it"))
+    }
+
     async fn membership(&self, node: &Node) -> Result<Membership> {
         let links = links(&admin(node).await?.info().await?);
         let linked = node.plan.peers.iter().flatten().filter(|peer| links.get(&address(peer)) == Some(&true));

@@ -105,6 +105,10 @@ impl Settings for Etcd {
 
 #[async_trait]
 impl Server for Etcd {
+    async fn check_data(&self, node: &Node) -> Result<()> {
+        self.startable(node).await.map(drop)
+    }
+
     async fn startable(&self, node: &Node) -> Result<Node> {
         let (mut node, member) = (node.clone(), node.paths.data.join(config::MEMBER_DIR));
         match unblocked::read_to_string(node.paths.data.join(config::JOINS)).await {

@@ -111,6 +111,10 @@ impl Settings for Kafka {
 
 #[async_trait]
 impl Server for Kafka {
+    async fn check_data(&self, node: &Node) -> Result<()> {
+        self.startable(node).await.map(drop)
+    }
+
     async fn startable(&self, node: &Node) -> Result<Node> {
         let identity = config::logs(node).join(config::IDENTITY);
         if files::is_file(&identity) { Ok(node.clone()) } else { Err(data_lost(node, &identity)) }

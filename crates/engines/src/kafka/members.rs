@@ -257,6 +257,15 @@ impl MultiPrimary for Kafka {
         waited.unwrap_or_else(|_| Err(Error::conflict(ErrorCode::OnlyCopy, sentence)))
     }
 
+    async fn sole_copies(&self, node: &Node, absent: &Upstream) -> Result<Option<String>> {
+        let id = broker_id(&absent.name);
+        let cluster = Cluster::read(node).await?;
+        let unled: Vec<_> = cluster.partitions.iter().filter(|p| p.leader < 0 && p.replicas.contains(&id)).collect();
+        let describe =
+            |first: &&Partition| format!("messages of {} without a leader, such as {}", count(unled.len(), "partition"), first.name());
+        Ok(unled.first().map(describe))
+    }
+
     async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
         let id = broker_id(&leaving.name);
         let runs = retry(|| async {

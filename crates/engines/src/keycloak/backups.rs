@@ -11,7 +11,7 @@ use mainstay_drivers::{
     gate::Gate,
     progress::Progress,
     storage::{self, Entry, Source},
-    wal_archive::{Keeper, Piece, Reach, WalArchive},
+    wal_archive::{Keeper, Piece, Reach, ReplayGoal, WalArchive},
 };
 use mainstay_model::{
     Error, ErrorCode, Time,
@@ -148,7 +148,7 @@ impl WalArchive for Keycloak {
         POSTGRES.replay(&database(node), fetched, until).await
     }
 
-    async fn replayed(&self, node: &Node, until: Time) -> Result<Check> {
-        POSTGRES.replayed(&database(node), until).await
+    async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check> {
+        POSTGRES.replayed(&database(node), goal).await
     }
 }

@@ -99,6 +99,10 @@ impl Settings for OpenSearch {
 
 #[async_trait]
 impl Server for OpenSearch {
+    async fn check_data(&self, node: &Node) -> Result<()> {
+        Standing::read(node).await.map(drop)
+    }
+
     async fn startable(&self, node: &Node) -> Result<Node> {
         let mut node = node.clone();
         if Standing::read(&node).await? == Standing::Begins {

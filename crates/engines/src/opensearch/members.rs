@@ -90,16 +90,25 @@ impl MultiPrimary for OpenSearch {
         Err(only_copy(name, &indices, "start the other nodes, and see that their disks have room"))
     }
 
+    /// The cluster does not say which node had a shard, so every shard that is missing counts.
+    async fn sole_copies(&self, node: &Node, _absent: &Upstream) -> Result<Option<String>> {
+        let shards = Shards::read(&admin(node)?).await?;
+        let indices = shards.incomplete();
+        Ok((!indices.is_empty()).then(|| format!("shards of the indices {}", named(&indices))))
+    }
+
+    async fn evacuate(&self, node: &Node) -> Result<()> {
+        move_shards_off(node, &node.plan.name).await.map(drop)
+    }
+
+    async fn end_evacuation(&self, node: &Node) -> Result<()> {
+        keep_shards_off(node, Value::Null).await
+    }
+
     async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
         const DOING: &str = "taking the vote from a node";
-        let shards = Shards::read(&admin(node)?).await?;
         // One that is down loses its vote by itself.
-        let Some(id) = shards.id_of(&leaving.name) else { return Ok(()) };
-        keep_shards_off(node, id.into()).await?;
-        if let Some(indices) = wait_for_copies(node, &leaving.name, false).await? {
-            keep_shards_off(node, Value::Null).await?;
-            return Err(only_copy(&leaving.name, &indices, "the other nodes do not take them; see that they run and have room"));
-        }
+        let Some(id) = move_shards_off(node, &leaving.name).await? else { return Ok(()) };
         let api = admin(node)?;
         // There is room for ten.
         api.ask(DOING, Method::DELETE, &format!("{EXCLUSIONS}?wait_for_removal=false"), None).await?;
@@ -122,6 +131,18 @@ impl MultiPrimary for OpenSearch {
 
 fn only_copy(node: &str, indices: &str, way_out: &str) -> Error {
     Error::conflict(ErrorCode::OnlyCopy, format!("{node} is not stopped, because only it has all of {indices}; {way_out}"))
+}
+
+/// Returns the ID of the node `name`, or `None` if it is not connected.
+async fn move_shards_off(node: &Node, name: &str) -> Result<Option<String>> {
+    let shards = Shards::read(&admin(node)?).await?;
+    let Some(id) = shards.id_of(name) else { return Ok(None) };
+    keep_shards_off(node, id.into()).await?;
+    if let Some(indices) = wait_for_copies(node, name, false).await? {
+        keep_shards_off(node, Value::Null).await?;
+        return Err(only_copy(name, &indices, "the other nodes do not take them; see that they run and have room"));
+    }
+    Ok(Some(id.into()))
 }
 
 async fn keep_shards_off(node: &Node, id: Value) -> Result<()> {

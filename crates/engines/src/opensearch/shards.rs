@@ -61,9 +61,14 @@ impl Shards {
         })
     }
 
+    /// Indices with a shard that no running node has.
+    pub fn incomplete(&self) -> BTreeSet<&str> {
+        self.primaries().filter(|copy| copy["state"] == "UNASSIGNED").map(|copy| text(&copy["index"])).collect()
+    }
+
     /// What to do about indices that lack a shard.
     pub fn missing(&self) -> Option<String> {
-        let indices: BTreeSet<_> = self.primaries().filter(|copy| copy["state"] == "UNASSIGNED").map(|copy| text(&copy["index"])).collect();
+        let indices = self.incomplete();
         let way_out = "start the nodes that are down, or delete these indices, or stop the cluster and restore a backup";
         (!indices.is_empty()).then(|| format!("no running node has some shards of the indices {}; {way_out}", named(&indices)))
     }

@@ -93,6 +93,10 @@ impl Settings for RabbitMq {
 
 #[async_trait]
 impl Server for RabbitMq {
+    async fn check_data(&self, node: &Node) -> Result<()> {
+        self.startable(node).await.map(drop)
+    }
+
     async fn startable(&self, node: &Node) -> Result<Node> {
         let mut node = node.clone();
         if let Some(first) = Member::read(&node).await?.first {

@@ -104,6 +104,15 @@ impl MultiPrimary for RabbitMq {
         }
     }
 
+    async fn sole_copies(&self, node: &Node, absent: &Upstream) -> Result<Option<String>> {
+        let names = Member::read(node).await?.names_at(node, absent.address);
+        let all = placed_queues(&api(node)).await?;
+        // The members of a stream that run have its confirmed messages.
+        let is_shared = |queue: &Value| queue["type"] == "stream" && each(&queue["members"]).count() > 1;
+        let queues: Vec<_> = all.iter().filter(|queue| !is_shared(queue) && names.iter().any(|name| needs(queue, name))).collect();
+        Ok((!queues.is_empty()).then(|| format!("the messages of the queues {}", named(queues))))
+    }
+
     async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
         let (own, all) = (Member::read(node).await?, members(&api(node)).await?);
         let name = own.name(node);

@@ -26,15 +26,8 @@ pub fn derived(node: &Node, purpose: &str) -> [u8; 32] {
 
 /// The error of a node that must not start empty.
 pub fn data_lost(node: &Node, missing: &Path) -> Error {
-    let (name, cluster) = (&node.plan.name, &node.plan.cluster_name);
-    let way_out = match node.plan.peers.as_ref().is_some_and(|peers| !peers.is_empty()) {
-        true => format!("run `mainstay cluster resync {cluster} --node {name}`"),
-        false => "restore a backup".into(),
-    };
-    Error::failed(
-        ErrorCode::DataLost,
-        format!("{name} has lost its data ({} is missing) and does not start empty; {way_out}", missing.display()),
-    )
+    let sentence = format!("{} has lost its data ({} is missing) and does not start empty", node.plan.name, missing.display());
+    Error::failed(ErrorCode::DataLost, sentence)
 }
 
 pub async fn without_server(node: &Node, now: Time) -> Observed {
@@ -45,7 +38,7 @@ pub async fn without_server(node: &Node, now: Time) -> Observed {
 /// the server does not start.
 pub async fn by_process(node: &Node, unseen: Observed, role_file: Option<PathBuf>) -> Observed {
     let lost = role_file.filter(|file| !files::is_file(file)).map(|file| {
-        let why = "The node does not start empty, to protect the data of its replicas; promote a replica or restore a backup";
+        let why = "The node does not start empty, to protect the data of its replicas";
         format!("{} is missing, which means that this node has lost its data. {why}", file.display())
     });
     let (state, detail) = match node.runtime.inspect(&served_instance(node)).await.map(|instance| instance.state) {

@@ -9,7 +9,7 @@ use crate::{
 use mainstay_drivers::{
     engine::Node,
     runtime::{InstanceId, StopMode},
-    wal_archive::{PIECES, Reach, WalArchive},
+    wal_archive::{PIECES, Reach, ReplayGoal, WalArchive},
 };
 use mainstay_model::{Time, backup::Facts};
 use std::{
@@ -97,7 +97,7 @@ async fn recovered(
     let instance = InstanceId(format!("{}.restored", node.plan.id));
     bed.launch(&beside, &instance, Some(0)).await;
     bed.try_wait(&beside, &instance, is_ready).await.unwrap();
-    let check = segments.replayed(&beside, until).await.unwrap();
+    let check = segments.replayed(&beside, ReplayGoal { until, is_end: false }).await.unwrap();
     assert!(check.ok, "{check:?}");
     let uncounted = Facts { exact: Default::default(), estimates: Default::default(), ..facts };
     let checks = bed.backups().check(&beside, &uncounted).await.unwrap();

@@ -119,6 +119,8 @@ Example:
         after_help = "Examples:\n  mainstay cluster resync shop\n  mainstay cluster resync shop --node shop-2\n  mainstay cluster resync shop --rewind"
     )]
     Resync(super::node::Resync),
+    /// Show what is wrong with a cluster and how to repair it; with --yes, perform the steps that lose nothing
+    Repair(super::node::Repair),
 }
 
 #[derive(Debug, Args)]

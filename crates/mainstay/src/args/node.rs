@@ -62,6 +62,9 @@ Example:
         /// Keep such a machine, and go on paying for it [default without a terminal]
         #[arg(long, conflicts_with = "destroy")]
         keep_machine: bool,
+        /// Remove the node although it may have writes that no other node has
+        #[arg(long)]
+        allow_data_loss: bool,
     },
     /// Promote a replica to primary
     #[command(after_help = "\
@@ -130,4 +133,18 @@ pub struct Resync {
     /// Copy only what differs to a former primary, if possible; selects the fenced nodes by default
     #[arg(long)]
     pub rewind: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Each step is listed with its command and with the writes that it would lose. With --yes, the steps that lose nothing are
+performed until the cluster is healthy. The exit code is 1 if only steps are left that may lose writes, remove a node or
+a host, end a running operation, or need work outside of Mainstay.
+
+Examples:
+  mainstay cluster repair shop
+  mainstay cluster repair shop --yes")]
+pub struct Repair {
+    #[command(flatten)]
+    pub named: super::cluster::Named,
 }

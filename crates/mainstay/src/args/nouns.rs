@@ -279,11 +279,19 @@ pub enum OperationVerb {
     Watch(OneOperation),
     /// Cancel an operation and undo its changes
     #[command(after_help = "\
-An operation can only be cancelled before the step that is marked as the point of no return.
+An operation can only be cancelled before the step that is marked as the point of no return. With --force it is
+interrupted wherever it is, and nothing is undone. It is then stuck, until you retry, skip or abandon it.
 
-Example:
-  mainstay operation cancel op_…")]
-    Cancel(OneOperation),
+Examples:
+  mainstay operation cancel op_…
+  mainstay operation cancel op_… --force")]
+    Cancel {
+        #[command(flatten)]
+        one: OneOperation,
+        /// Interrupt it where it is, also past the point of no return and during a rollback
+        #[arg(long)]
+        force: bool,
+    },
     /// Retry the failed step of a stuck operation
     #[command(after_help = "Example:\n  mainstay operation retry op_…")]
     Retry(OneOperation),

@@ -51,6 +51,7 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Pooling(a) => pooling(s, a).await,
         Verb::Connect(a) => connect::run(s, a).await,
         Verb::Resync(a) => resync(s, &a.name, a.nodes.concat(), a.rewind).await,
+        Verb::Repair(a) => super::repair::run(s, &a.named.name).await,
         Verb::Protect(a) => {
             let on = a.state == Switch::On;
             switch(s, a, PatchCluster { protected: Some(on), ..PatchCluster::default() }, "termination protection").await
@@ -355,7 +356,7 @@ impl Show for Cluster {
         let warnings: String = alerts.chain(self.warnings.iter().map(|w| format!("\nnote: {}", in_local_time(w)))).collect();
         let gap = if warnings.is_empty() { "" } else { "\n" };
         let shards = if self.shards.is_empty() { String::new() } else { format!("\n\n{}", shards::table(&self.shards)) };
-        format!("{}{shards}{nodes}{gap}{warnings}", card(&fields))
+        format!("{}{shards}{nodes}{gap}{warnings}{}", card(&fields), super::repair::steps(&self.remedies))
     }
 }
 

@@ -57,6 +57,7 @@ pub mod recover_all;
 mod recover_list;
 mod recovery_key;
 mod rehearsal;
+mod repair;
 mod resize;
 mod restore;
 mod schedule;

@@ -22,7 +22,9 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
             add(s, &of.cluster, AddNode { host, shard, size: size.given(), machine }).await?;
         }
         Verb::Move { one, host } => move_to(s, &one, PlaceNode { host }).await?,
-        Verb::Remove { one, destroy, keep_machine } => remove(s, &one, destroy, keep_machine).await?,
+        Verb::Remove { one, destroy, keep_machine, allow_data_loss } => {
+            remove(s, &one, RemoveNode { confirm: None, destroy, allow_data_loss }, keep_machine).await?
+        }
         Verb::Promote { one, allow_data_loss } => promote(s, &one, allow_data_loss).await?,
         Verb::Reboot(a) => reboot(s, &a).await?,
         Verb::Logs(a) => return super::node_logs::run(s, a).await,
@@ -68,14 +70,15 @@ async fn move_to(s: &Session, a: &One, place: PlaceNode) -> Outcome<()> {
     Ok(())
 }
 
-async fn remove(s: &Session, a: &One, destroy: bool, keep_machine: bool) -> Outcome<()> {
+async fn remove(s: &Session, a: &One, how: RemoveNode, keep_machine: bool) -> Outcome<()> {
+    let destroy = how.destroy;
     let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
     let hosts = s.list(routes::list_hosts()).await?;
     let rented = hosts.into_iter().find(|host| host.name == node.host && host.machine.is_some() && host.node_count == 1 && !host.first);
     if destroy && rented.is_none() {
         return Err(Failure::usage("--destroy is only for the last node on a rented machine; nothing was changed"));
     }
-    let ask = routes::remove_node(&a.cluster, &a.node, &RemoveNode { confirm: Some(node.name.clone()), destroy });
+    let ask = routes::remove_node(&a.cluster, &a.node, &RemoveNode { confirm: Some(node.name.clone()), ..how });
     s.confirm(&ask, &node.name).await?;
     if let Some(done) = s.result(ask).await? {
         s.show(&cluster::get(s, &a.cluster).await?)?;

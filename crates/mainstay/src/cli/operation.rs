@@ -15,7 +15,10 @@ pub(crate) async fn run(s: &Session, verb: OperationVerb) -> Outcome {
         OperationVerb::List => s.show(&s.list(routes::list_operations()).await?)?,
         OperationVerb::Show(a) => s.show(&s.get(routes::show_operation(&a.operation)).await?)?,
         OperationVerb::Watch(a) => watch(s, &a.operation).await?,
-        OperationVerb::Cancel(a) => cancel(s, &a.operation).await?,
+        OperationVerb::Cancel { one, force: false } => cancel(s, &one.operation).await?,
+        OperationVerb::Cancel { one, force: true } => {
+            choose(s, routes::force_cancel_operation, &one.operation, "interrupt", &[OperationStatus::Stuck]).await?
+        }
         OperationVerb::Retry(a) => choose(s, routes::retry_operation, &a.operation, "retry", &[OperationStatus::Succeeded]).await?,
         OperationVerb::Skip(a) => choose(s, routes::skip_operation, &a.operation, "skip", &[OperationStatus::Succeeded]).await?,
         OperationVerb::Abandon(a) => {
@@ -91,6 +94,7 @@ impl Show for Operation {
         // Below the table: a sentence in a cell makes every line as long.
         let errors: String = self.steps.iter().filter_map(|s| Some(format!("\n{}: {}", s.title, s.error.as_ref()?))).collect();
         let gap = if errors.is_empty() { "" } else { "\n" };
-        format!("{}\n\n{}{gap}{errors}", card(&fields), grid(&["step", "status", "duration"], self.steps.iter().map(step)))
+        let remedies = super::repair::steps(&self.remedies);
+        format!("{}\n\n{}{gap}{errors}{remedies}", card(&fields), grid(&["step", "status", "duration"], self.steps.iter().map(step)))
     }
 }

@@ -89,6 +89,7 @@ pub(super) async fn serve_agent_of(
         engine_user: config.engine_user.clone(),
         clock: up::now,
         version: env!("CARGO_PKG_VERSION").into(),
+        stall: mainstay_agent::Parts::STALL,
     })
     .await?;
     first.into_iter().for_each(|first| agent.belongs_to(first));

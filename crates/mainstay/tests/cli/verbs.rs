@@ -61,6 +61,7 @@ const VERBS: &[&str] = &[
     "cluster protect abc on",
     "cluster failover abc off",
     "cluster resync abc --yes",
+    "cluster repair abc",
     "cluster upgrade abc --to 17 --yes",
     "cluster copy abc --new copy",
     "cluster expire abc 2d",

@@ -101,6 +101,10 @@ impl Shop {
         saw(self.m.cli(&["alert", "list", "shop"]).to_string())
     }
 
+    fn remedies(&self) -> String {
+        saw(self.m.cli(&["cluster", "repair", "shop"])["remedies"].to_string())
+    }
+
     fn replica_takes_over(&self) {
         self.serves_all_rows();
         until("the failover is told", || self.alerts().contains("shop-2 is now the primary"));
@@ -179,7 +183,7 @@ fn whole_at_a_boot_and_gone_at_a_crash(engine: &'static str) {
 fn gone_at_a_boot(engine: &'static str) {
     let Some(mut shop) = Shop::create(engine, &[]) else { return };
     shop.boot(remove_everything);
-    until("it is told", || shop.alerts().contains("node promote shop shop-2"));
+    until("it is told", || shop.remedies().contains("node promote shop shop-2"));
     until("the replica is promoted", || saw(shop.m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"])).code == 0);
     shop.serves_all_rows();
 }
@@ -245,11 +249,11 @@ fn a_stop_right_after_a_crash_keeps_the_replica() {
 fn without_failover_no_command_gives_the_replica_up() {
     let shop = Shop::create("valkey", &["--no-auto-failover"]).unwrap();
     shop.crash(cut_log);
-    until("it is told", || shop.alerts().contains("held back") && shop.alerts().contains("node promote shop shop-2"));
+    until("it is told", || shop.alerts().contains("held back") && shop.remedies().contains("node promote shop shop-2"));
     let resync = shop.m.say(&["cluster", "resync", "shop", "--yes"]);
     assert!(resync.code == 4 && resync.err.contains("has writes that the primary lacks"), "{resync:?}");
-    let removal = shop.m.cli(&["node", "remove", "shop", "shop-2", "--dry-run"]).to_string();
-    assert!(removal.contains("shop-2 has writes that the primary lacks; they will be lost"), "{removal}");
+    let removal = shop.m.cli(&["node", "remove", "shop", "shop-2", "--allow-data-loss", "--dry-run"]).to_string();
+    assert!(removal.contains("shop-2 has the only copy of writes that the primary lacks"), "{removal}");
     shop.m.cli(&["cluster", "stop", "shop", "--yes"]);
     let start = shop.m.say(&["cluster", "start", "shop"]);
     assert!(start.code != 0 && start.err.contains("held back"), "{start:?}");

@@ -28,7 +28,7 @@ fn a_replica_that_is_cut_off_is_not_preferred_to_one_that_has_every_write() {
 
     for last in ["--dry-run", "--yes"] {
         let refused = m.say(&["node", "promote", shop, "postgres-3", "--allow-data-loss", last]);
-        assert!(refused.code == 4 && refused.err.contains("node promote postgres postgres-2"), "{}", refused.err);
+        assert!(refused.code == 4 && refused.err.contains("The better choice in postgres is postgres-2"), "{}", refused.err);
     }
     let plan = m.cli(&["node", "promote", shop, "postgres-2", "--allow-data-loss", "--dry-run"]);
     assert!(plan["numbers"]["bytes_lost"].is_null() && plan["warnings"].to_string().contains("unknown"), "{plan}");

@@ -65,6 +65,7 @@ mod proxies;
 mod pull_requests;
 mod recover;
 mod released;
+mod remedies;
 mod repair;
 mod replication;
 mod rewind;

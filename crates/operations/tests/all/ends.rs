@@ -229,9 +229,9 @@ async fn a_stall_is_a_timeout(store: Arc<Store>) {
     bench.world.when("make", Act::Hang);
     let view = bench.play("draft").await;
     assert_eq!((view.status, view.error.unwrap().kind), (Status::Failed, Kind::TimedOut));
-    assert_eq!(bench.world.times("make"), 3, "a timeout may pass");
+    assert_eq!(bench.world.times("make"), 1, "a step that has stalled is not tried again");
     let generations = bench.world.generations.lock().unwrap().clone();
-    assert!(generations[1] < generations[2] && generations[2] < generations[3], "each try fences the one that was dropped");
+    assert!(generations[1] < generations[2], "the undo fences the step that was dropped");
     bench.world.when("make", Act::Talk(100));
     assert_eq!(bench.play("draft").await.status, Status::Succeeded, "half a second, but never silent");
 }

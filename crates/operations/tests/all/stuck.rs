@@ -11,6 +11,8 @@ use std::sync::Arc;
 on_both!(
     sharers_go_on_beside_it,
     it_is_abandoned_for_the_next_where_it_gives_way,
+    it_is_interrupted_past_its_point_of_no_return_and_can_be_retried,
+    an_undo_that_hangs_is_interrupted_with_its_parent,
     a_parent_is_stuck_with_its_child,
     a_parent_goes_on_when_its_child_does,
     a_choice_is_heard_while_the_parent_looks,
@@ -55,6 +57,31 @@ async fn it_is_abandoned_for_the_next_where_it_gives_way(store: Arc<Store>) {
     let gone = bench.runner.get(&stuck.id).await.unwrap();
     assert_eq!((gone.status, gone.error.unwrap().code.as_str()), (Status::Failed, "abandoned"));
     assert!(gone.sentence.contains(next.id.as_str()), "{}", gone.sentence);
+}
+
+async fn it_is_interrupted_past_its_point_of_no_return_and_can_be_retried(store: Arc<Store>) {
+    let bench = Bench::new(&store).await;
+    bench.world.when("switch", Act::Hang);
+    let id = bench.submit("build").await;
+    bench.until("switch", |w| w.saw("switch")).await;
+    assert!(bench.runner.cancel(&id, "ann").await.is_err());
+    assert_eq!(bench.runner.force_cancel(&id, "ann").await.unwrap().status, Status::Stuck);
+    bench.world.calm();
+    bench.runner.retry(&id, "ann").await.unwrap();
+    assert_eq!(bench.wait(&id).await.status, Status::Succeeded);
+    assert!(bench.runner.force_cancel(&id, "ann").await.is_err(), "it has ended");
+}
+
+async fn an_undo_that_hangs_is_interrupted_with_its_parent(store: Arc<Store>) {
+    let bench = Bench::new(&store).await;
+    bench.world.when("switch", Act::Fail(broken()));
+    bench.world.when("undo make", Act::Hang);
+    let id = bench.submit("family").await;
+    bench.until("undo make", |w| w.saw("undo make")).await;
+    bench.runner.force_cancel(&id, "ann").await.unwrap();
+    assert!(!stuck_drafts(&bench).await.is_empty());
+    assert_eq!(bench.runner.abandon(&id, "ann").await.unwrap().status, Status::Failed);
+    assert!(stuck_drafts(&bench).await.is_empty());
 }
 
 /// A family whose two children are stuck, and those.

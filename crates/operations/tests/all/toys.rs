@@ -1,7 +1,7 @@
 //! Toy operations over a toy world, which can be told what goes wrong.
 
 use mainstay_model::{Error, ErrorCode, Result};
-use mainstay_operations::{Cx, End, GivesWay, Operation, Registry, Step, StepTable, Tx, Undo};
+use mainstay_operations::{Cx, End, Operation, Registry, Step, StepTable, Tx, Undo};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, HashMap},
@@ -133,7 +133,7 @@ impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
     type Steps = build::Steps;
     const KIND: &'static str = KINDS[RETURN as usize][FAULT as usize];
     const STEPS: &'static [Step] = if RETURN { build::Steps::ALL } else { BUILD_WITHOUT_RETURN };
-    const GIVES_WAY: GivesWay = if RETURN { GivesWay::Always } else { GivesWay::Never };
+    const GIVES_WAY: bool = RETURN;
 
     async fn effect(&self, step: build::Effect, cx: &Cx<World>, state: &mut State) -> Result<()> {
         let acted = cx.world.act(&name(step), false, cx).await;

@@ -68,6 +68,9 @@ pub struct Drill {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Replay {
     pub until: Time,
+    /// Whether `until` only stands for the end of the archive.
+    #[serde(default)]
+    pub is_end: bool,
     /// Where the parts lie; it need not be where the backup does.
     pub repository: RepositoryRef,
     /// Their snapshots, oldest first.

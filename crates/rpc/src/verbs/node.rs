@@ -34,6 +34,12 @@ verbs! {
     LastPosition { plan: NodePlan } -> Position where on plan.id;
     /// An error if the nodes that vote cannot do without this one now.
     MayStop { plan: NodePlan, purpose: mainstay_drivers::multi_primary::StopFor } -> Done where on plan.id;
+    /// Where nodes vote: what only `absent` has, as the serving node of `plan` sees it. `None` if the others have all of its data.
+    FindSoleCopies { plan: NodePlan, absent: Upstream } -> Option<String> where on plan.id;
+    /// Where nodes vote: the node moves its data to the others before its removal. It does nothing if it does not serve.
+    EvacuateNode { plan: NodePlan } -> Done where on plan.id;
+    /// Undoes `EvacuateNode`.
+    EndEvacuation { plan: NodePlan } -> Done where on plan.id;
     /// Starts the node again if it was running, after a crash or a power failure. A node that was stopped, fenced or
     /// never complete is not started. So it needs neither a generation nor the cluster's lock.
     ResumeNode { node: NodeId } -> Done where on node;

@@ -4,6 +4,7 @@
 use super::{
     FakeEngine, accounts_of,
     database::{Database, log_length, position_of, read_db, read_log, write_db, write_log},
+    failures::works,
     voters::VOTES,
 };
 use crate::fake_runtime::Process;
@@ -84,13 +85,13 @@ impl Bootstrap for FakeEngine {
 
 impl FakeEngine {
     pub(super) fn belongs(&self, id: &InstanceId) -> bool {
-        self.runtime.processes().get(id).is_some_and(|p| p.runs() && p.memory.contains_key(MEMBER))
+        self.runtime.processes().get(id).is_some_and(|p| works(p) && p.memory.contains_key(MEMBER))
     }
 
     /// Lets in whoever runs beside a node that belongs to the group, and gives all the rows of the one that has most.
     pub(super) fn gather(&self) -> Result<()> {
         let program = self.program();
-        let all = self.runtime.processes().into_iter().filter(|(_, p)| p.runs() && p.spec.program == program);
+        let all = self.runtime.processes().into_iter().filter(|(_, p)| works(p) && p.spec.program == program);
         let all: Vec<(InstanceId, Process)> = all.filter(|(_, p)| p.argument(GROUP).is_some()).collect();
         if self.faults.is_on(VOTES) {
             return self.vote(&all);

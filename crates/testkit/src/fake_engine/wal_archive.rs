@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    wal_archive::{Keeper, PIECES, Piece, Reach, WalArchive},
+    wal_archive::{Keeper, PIECES, Piece, Reach, ReplayGoal, WalArchive},
 };
 use mainstay_model::{Error, Time, backup::Check};
 use std::{
@@ -102,8 +102,8 @@ impl WalArchive for FakeEngine {
         self.faults.after("engine.replay")
     }
 
-    async fn replayed(&self, node: &Node, until: Time) -> Result<Check> {
+    async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check> {
         self.faults.before("engine.replayed").await?;
-        Ok(Check::new("replay", true, format!("{} rows up to {until}", read_log(&node.paths.data).len())))
+        Ok(Check::new("replay", true, format!("{} rows up to {goal}", read_log(&node.paths.data).len())))
     }
 }

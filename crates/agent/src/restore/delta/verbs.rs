@@ -4,9 +4,9 @@ use super::{compare::Comparer, directory::Differences, layout::Layout};
 use crate::{
     agent::{Act, Agent},
     host::files::blocking,
+    host::tree::tree_bytes,
     node::{
         lifecycle::{Entry, beside_key},
-        probe::tree_bytes,
         volumes::{DATA, Label, Root, Stands},
     },
     restore::{

@@ -239,7 +239,7 @@ async fn read_once(
     let verb = Capture { plan, repositories, label, barrier, base, giving_way, expected, shards };
     let mut results = or_cancelled(cx, ask_agent(cx, verb)).await?;
     // Unlogged tables are always empty on a replica: only the primary knows whether they have rows.
-    let unlogged = if is_replica { unlogged::unlogged(&cx.world, topology).await } else { vec![] };
+    let unlogged = if is_replica { unlogged::find(&cx.world, topology).await.unwrap_or_default() } else { vec![] };
     if !unlogged.is_empty() {
         results.iter_mut().flatten().for_each(|stored| stored.facts.unlogged.clone_from(&unlogged));
     }

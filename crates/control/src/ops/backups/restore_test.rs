@@ -9,6 +9,7 @@ use crate::{
     app::act,
     ops::backups::back_up,
     plan::backups::{base_backup, test_schedule},
+    state::nodes::destroy,
     state::{
         backups::{self, damage, restore_tests},
         clusters::topology::Topology,
@@ -24,7 +25,7 @@ use mainstay_model::{
     shard::ShardFacts,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{Drill as Asked, DropBeside, PrepareNode, RemoveNode, RestoreBeside};
+use mainstay_rpc::verbs::{Drill as Asked, PrepareNode, RestoreBeside};
 use mainstay_store as store;
 use mainstay_store::Paging;
 use serde::{Deserialize, Serialize};
@@ -62,7 +63,7 @@ impl Operation for Drill {
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Restore => restore(cx, s).await,
-            Effect::Remove => act(cx, RemoveNode { node: s.node.clone() }).await.map(drop),
+            Effect::Remove => destroy::remove_own_node(cx, &s.node).await,
         }
     }
 
@@ -71,7 +72,7 @@ impl Operation for Drill {
     }
 
     async fn undo(&self, UndoEffect::Restore: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        act(cx, RemoveNode { node: s.node.clone() }).await.map(drop)
+        destroy::remove_own_node(cx, &s.node).await
     }
 
     /// If the data was damaged, the backup fails: [`crate::tasks::backups::restore_tests`] then makes a new one, and retention deletes
@@ -210,7 +211,7 @@ async fn restore_shards(cx: &Cx<App>, verb: RestoreBeside, shards: &[ShardFacts]
     for shard in shards.iter().filter(|shard| !shard.slots().is_empty()) {
         let label = format!("{}-{}", verb.label, shard.number);
         let done = act(cx, RestoreBeside { label: label.clone(), slots: Some(shard.slots()), ..verb.clone() }).await?;
-        act(cx, DropBeside { node: verb.plan.id.clone(), label }).await?;
+        destroy::drop_own(cx, &verb.plan.id, label).await?;
         results.push((shard.number, [done.checks, done.proof].concat(), done.answers));
     }
     Ok(test_schedule::of_shards(results, assertions))

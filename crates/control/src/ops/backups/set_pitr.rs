@@ -15,7 +15,7 @@ use mainstay_model::{
     log::{Archive, Keeping},
     output,
 };
-use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -47,7 +47,7 @@ impl Operation for SetLog {
     type Steps = Steps;
     const KIND: &'static str = "set_log";
     const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {

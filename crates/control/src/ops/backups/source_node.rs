@@ -16,10 +16,6 @@ use mainstay_operations::Cx;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long to wait until a stopped primary is started.
-const UNTIL_STARTED: Duration = Duration::from_secs(20);
-/// How long a starting primary may show no progress.
-const UNTIL_READY: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Waits until the primary runs, or until waiting is no longer worth it. Returns its latest state.
@@ -29,14 +25,15 @@ pub async fn wait_for_primary(cx: &Cx<App>, topology: &Topology) -> Result<Obser
     loop {
         probe::look(&cx.world, topology).await?;
         let seen = cx.world.observed(&primary.id);
-        if seen.serves() || seen.missing || topology.cluster.wanted != Wanted::Running || cx.is_cancelled() {
+        if seen.serves() || seen.lacks_data() || topology.cluster.wanted != Wanted::Running || cx.is_cancelled() {
             return Ok(seen);
         }
         let sign = Some((seen.state, seen.detail.clone()));
         if sign != last {
             (last, since) = (sign, Instant::now());
         }
-        let patience = if seen.state == EngineState::Starting { UNTIL_READY } else { UNTIL_STARTED };
+        let settle = cx.world.options.settle;
+        let patience = if seen.state == EngineState::Starting { settle * 5 } else { settle / 3 };
         if since.elapsed() > patience {
             return Ok(seen);
         }

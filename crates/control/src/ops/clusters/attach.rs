@@ -4,11 +4,12 @@ use crate::{
     App,
     app::act,
     ops::clusters::create_cluster,
+    state::nodes::destroy,
     state::{clusters::topology::Topology, monitoring::probe},
 };
 use mainstay_model::{ClusterId, NodeId, Result, output};
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{BootstrapNode, RemoveNode};
+use mainstay_rpc::verbs::BootstrapNode;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -48,7 +49,7 @@ impl Operation for AttachCluster {
     }
 
     async fn undo(&self, UndoEffect::Register: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        if s.is_new { act(cx, RemoveNode { node: s.node.clone() }).await.map(drop) } else { Ok(()) }
+        if s.is_new { destroy::remove_own_node(cx, &s.node).await } else { Ok(()) }
     }
 
     async fn finished(&self, end: End<'_>, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {

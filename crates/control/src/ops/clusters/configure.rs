@@ -16,7 +16,7 @@ use mainstay_model::{
     engine::RefusedTuning,
     output,
 };
-use mainstay_operations::{Cx, End, GivesWay, Lock, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::ConfigureNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -71,7 +71,7 @@ impl Operation for Configure {
     type Steps = Steps;
     const KIND: &'static str = "configure";
     const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
 
     async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         s.restart_needed = apply(cx, s).await?;

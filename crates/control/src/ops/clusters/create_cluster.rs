@@ -11,6 +11,7 @@ use crate::{
         nodes::{cold_start, node_steps, shard_steps},
     },
     plan::nodes::slot_map,
+    state::nodes::destroy,
     state::{
         clusters::{certificates, routes, topology::Topology},
         hosts::{self, tunnels},
@@ -19,7 +20,7 @@ use crate::{
 };
 use mainstay_model::{ClusterId, NodeId, Result, output};
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{BootstrapNode, PrepareNode, RemoveNode};
+use mainstay_rpc::verbs::{BootstrapNode, PrepareNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -167,7 +168,7 @@ pub(crate) async fn ready(tx: &mut Tx, s: &State) -> Result<()> {
 pub(crate) async fn remove_nodes(cx: &Cx<App>, s: &State) -> Result<()> {
     let nodes: Vec<NodeId> = s.placing.nodes.iter().map(|(n, _)| n.clone()).collect();
     for node in nodes {
-        act(cx, RemoveNode { node }).await?;
+        destroy::remove_own_node(cx, &node).await?;
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use crate::{
     ops::{backups::child_backup, nodes::node_steps},
     plan::clusters::migration,
     state::clusters::{
+        preconditions,
         routes::{self, Lead},
         topology::Topology,
     },
@@ -109,14 +110,14 @@ impl State {
 const FORWARD: &str = "past the point of no return; clients may have written to the cluster";
 
 steps! {
-    Mark = db("mark", "Mark the cluster as updating", undo),
+    Mark = db("mark", "Mark the cluster as updating", undo).disrupts(),
     CloseEndpoint = effect("close_endpoint", "Block connections", undo),
     Check = effect("check", "Check the source and the cluster", no_undo("only looks")),
-    Follow = effect("follow", "Copy the data and follow the source", undo),
-    WaitForCutover = effect(WAIT, "Wait for the cutover", no_undo("only waits")),
-    StopWrites = effect(STOP, "Make the source read-only and end its sessions", undo),
-    Copy = effect("copy", "Copy the data", undo),
-    Compare = effect("compare", "Compare the data on both sides", no_undo("only looks")),
+    Follow = effect("follow", "Copy the data and follow the source", undo).diverges(),
+    WaitForCutover = effect(WAIT, "Wait for the cutover", no_undo("only waits")).diverges(),
+    StopWrites = effect(STOP, "Make the source read-only and end its sessions", undo).diverges(),
+    Copy = effect("copy", "Copy the data", undo).diverges(),
+    Compare = effect("compare", "Compare the data on both sides", no_undo("only looks")).diverges(),
     OpenEndpoint = effect("open_endpoint", "Allow client connections to the cluster", no_undo(FORWARD)).no_return(),
     CleanSource = effect("clean_source", "Remove what the migration created at the source", no_undo(FORWARD)),
     DropDump = effect("drop_dump", "Delete the uploaded dump", no_undo(FORWARD)),
@@ -140,6 +141,12 @@ impl Operation for Migrate {
             Steps::DropDump => s.source.is_none(),
             _ => true,
         }
+    }
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        let topology = Topology::load(app, &s.cluster).await?;
+        preconditions::refuse_interrupted(&topology.cluster)?;
+        preconditions::require_hosts(app, topology.primaries()).await
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
@@ -225,10 +232,8 @@ impl Operation for Migrate {
 
     /// While it is stuck, the password is still needed to allow writes at the source again.
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match end {
-            End::Stuck(_) => return Ok(()),
-            End::Abandoned => node_steps::set_phase(tx, &s.cluster, None).await?,
-            _ => {}
+        if matches!(end, End::Stuck(_)) {
+            return Ok(());
         }
         store::kv::delete(tx, &cutover_key(&cx.operation)).await?;
         store::secrets::delete(tx, s.cluster.as_str(), PASSWORD).await

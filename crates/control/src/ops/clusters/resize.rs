@@ -9,6 +9,7 @@ use crate::{
         },
         submit::child,
     },
+    state::clusters::preconditions,
     state::{clusters::topology::Topology, monitoring::probe},
 };
 use mainstay_drivers::runtime::Limits;
@@ -18,7 +19,7 @@ use mainstay_model::{
     output,
     size_plan::SizePlan,
 };
-use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::LimitNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -55,7 +56,11 @@ impl Operation for Resize {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "resize";
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &s.cluster).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -138,7 +143,7 @@ async fn restart_back(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     let topology = Topology::load(&cx.world, cluster).await?;
     let looks = probe::look(&cx.world, &topology).await?;
     for (node, _) in topology.nodes.iter().zip(looks).filter(|(node, seen)| !node.is_fenced() && !seen.waiting.is_empty()) {
-        let state = restart_node::State { cluster: cluster.clone(), node: node.id.clone(), takes_own_user: false };
+        let state = restart_node::State::new(cluster, &node.id);
         child::<restart_node::RestartNode>(cx, &format!("restart-back-{}", node.id), &state).await?;
     }
     Ok(())

@@ -6,7 +6,7 @@ use crate::{
     state::clusters::topology::Topology,
 };
 use mainstay_model::{ClusterId, Error, Result, Secret, credentials::Accounts, output};
-use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::EnsureAccounts;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ pub struct State {
 
 steps! {
     Draw = db("draw", "Generate a new password", undo),
-    Apply = effect("apply", "Set it on every node", undo),
+    Apply = effect("apply", "Set it on every node", undo).disrupts(),
     ForgetOld = db("forget_old", "Delete the old password", no_undo("last step")),
 }
 
@@ -33,7 +33,11 @@ impl Operation for Rotate {
     type Steps = Steps;
     const KIND: &'static str = "rotate_credentials";
     const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        crate::state::clusters::preconditions::require_all_hosts(app, &s.cluster).await
+    }
 
     async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;

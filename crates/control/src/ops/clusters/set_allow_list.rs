@@ -5,7 +5,7 @@ use crate::{
     state::clusters::{routes, topology},
 };
 use mainstay_model::{AllowEntry, ClusterId, Result, output};
-use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +30,7 @@ impl Operation for SetAllowList {
     const KIND: &'static str = "set_allow_list";
     /// Nobody who is to be locked out stays in until a backup has ended.
     const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
 
     async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         apply(cx, s, s.allow_list.clone()).await

@@ -7,7 +7,7 @@ use mainstay_model::{
     error::shown,
     output,
 };
-use mainstay_operations::{Cx, GivesWay, Operation, steps};
+use mainstay_operations::{Cx, Operation, steps};
 use mainstay_rpc::verbs;
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +34,7 @@ impl Operation for SetDatabase {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_database";
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {

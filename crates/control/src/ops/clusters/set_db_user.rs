@@ -17,7 +17,7 @@ use mainstay_model::{
     error::shown,
     output,
 };
-use mainstay_operations::{Cx, End, GivesWay, Lock, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::{ApplyUser, DisconnectUser, EnforceUser};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -67,7 +67,7 @@ impl Operation for SetDbUser {
     type Steps = Steps;
     const KIND: &'static str = "set_db_user";
     const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;

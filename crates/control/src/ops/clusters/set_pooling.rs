@@ -9,7 +9,7 @@ use mainstay_model::{
     ClusterId, Result, output,
     pooling::{PoolMode, Pooling},
 };
-use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -36,7 +36,7 @@ impl Operation for SetPooling {
     type Steps = Steps;
     const KIND: &'static str = "set_pooling";
     const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {

@@ -5,7 +5,7 @@ use crate::{
     state::clusters::{gateways, routes, topology::Topology},
 };
 use mainstay_model::{ClusterId, Result, output};
-use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +30,7 @@ impl Operation for SetTls {
     const KIND: &'static str = "set_tls";
     /// Clients that were locked out by mistake do not wait until a backup has ended.
     const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
 
     async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         apply(cx, &s.cluster, s.require_tls).await?;

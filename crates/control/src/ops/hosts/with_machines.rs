@@ -19,7 +19,7 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{ErrorCode, Result, provider::Machine};
-use mainstay_operations::{Chain, Cx, DbOf, EffectOf, End, GivesWay, Lock, Operation, Tx, UndoDbOf, UndoEffectOf, steps};
+use mainstay_operations::{Chain, Cx, DbOf, EffectOf, End, Lock, Operation, Tx, UndoDbOf, UndoEffectOf, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -86,7 +86,11 @@ impl<O: Vacating> Operation for WithMachines<O> {
     const KIND: &'static str = O::KIND_WITH_MACHINES;
     const VERSION: i64 = O::VERSION;
     const LOCK: Lock = O::LOCK;
-    const GIVES_WAY: GivesWay = O::GIVES_WAY;
+    const GIVES_WAY: bool = O::GIVES_WAY;
+
+    async fn check(&self, app: &App, s: &Self::State) -> Result<()> {
+        self.0.check(app, &s.first).await
+    }
 
     async fn effect(&self, step: Chain<EffectOf<O>, Effect>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
         match step {

@@ -14,29 +14,22 @@ use crate::{
     plan::{self, monitoring::notices::Draft},
     state,
 };
-use async_trait::async_trait;
 use mainstay_model::{BackupId, Error, GroupBackupId, OptionalExtension, ProjectId, RestoreId, Result, notice::NoticeKind};
-use mainstay_operations::{End, Ended, Listener, Operation, Tx};
+use mainstay_operations::{End, Ended, Operation, Tx};
 use mainstay_store as store;
 use sqlx::Connection;
 
-/// Hears of every operation's end.
-pub struct Notices;
-
-#[async_trait]
-impl Listener<App> for Notices {
-    /// An error here is logged and does not affect the operation: only what was written here is rolled back.
-    async fn ended(&self, ended: &Ended<'_>, app: &App, tx: &mut Tx) -> Result<()> {
-        app.signals.something_ended.notify_one();
-        let mut inner = tx.begin().await.map_err(store::error)?;
-        match notify(ended, app, &mut inner).await {
-            Ok(()) => inner.commit().await.map_err(store::error),
-            // The whole transaction is repeated.
-            Err(e) if e.is_transient() => Err(e),
-            Err(e) => {
-                tracing::error!(operation = %ended.id, inside = e.inside, "no notification was sent about how {} ended: {e}", ended.kind);
-                inner.rollback().await.map_err(store::error)
-            }
+/// An error here is logged and does not affect the operation: only what was written here is rolled back.
+pub(crate) async fn send(ended: &Ended<'_>, app: &App, tx: &mut Tx) -> Result<()> {
+    app.signals.something_ended.notify_one();
+    let mut inner = tx.begin().await.map_err(store::error)?;
+    match notify(ended, app, &mut inner).await {
+        Ok(()) => inner.commit().await.map_err(store::error),
+        // The whole transaction is repeated.
+        Err(e) if e.is_transient() => Err(e),
+        Err(e) => {
+            tracing::error!(operation = %ended.id, inside = e.inside, "no notification was sent about how {} ended: {e}", ended.kind);
+            inner.rollback().await.map_err(store::error)
         }
     }
 }

@@ -7,6 +7,7 @@ use crate::{
         clusters::addresses::{self, Placing},
         nodes::cold_start,
     },
+    state::nodes::destroy,
     state::{
         clusters::{certificates, routes, topology::Topology},
         hosts::{self, engines, tunnels},
@@ -21,7 +22,7 @@ use mainstay_model::{
     output,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{PrepareNode, RemoveNode};
+use mainstay_rpc::verbs::PrepareNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -159,7 +160,7 @@ async fn prepare(cx: &Cx<App>, s: &State) -> Result<()> {
 }
 
 async fn unprepare(cx: &Cx<App>, s: &State) -> Result<()> {
-    act(cx, RemoveNode { node: s.node.clone() }).await?;
+    destroy::remove_own_node(cx, &s.node).await?;
     let mut topology = Topology::load(&cx.world, &s.cluster).await?;
     topology.nodes.retain(|node| node.id != s.node);
     if topology.cluster.setup.node_endpoints.is_empty() { Ok(()) } else { routes::lead_as_wanted(cx, &topology).await }
@@ -174,7 +175,7 @@ async fn leave(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     let leaving = topology.peer_of(&s.node)?;
     cold_start::leave_early(cx, &s.cluster, &s.node).await?;
-    act(cx, RemoveNode { node: s.node.clone() }).await?;
+    destroy::remove_own_node(cx, &s.node).await?;
     cold_start::forget(cx, &topology, leaving).await
 }
 

@@ -3,7 +3,7 @@
 
 use crate::{
     App,
-    app::act,
+    app::{act, agents::lacks_verb},
     ops::nodes::{node_steps, shard_steps},
     plan::nodes::multi_primary,
     state::{self, clusters::topology::Topology, monitoring::probe},
@@ -15,12 +15,10 @@ use mainstay_model::{
     node::{EngineState, Node},
 };
 use mainstay_operations::Cx;
-use mainstay_rpc::verbs::{BeginCluster, LastPosition, LeaveNode, MayStop, StartNode};
+use mainstay_rpc::verbs::{BeginCluster, EndEvacuation, EvacuateNode, LastPosition, LeaveNode, MayStop, StartNode};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long nodes that run may take to find each other. After that, the cluster begins anew.
-const UNTIL_FOUND: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Whether a node can be started: its host answers, and has it.
@@ -67,10 +65,22 @@ pub async fn ensure_first(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     Ok(())
 }
 
-/// Starts all nodes, the primary first.
+/// Starts all nodes, the primary first. Clients must not wait for a replica, so one that fails is left to `keep_running`.
 pub async fn start_all(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     start_primary(cx, topology).await?;
-    node_steps::start_nodes(cx, topology, topology.replicas()).await
+    start_replicas_if_possible(cx, topology).await
+}
+
+pub async fn start_replicas_if_possible(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+    for replica in topology.replicas() {
+        match act(cx, StartNode { plan: topology.plan(replica)? }).await {
+            // The first host answers again soon, and then the step is repeated.
+            Err(e) if e.is_transient() && replica.host.is_none() => return Err(e),
+            Err(e) => tracing::warn!(inside = e.inside, "{} is not started yet: {e}", replica.name),
+            Ok(_) => {}
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether the nodes vote. If so, a majority of them serves afterwards.
@@ -108,6 +118,16 @@ pub async fn may_stop(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId, purpose:
     Ok(())
 }
 
+/// Where nodes vote, a node hands its data to the others while its removal can still be undone. An older host does that when it leaves.
+pub async fn evacuate(cx: &Cx<App>, topology: &Topology, node: &NodeId, is_wanted: bool) -> Result<()> {
+    if !state::nodes::multi_primary::vote(&cx.world, &topology.cluster).await? {
+        return Ok(());
+    }
+    let plan = topology.plan_of(node)?;
+    let done = if is_wanted { act(cx, EvacuateNode { plan }).await } else { act(cx, EndEvacuation { plan }).await };
+    done.map(drop).or_else(|e| if lacks_verb(&e) { Ok(()) } else { Err(e) })
+}
+
 /// Where nodes vote, a node leaves before it is stopped: one of two has no majority to remove the other.
 pub async fn leave_early(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
     let topology = Topology::load(&cx.world, cluster).await?;
@@ -120,6 +140,8 @@ pub async fn leave_early(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Re
 
 /// Whether any node serves. Those that run and do not yet are given some time. An error if one does not answer.
 async fn is_served(cx: &Cx<App>, topology: &Topology) -> Result<bool> {
+    // After that, the cluster begins anew.
+    let until_found = cx.world.options.settle / 3;
     let since = Instant::now();
     loop {
         let looks = probe::look(&cx.world, topology).await?;
@@ -127,7 +149,7 @@ async fn is_served(cx: &Cx<App>, topology: &Topology) -> Result<bool> {
             return Ok(true);
         }
         let may_come = looks.iter().any(|seen| !seen.missing && matches!(seen.state, EngineState::Starting | EngineState::Unknown));
-        if !may_come || since.elapsed() > UNTIL_FOUND || cx.is_cancelled() {
+        if !may_come || since.elapsed() > until_found || cx.is_cancelled() {
             return state::nodes::multi_primary::refuse_silent(&cx.world, topology).map(|()| false);
         }
         cx.progress(None, "waiting until the nodes find each other");

@@ -14,13 +14,13 @@ use crate::{
         submit::child,
     },
     state::{
-        clusters::topology::Topology,
+        clusters::{preconditions, topology::Topology},
         nodes::{multi_primary, shards},
     },
 };
 use mainstay_drivers::engine::Upstream;
 use mainstay_model::{ClusterId, HostId, NodeId, Result, cluster::Mode, output};
-use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -65,7 +65,11 @@ impl Operation for MoveNode {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "move_node";
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &s.cluster).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = shards::load(&cx.world, &s.cluster).await?;
@@ -147,7 +151,13 @@ async fn remove(cx: &Cx<App>, s: &State, which: fn(&Move) -> &NodeId) -> Result<
         // Without a row it is gone already, but its removal may not have ended, and is waited for.
         let nobody = Upstream { node: node.clone(), name: node.to_string(), ..topology.peer(topology.primary()?)? };
         let (key, peer) = (format!("remove-{node}"), topology.peer_of(node).unwrap_or(nobody));
-        let state = remove_node::State { cluster: s.cluster.clone(), node: node.clone(), peer, ends_read_only: !s.had_read_only };
+        let state = remove_node::State {
+            cluster: s.cluster.clone(),
+            node: node.clone(),
+            peer,
+            ends_read_only: !s.had_read_only,
+            accepts_loss: false,
+        };
         child::<RemoveNode>(cx, &key, &state).await?;
     }
     Ok(())

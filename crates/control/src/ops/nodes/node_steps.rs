@@ -6,6 +6,7 @@ use crate::{
     plan::{self, clusters::status},
     state::{
         clusters::{
+            preconditions,
             routes::{self, Lead},
             topology::Topology,
         },
@@ -17,15 +18,13 @@ use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
     cluster::{ClusterStatus, Wanted},
-    node::{Node, NodeStatus},
+    node::{Node, NodeStatus, Observed},
 };
 use mainstay_operations::{Cx, Tx};
 use mainstay_rpc::verbs::{BeginCluster, EnsureAccounts, StartNode, StopNode};
 use mainstay_store as store;
-use std::time::Duration;
-
-/// How long nodes may take until they run again after a promotion or a restore.
-const SETTLE: Duration = Duration::from_secs(60);
+use std::{collections::HashMap, time::Duration};
+use tokio::time::Instant;
 
 /// Starts the nodes one after the other.
 pub async fn start_nodes<'a>(cx: &Cx<App>, topology: &Topology, nodes: impl Iterator<Item = &'a Node>) -> Result<()> {
@@ -52,26 +51,77 @@ pub async fn start_restored(cx: &Cx<App>, plan: NodePlan) -> Result<()> {
     act(cx, EnsureAccounts { plan }).await.map(drop)
 }
 
+/// Lets clients at the primary whose data was just replaced. That data counts from now on, also in a cluster that was closed.
+pub async fn serve_replaced_data(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+    let mut topology = Topology::load(&cx.world, cluster).await?;
+    if topology.cluster.setup.interrupted_by.take().is_some() {
+        let mut tx = cx.world.store.begin_write().await?;
+        end_interruption(&mut tx, cluster).await?;
+        set_phase(&mut tx, cluster, Some((ClusterStatus::Restoring, "the replicas are being rebuilt"))).await?;
+        store::commit(tx).await?;
+    }
+    routes::lead(cx, &topology, &Lead::PrimaryOnly).await
+}
+
+/// Records that the records say again which node has the cluster's data.
+pub async fn end_interruption(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
+    let mut row = store::clusters::get(tx, cluster).await?;
+    row.setup.interrupted_by = None;
+    store::clusters::update(tx, &row).await
+}
+
+/// Records that the node must not run before its data was replaced. If its host does not answer, it is fenced when that is back.
+pub async fn record_fence(cx: &Cx<App>, tx: &mut Tx, node: Node) -> Result<()> {
+    if let Some(host) = &node.host {
+        let mut host = store::hosts::get(tx, host).await?;
+        host.to_fence.push((node.id.clone(), cx.generation));
+        store::hosts::put(tx, &host).await?;
+    }
+    store::nodes::update(tx, &Node { phase: Some(NodeStatus::Fenced), ..node }).await
+}
+
 /// Waits until every node of the cluster runs in its role, except fenced ones and replicas whose host does not answer. An error
 /// names those that do not.
 pub async fn wait_running(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let deadline = tokio::time::Instant::now() + SETTLE;
-    let mut pause = Duration::from_millis(10);
+    wait_for(cx, cluster, &|_, _| true).await
+}
+
+/// The same for the nodes that are `wanted`. The wait goes on for as long as their lag reaches new lows.
+pub async fn wait_for(cx: &Cx<App>, cluster: &ClusterId, wanted: &(dyn Fn(&Node, &Observed) -> bool + Sync)) -> Result<()> {
+    let (mut lowest_lags, mut moved, mut pause) = (HashMap::new(), Instant::now(), Duration::from_millis(10));
     loop {
-        let missing = not_running(cx, cluster).await?;
+        let missing = not_running(cx, cluster, wanted).await?;
         if missing.is_empty() {
             return Ok(());
         }
-        if tokio::time::Instant::now() > deadline {
-            return Err(Error::timed_out(format!("still not running after {} s: {}", SETTLE.as_secs(), missing.join(", "))));
+        for (node, lag) in missing.iter().filter_map(|one| one.node.clone().zip(one.lag_bytes)) {
+            let lowest = lowest_lags.entry(node).or_insert(lag);
+            if lag < *lowest {
+                (*lowest, moved) = (lag, Instant::now());
+            }
         }
-        cx.progress(None, &format!("waiting for {}", missing.join(", ")));
+        // A server that recovers its data reports no position meanwhile.
+        let patience = cx.world.options.settle * if missing.iter().any(|one| one.is_starting) { 5 } else { 2 };
+        let names = missing.iter().map(|one| one.text.as_str()).collect::<Vec<_>>().join(", ");
+        if moved.elapsed() > patience {
+            return Err(cx.stalled(format!("still not running after {} s without progress: {names}", patience.as_secs())));
+        }
+        cx.progress(None, &format!("waiting for {names}"));
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(Duration::from_millis(250));
     }
 }
 
-async fn not_running(cx: &Cx<App>, cluster: &ClusterId) -> Result<Vec<String>> {
+/// A node that does not run yet, or the shards as a whole.
+#[derive(Default)]
+struct Awaited {
+    text: String,
+    node: Option<NodeId>,
+    lag_bytes: Option<u64>,
+    is_starting: bool,
+}
+
+async fn not_running(cx: &Cx<App>, cluster: &ClusterId, wanted: &(dyn Fn(&Node, &Observed) -> bool + Sync)) -> Result<Vec<Awaited>> {
     let mut topology = Topology::load(&cx.world, cluster).await?;
     let looks = probe::look(&cx.world, &topology).await?;
     topology.cluster = shards::as_seen(&cx.world, topology.cluster);
@@ -80,24 +130,33 @@ async fn not_running(cx: &Cx<App>, cluster: &ClusterId) -> Result<Vec<String>> {
     let is_lost =
         |n: &Node| cx.world.agent.is_silent(n.host.as_ref()) || topology.cluster.has_own_failover() && cx.world.observed(&n.id).missing;
     let counts = |n: &Node| !n.is_fenced() && (topology.cluster.depends_on(&n.id) || !is_lost(n));
-    for (node, seen) in topology.nodes.iter().zip(&looks).filter(|(n, _)| counts(n)) {
+    for (node, seen) in topology.nodes.iter().zip(&looks).filter(|(n, seen)| counts(n) && wanted(n, seen)) {
         let (status, why) = status::node_status(node, topology.cluster.role_of(&node.id), Wanted::Running, seen, now);
         if status != NodeStatus::Running {
-            missing.push(format!("{} ({})", node.name, why.unwrap_or_else(|| format!("{status:?}").to_lowercase())));
+            let text = format!("{} ({})", node.name, why.unwrap_or_else(|| format!("{status:?}").to_lowercase()));
+            missing.push(Awaited {
+                text,
+                node: Some(node.id.clone()),
+                lag_bytes: seen.lag_bytes,
+                is_starting: status == NodeStatus::Seeding,
+            });
         }
     }
     if topology.cluster.is_sharded() && missing.is_empty() {
         missing.extend(
             plan::nodes::shards::unsettled(&topology.cluster, &shards::looks(&cx.world, &topology.nodes))
-                .map(|why| format!("the shards ({why})")),
+                .map(|why| Awaited { text: format!("the shards ({why})"), ..Awaited::default() }),
         );
     }
     Ok(missing)
 }
 
-/// Sets the cluster's phase with the sentence that explains it, or clears it.
+/// Sets the cluster's phase with the sentence that explains it, or clears it. A cluster that an abandoned operation has closed
+/// stays failed.
 pub async fn set_phase(tx: &mut Tx, cluster: &ClusterId, phase: Option<(ClusterStatus, &str)>) -> Result<()> {
     let mut row = store::clusters::get(tx, cluster).await?;
+    let interruption = row.setup.interrupted_by.as_deref().map(preconditions::interruption);
+    let phase = phase.or(interruption.as_deref().map(|why| (ClusterStatus::Failed, why)));
     row.phase = phase.map(|p| p.0);
     row.phase_reason = phase.map(|p| p.1.to_string());
     store::clusters::update(tx, &row).await

@@ -12,10 +12,10 @@ use crate::{
     App,
     app::act,
     ops::nodes::node_steps,
-    plan::{backups::damage, nodes::candidate},
+    plan::nodes::candidate,
     state::{
         clusters::{
-            rolling_update,
+            preconditions, rolling_update,
             routes::{self, Lead},
             slots,
             topology::Topology,
@@ -27,11 +27,11 @@ use crate::{
 };
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, HostId, NodeId, Result, Time,
-    node::{EngineState, Node, Position},
+    node::{EngineState, Node, NodeRole, Position},
     output,
     route::MovedSessions,
 };
-use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{PrepareStop, Promote as PromoteVerb, ResumeWrites, StopNode, StopWrites, WaitFor};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -92,11 +92,11 @@ const FORWARD: &str = "past the point of no return; promote the old primary to g
 
 steps! {
     Check = effect("check", "Check that the node is healthy, connected and up to date", no_undo("only looks")),
-    Hold = effect("hold", "Pause client connections", undo),
+    Hold = effect("hold", "Pause client connections", undo).disrupts(),
     StopWrites = effect("stop_writes", "Stop writes on the old primary and record its position", undo),
     WaitForPosition = effect("wait_for_position", "Wait until the node has reached that position", no_undo("only waits")),
-    Promote = effect("promote", "Promote the node", no_undo(FORWARD)).no_return(),
-    Record = db("record", "Record the new primary", no_undo(FORWARD)),
+    Promote = effect("promote", "Promote the node", no_undo(FORWARD)).no_return().diverges(),
+    Record = db("record", "Record the new primary", no_undo(FORWARD)).diverges(),
     OpenEndpoint = effect("open_endpoint", "Send clients to the new primary", no_undo(FORWARD)),
     Follow = effect("follow", "Connect the other nodes to the new primary", no_undo(FORWARD)),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
@@ -110,7 +110,11 @@ impl Operation for Promote {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "promote";
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &s.cluster).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -146,6 +150,15 @@ impl Operation for Promote {
         }
     }
 
+    /// An old primary that does not follow yet would take writes again at its next start.
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if end == End::Abandoned && cx.has_passed(Steps::Record) && cx.world.observed(&s.old).role != Some(NodeRole::Replica) {
+            let old = store::nodes::get(tx, &s.old).await?;
+            node_steps::record_fence(cx, tx, old).await?;
+        }
+        Ok(())
+    }
+
     fn output(&self, s: &State) -> impl Serialize {
         let connections = s.sessions.as_ref().map(MovedSessions::sentence);
         output::Promoted {
@@ -165,7 +178,7 @@ async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     is_ready_for(&cx.world, &topology, &s.node).await?;
     prepare_stop(cx, PrepareStop { plan: topology.plan_of(&s.old)? }).await;
-    s.emptied = damage::emptied(&unlogged::unlogged(&cx.world, &topology).await);
+    s.emptied = unlogged::warning(&cx.world, &topology).await?;
     slots::wait_for_copies(&cx.world, &topology, &s.node).await?;
     s.lost_slots = slots::lost_by_promotion(&cx.world, &topology).await;
     Ok(())

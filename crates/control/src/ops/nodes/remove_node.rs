@@ -2,12 +2,14 @@
 
 use crate::{
     App,
-    app::act,
     ops::{
         clusters::addresses,
         nodes::{cold_start, node_steps},
     },
-    state::clusters::{routes, topology::Topology},
+    state::{
+        clusters::{preconditions, routes, topology::Topology},
+        nodes::{destroy, shards},
+    },
 };
 use mainstay_drivers::{engine::Upstream, multi_primary::StopFor};
 use mainstay_model::{
@@ -15,8 +17,7 @@ use mainstay_model::{
     cluster::{Cluster, Wanted},
     output,
 };
-use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
-use mainstay_rpc::verbs::RemoveNode as RemoveVerb;
+use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -28,10 +29,13 @@ pub struct State {
     /// The read-only endpoint goes too: the cluster had it only while its single node was moved.
     #[serde(default)]
     pub ends_read_only: bool,
+    /// Whether a user has accepted the loss of writes that only this node may have.
+    #[serde(default)]
+    pub accepts_loss: bool,
 }
 
 steps! {
-    Drain = effect("drain", "Stop sending clients to the node", undo),
+    Drain = effect("drain", "Stop sending clients to the node", undo).disrupts(),
     Remove = effect("remove", "Stop the node and delete its data", no_undo("past the point of no return")).no_return(),
     CleanUp = effect("clean_up", "Remove the node's replication state from the primary", no_undo("past the point of no return")),
     Forget = db("forget", "Remove the node from the cluster", no_undo("past the point of no return")),
@@ -45,14 +49,21 @@ impl Operation for RemoveNode {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "remove_node";
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        let topology = shards::load(app, &s.cluster).await?;
+        preconditions::refuse_interrupted(&topology.cluster)?;
+        preconditions::require_hosts(app, topology.node(&s.node).ok()).await?;
+        destroy::allow_removal(app, &topology, &s.node, s.accepts_loss).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Drain => drain(cx, s).await,
             Effect::Remove => {
-                cold_start::leave_early(cx, &s.cluster, &s.node).await?;
-                act(cx, RemoveVerb { node: s.node.clone() }).await.map(drop)
+                let topology = shards::load(&cx.world, &s.cluster).await?;
+                destroy::remove_node(cx, &topology, &s.node, s.accepts_loss, cold_start::leave_early(cx, &s.cluster, &s.node)).await
             }
             Effect::CleanUp => clean_up(cx, s).await,
             Effect::OpenEndpoint => open_endpoint(cx, s).await,
@@ -71,6 +82,7 @@ impl Operation for RemoveNode {
     }
 
     async fn undo(&self, UndoEffect::Drain: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        cold_start::evacuate(cx, &Topology::load(&cx.world, &s.cluster).await?, &s.node, false).await?;
         open_endpoint(cx, s).await
     }
 
@@ -82,7 +94,9 @@ impl Operation for RemoveNode {
 /// The endpoints of a stopped cluster stay closed.
 async fn drain(cx: &Cx<App>, s: &State) -> Result<()> {
     cold_start::may_stop(cx, &s.cluster, &s.node, StopFor::Removal).await?;
-    match Topology::load(&cx.world, &s.cluster).await?.cluster.wanted {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    cold_start::evacuate(cx, &topology, &s.node, true).await?;
+    match topology.cluster.wanted {
         Wanted::Running => node_steps::lead_past_replica(cx, &s.cluster, &s.node).await,
         Wanted::Stopped | Wanted::Deleted => Ok(()),
     }

@@ -5,7 +5,7 @@ use crate::{
     ops::{nodes::resync_node, submit::child},
 };
 use mainstay_model::{ClusterId, Error, NodeId, Result, output};
-use mainstay_operations::{Cx, GivesWay, Operation, steps};
+use mainstay_operations::{Cx, Operation, steps};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -29,7 +29,11 @@ impl Operation for Resync {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "resync";
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        resync_node::require_hosts(app, &s.cluster, &s.nodes).await
+    }
 
     async fn effect(&self, Effect::Replicas: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         replicas(cx, s).await

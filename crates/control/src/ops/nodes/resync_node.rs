@@ -1,5 +1,5 @@
-//! Rebuild one replica. Its old data is kept until the new copy is complete. A former primary can be rewound instead, which uses
-//! its old data up: if the operation fails after that, the node stays fenced and needs a full copy.
+//! Rebuild one replica. Its old data is kept until the new copy is complete, and for some days unless other nodes are known to have
+//! all of it. A former primary can be rewound instead, which uses its old data up: if the operation fails after that, the node stays fenced and needs a full copy.
 
 use crate::{
     App,
@@ -8,20 +8,25 @@ use crate::{
         nodes::{cold_start, node_steps},
         submit::label,
     },
+    plan::nodes::better_copy,
     state::{
-        clusters::{routes, topology::Topology},
+        clusters::{preconditions, routes, topology::Topology},
         hosts::{self, placement},
-        nodes::leaders::{self, Aside},
+        nodes::{
+            destroy::{self, Coverage},
+            shards,
+        },
     },
 };
 use mainstay_drivers::{engine::NodePlan, multi_primary::StopFor};
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
-    node::{Node, NodeStatus},
+    cluster::Cluster,
+    node::{Node, NodeStatus, Observed},
     output::{NodeRebuilt, Rebuild, RebuildMethod},
 };
-use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
-use mainstay_rpc::verbs::{AllowRewind, DropBeside, ReclaimNode, RewindNode, StartNode, StartRewound, StopNode, SwapBack, SwapData};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::{AllowRewind, ReclaimNode, StartNode, StartRewound, StopNode, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -36,9 +41,9 @@ pub struct State {
     /// Whether the node was fenced. A fenced node may not serve its old data.
     #[serde(default)]
     pub was_fenced: bool,
-    /// Whether its old data stays for some days, as nobody has confirmed that it may go.
+    /// Of its old data, as judged before the node was stopped.
     #[serde(default)]
-    pub keeps_old: bool,
+    pub coverage: Option<Coverage>,
     /// Whether a rewind is tried before a full copy.
     #[serde(default)]
     pub rewinds: bool,
@@ -52,22 +57,33 @@ impl State {
             cluster: cluster.clone(),
             node: node.clone(),
             was_fenced: false,
-            keeps_old: false,
+            coverage: None,
             rewinds: false,
             rebuild: Rebuild::default(),
+        }
+    }
+
+    /// A rewind keeps only what it could not use.
+    fn coverage_of_old_data(&self) -> Coverage {
+        match &self.coverage {
+            _ if self.rebuild.method != RebuildMethod::Copy && self.rebuild.kept_in.is_none() => Coverage::Covered,
+            Some(coverage) if self.rebuild.kept_in.is_none() => coverage.clone(),
+            None if self.rebuild.kept_in.is_none() && !self.was_fenced => Coverage::Unknown("it was not checked before the rebuild".into()),
+            Some(coverage @ (Coverage::OnlyCopy(_) | Coverage::Unknown(_))) => coverage.clone(),
+            _ => Coverage::GivenUp,
         }
     }
 }
 
 steps! {
-    Drain = effect("drain", "Stop sending clients to the node", undo),
+    Drain = effect("drain", "Stop sending clients to the node", undo).disrupts(),
     Stop = effect("stop", "Stop the node", undo),
     PutAside = effect("put_aside", "Move its old data aside", undo),
     Seed = effect("seed", "Copy or rewind the data and wait until the node has caught up", undo),
     LetBack = db("let_back", "Remove the fence, if the node was fenced", undo),
-    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo("only waits")),
+    WaitRunning = effect("wait_running", "Wait until the node is running", no_undo("only waits")),
     OpenEndpoint = effect("open_endpoint", "Send clients to the node again", no_undo("the drain's undo does it")),
-    DropOld = effect("drop_old", "Delete the old data, or after a failover keep it for 3 days",
+    DropOld = effect("drop_old", "Delete the old data, or keep it for 3 days if it may be the only copy of some writes",
         no_undo("past the point of no return")).no_return(),
 }
 
@@ -79,7 +95,11 @@ impl Operation for ResyncNode {
     type Steps = Steps;
     const KIND: &'static str = "resync_node";
     const VERSION: i64 = 2;
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        require_hosts(app, &s.cluster, std::slice::from_ref(&s.node)).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -88,13 +108,15 @@ impl Operation for ResyncNode {
                 cold_start::may_stop(cx, &s.cluster, &s.node, StopFor::Resync).await?;
                 node_steps::lead_past_replica(cx, &s.cluster, &s.node).await
             }
-            Effect::Stop => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
+            Effect::Stop => stop(cx, s).await,
             Effect::PutAside => put_aside(cx, s).await,
             Effect::Seed => seed(cx, s).await,
-            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
+            Effect::WaitRunning => node_steps::wait_for(cx, &s.cluster, &|node, _| node.id == s.node).await,
             Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
-            Effect::DropOld if s.keeps_old => keep_old(cx, s).await,
-            Effect::DropOld => act(cx, DropBeside { node: s.node.clone(), label: label("old", &cx.operation) }).await.map(drop),
+            Effect::DropOld => {
+                let topology = Topology::load(&cx.world, &s.cluster).await?;
+                destroy::dispose(cx, topology.node(&s.node)?, label("old", &cx.operation), &s.coverage_of_old_data()).await
+            }
         }
     }
 
@@ -124,15 +146,60 @@ impl Operation for ResyncNode {
             // A fenced node was not running.
             UndoEffect::Stop if topology.node(&s.node)?.is_fenced() => Ok(()),
             UndoEffect::Stop => act(cx, StartNode { plan }).await.map(drop),
-            // Without a label, an unfinished new copy is deleted. Does nothing if the old data was not moved.
-            UndoEffect::PutAside => act(cx, SwapBack { plan, label: String::new(), aside: label("old", &cx.operation) }).await.map(drop),
+            UndoEffect::PutAside => destroy::drop_own_copy(cx, plan, label("old", &cx.operation)).await,
             UndoEffect::Seed => undo_seed(cx, &topology, s).await,
         }
+    }
+
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if end == End::Abandoned && cx.has_begun(Steps::PutAside) {
+            let node = store::nodes::get(tx, &s.node).await?;
+            destroy::keep_aside(&cx.world, tx, &node, label("old", &cx.operation), &s.coverage_of_old_data()).await?;
+            if s.rewinds {
+                destroy::keep_aside(&cx.world, tx, &node, label("rewind", &cx.operation), &Coverage::Covered).await?;
+            }
+        }
+        Ok(())
     }
 
     fn output(&self, s: &State) -> impl Serialize {
         NodeRebuilt { cluster: s.cluster.clone(), node: s.node.clone(), rebuild: s.rebuild.clone() }
     }
+}
+
+/// A rebuild needs the hosts of the nodes and of those that they copy.
+pub(super) async fn require_hosts(app: &App, cluster: &ClusterId, nodes: &[NodeId]) -> Result<()> {
+    let topology = shards::load(app, cluster).await?;
+    preconditions::refuse_interrupted(&topology.cluster)?;
+    let mut needed = vec![];
+    for node in nodes {
+        needed.push(topology.node(node)?);
+        // Of several primaries, the request chooses one that serves.
+        needed.extend(Some(topology.primary_of(node)?).filter(|_| !topology.cluster.is_multi_primary()));
+    }
+    preconditions::require_hosts(app, needed).await
+}
+
+/// An error if the node has data that its new copy would lack.
+pub fn allow_rebuild(cluster: &Cluster, node: &Node, seen: &Observed, coverage: &Coverage) -> Result<()> {
+    if better_copy::is_writable_replica(cluster.role_of(&node.id), node, seen) {
+        let sentence = format!("{} is writable and may have writes of its own, which a resync would replace", node.name);
+        return Err(Error::conflict(ErrorCode::NotAReplica, sentence).with_hint(better_copy::how_to_save_writes(&node.name)));
+    }
+    let Coverage::OnlyCopy(what) = coverage else { return Ok(()) };
+    let code = if seen.is_ahead { ErrorCode::BetterCandidate } else { ErrorCode::OnlyCopy };
+    Err(Error::conflict(code, format!("{} has {what}, which a resync would replace", node.name)))
+}
+
+async fn stop(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    if s.coverage.is_none() {
+        let topology = shards::load(&cx.world, &s.cluster).await?;
+        let node = topology.node(&s.node)?;
+        let coverage = destroy::coverage(&cx.world, &topology, node).await?;
+        allow_rebuild(&topology.cluster, node, &cx.world.observed(&node.id), &coverage)?;
+        s.coverage = Some(coverage);
+    }
+    act(cx, StopNode { node: s.node.clone() }).await.map(drop)
 }
 
 async fn put_aside(cx: &Cx<App>, s: &State) -> Result<()> {
@@ -142,18 +209,11 @@ async fn put_aside(cx: &Cx<App>, s: &State) -> Result<()> {
     act(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) }).await.map(drop)
 }
 
-async fn keep_old(cx: &Cx<App>, s: &State) -> Result<()> {
-    let aside = Aside { cluster: s.cluster.clone(), node: s.node.clone(), label: label("old", &cx.operation), since: cx.world.now() };
-    leaders::change(&cx.world, |stored| stored.asides.extend(Some(aside).filter(|new| !stored.asides.iter().any(|a| a.label == new.label))))
-        .await
-}
-
 async fn seed(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = crate::state::nodes::shards::load(&cx.world, &s.cluster).await?;
+    let topology = shards::load(&cx.world, &s.cluster).await?;
     let node = topology.node(&s.node)?;
     if s.rewinds {
         s.rebuild = rewind(cx, &topology, node).await?;
-        s.keeps_old = s.rebuild.kept_in.is_some();
     }
     if s.rebuild.method == RebuildMethod::Copy {
         act(cx, hosts::joining(&cx.world, &topology, node).await?).await?;
@@ -170,11 +230,9 @@ async fn rewind(cx: &Cx<App>, topology: &Topology, node: &Node) -> Result<Rebuil
     let primary = topology.primary_of(&node.id)?;
     let source = topology.plan(primary)?;
     let plan = topology.plan(node)?;
-    let verb =
-        RewindNode { plan: plan.clone(), upstream: topology.peer(primary)?, aside: aside.clone(), work: label("rewind", &cx.operation) };
     // The result of an earlier attempt at this step counts, so the node is asked also if the primary refuses.
     let refusal = allow_rewind(cx, source.clone(), true).await?;
-    let rewound = act(cx, verb).await;
+    let rewound = destroy::rewind(cx, plan.clone(), topology.peer(primary)?, aside.clone(), label("rewind", &cx.operation)).await;
     if let Some(e) = allow_rewind(cx, source, false).await?.filter(|_| refusal.is_none()) {
         tracing::warn!("the primary allows rewinds until the next one has ended: {e}");
     }
@@ -197,9 +255,9 @@ async fn allow_rewind(cx: &Cx<App>, plan: NodePlan, is_allowed: bool) -> Result<
 async fn undo_seed(cx: &Cx<App>, topology: &Topology, s: &State) -> Result<()> {
     act(cx, StopNode { node: s.node.clone() }).await?;
     if s.rewinds && topology.node(&s.node)?.is_fenced() {
-        act(cx, DropBeside { node: s.node.clone(), label: label("rewind", &cx.operation) }).await?;
+        destroy::drop_own(cx, &s.node, label("rewind", &cx.operation)).await?;
         // A complete rewind is not taken back, so what it has kept aside must expire.
-        keep_old(cx, s).await?;
+        destroy::dispose(cx, topology.node(&s.node)?, label("old", &cx.operation), &Coverage::GivenUp).await?;
         // The loss of the primary may be the reason for the undo, and must not block it.
         let plan = topology.plan(topology.primary_of(&s.node)?)?;
         if !matches!(timeout(PRIMARY_ANSWERS, act(cx, AllowRewind { plan, is_allowed: false })).await, Ok(Ok(_))) {

@@ -5,6 +5,7 @@ use crate::{
     App,
     app::{act, act_on},
     ops::{backups::restore_test::temporary_node, restores::partial, submit::label},
+    state::nodes::destroy,
     state::{
         backups::{self, wal_archive},
         clusters::topology::Topology,
@@ -17,7 +18,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{BackupId, ClusterId, HostId, NodeId, Result, StorageId, Time, output};
 use mainstay_operations::{Cx, Lock, Operation, steps};
-use mainstay_rpc::verbs::{CopyPart, PlacePart, PrepareNode, RemoveNode, RestoreBeside};
+use mainstay_rpc::verbs::{CopyPart, PlacePart, PrepareNode, RestoreBeside};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -104,7 +105,7 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 async fn remove(cx: &Cx<App>, s: &State) -> Result<()> {
-    act_on(cx, s.host.as_ref(), RemoveNode { node: s.node.clone() }).await.map(drop)
+    destroy::remove_own_node_on(cx, s.host.as_ref(), &s.node).await
 }
 
 /// A node without an address. It has the accounts of the target, so that owners have the same names on both sides.

@@ -9,7 +9,7 @@ use crate::{
     state::backups,
 };
 use mainstay_model::{BackupId, Error, ErrorCode, OperationId, Result};
-use mainstay_operations::{Chain, Cx, DbOf, EffectOf, End, GivesWay, Operation, Status, Tx, UndoDbOf, UndoEffectOf, View, steps};
+use mainstay_operations::{Chain, Cx, DbOf, EffectOf, End, Operation, Status, Tx, UndoDbOf, UndoEffectOf, View, steps};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -60,7 +60,11 @@ impl<O: Restoring> Operation for Latest<O> {
     type Steps = Chain<Steps, O::Steps>;
     const KIND: &'static str = O::KIND_WITH_BACKUP;
     const VERSION: i64 = O::VERSION;
-    const GIVES_WAY: GivesWay = O::GIVES_WAY;
+    const GIVES_WAY: bool = O::GIVES_WAY;
+
+    async fn check(&self, app: &App, s: &Self::State) -> Result<()> {
+        self.0.check(app, &s.then).await
+    }
 
     async fn effect(&self, step: Chain<Effect, EffectOf<O>>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
         match step {

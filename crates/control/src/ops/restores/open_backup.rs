@@ -5,6 +5,7 @@ use crate::{
     App,
     app::act,
     ops::{backups::restore_test::temporary_node, restores::partial, submit::label},
+    state::nodes::destroy,
     state::{
         backups::{self, wal_archive},
         clusters::topology::Topology,
@@ -13,7 +14,7 @@ use crate::{
 use mainstay_drivers::{engine::NodePlan, partial::Subset};
 use mainstay_model::{BackupId, ClusterId, Error, NodeId, OperationId, Result, StorageId, Time, output};
 use mainstay_operations::{Cx, Lock, Operation, steps};
-use mainstay_rpc::verbs::{KeepOpen, PrepareNode, RemoveNode, RestoreBeside};
+use mainstay_rpc::verbs::{KeepOpen, PrepareNode, RestoreBeside};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -102,5 +103,5 @@ async fn open(cx: &Cx<App>, s: &State) -> Result<()> {
 }
 
 async fn remove(cx: &Cx<App>) -> Result<()> {
-    act(cx, RemoveNode { node: node(&cx.operation)? }).await.map(drop)
+    destroy::remove_own_node(cx, &node(&cx.operation)?).await
 }

@@ -3,17 +3,28 @@
 use crate::{
     App,
     app::act,
-    ops::{backups::child_backup, nodes::cold_start, submit::label},
-    state::{backups, clusters::topology::Topology, hosts, monitoring::probe, restores::delta::support},
+    ops::{
+        backups::child_backup,
+        nodes::{cold_start, node_steps},
+        submit::label,
+    },
+    state::{
+        clusters::topology::Topology,
+        hosts,
+        monitoring::probe,
+        nodes::destroy::{self, Coverage},
+        restores::delta::support,
+    },
 };
 use mainstay_model::{
-    Result,
+    ClusterId, NodeId, Result,
     backup::{BackupKind, ReadFrom},
     node::Node,
     restore::DeltaBytes,
 };
-use mainstay_operations::Cx;
-use mainstay_rpc::verbs::{DropBeside, JoinNode, ReclaimNode, ReserveLog, RestoreReplica, StopNode, SwapData};
+use mainstay_operations::{Cx, Tx};
+use mainstay_rpc::verbs::{JoinNode, ReclaimNode, ReserveLog, StopNode, SwapData};
+use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -32,8 +43,45 @@ pub struct Reseeded {
     pub notes: Vec<String>,
 }
 
-/// Copies all data to every replica. A replica's old data is kept until the new copy is complete.
-pub(crate) async fn reseed(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+/// For each replica, whether the primary had all of its writes when the nodes were stopped. The primary's old data is kept.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Coverages(BTreeMap<NodeId, Coverage>);
+
+impl Coverages {
+    /// Call it just before the nodes are stopped. What an earlier attempt has found stays.
+    pub(crate) async fn judge(&mut self, cx: &Cx<App>, topology: &Topology) -> Result<()> {
+        if self.0.is_empty() && topology.replicas().next().is_some() {
+            probe::look(&cx.world, topology).await?;
+            for replica in topology.replicas() {
+                self.0.insert(replica.id.clone(), destroy::coverage_as_seen(&cx.world, topology, replica).await?);
+            }
+        }
+        Ok(())
+    }
+
+    /// For a request that has accepted the loss of all present data.
+    pub(crate) fn give_up(&mut self, topology: &Topology) {
+        self.0 = topology.replicas().map(|replica| (replica.id.clone(), Coverage::Covered)).collect();
+    }
+
+    fn get(&self, node: &Node) -> Coverage {
+        self.0.get(&node.id).cloned().unwrap_or_else(|| Coverage::Unknown("it was not checked before the rebuild".into()))
+    }
+
+    /// After the operation was abandoned with the primary's data replaced: replicas that do not follow must not serve their old data.
+    pub(crate) async fn fence_unrebuilt(&self, cx: &Cx<App>, tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
+        let primary = store::clusters::get(tx, cluster).await?.primary;
+        let nodes = store::nodes::of_cluster(tx, cluster).await?;
+        for node in nodes.into_iter().filter(|node| Some(&node.id) != primary.as_ref() && !node.is_fenced()) {
+            destroy::keep_aside(&cx.world, tx, &node, label("old", &cx.operation), &self.get(&node)).await?;
+            node_steps::record_fence(cx, tx, node).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Copies all data to every replica. A replica's old data is kept until the new copy is complete, and longer unless it is covered.
+pub(crate) async fn reseed(cx: &Cx<App>, topology: &Topology, coverages: &Coverages) -> Result<()> {
     if topology.cluster.is_multi_primary() {
         // All at once: should all nodes go down before the end, the old data of one would be taken for the newest.
         for node in topology.replicas() {
@@ -42,17 +90,17 @@ pub(crate) async fn reseed(cx: &Cx<App>, topology: &Topology) -> Result<()> {
         cold_start::ensure_first(cx, topology).await?;
     }
     for replica in topology.replicas() {
-        copy(cx, topology, replica, OldData::Keep).await?;
+        copy(cx, topology, replica, OldData::Keep, &coverages.get(replica)).await?;
     }
     Ok(())
 }
 
 /// Where the primary was restored by its differences, the replicas fetch theirs from a new backup of it. The restored backup would
 /// not do: recovery, a point in time or a script have changed the data since. A replica for which that fails is copied.
-pub(crate) async fn reseed_by_delta(cx: &Cx<App>, topology: &Topology, old: OldData) -> Result<Reseeded> {
+pub(crate) async fn reseed_by_delta(cx: &Cx<App>, topology: &Topology, old: OldData, coverages: &Coverages) -> Result<Reseeded> {
     let mut reseeded = Reseeded::default();
     if topology.cluster.is_multi_primary() || topology.replicas().next().is_none() {
-        return reseed(cx, topology).await.map(|()| reseeded);
+        return reseed(cx, topology, coverages).await.map(|()| reseeded);
     }
     let support = support(&cx.world, topology.primary_plan()?).await;
     let by_delta = support.restores_replicas && (old == OldData::Overwrite || support.shares_blocks());
@@ -63,25 +111,27 @@ pub(crate) async fn reseed_by_delta(cx: &Cx<App>, topology: &Topology, old: OldD
     for replica in topology.replicas() {
         // All replicas were stopped, so one that follows was rebuilt before this step was interrupted.
         let seen = cx.world.observed(&replica.id);
-        if !by_delta {
-            copy(cx, topology, replica, old).await?;
+        let coverage = coverages.get(replica);
+        if !by_delta || coverage != Coverage::Covered {
+            copy(cx, topology, replica, old, &coverage).await?;
         } else if seen.serves() && seen.link_up == Some(true) {
-            drop_old(cx, replica).await?;
+            drop_old(cx, replica, &coverage).await?;
         } else {
             left.push((replica, reserve_log(cx, topology, replica).await));
         }
     }
     for (replica, reserved) in left {
-        match async { restore(cx, topology, reserved?).await }.await {
+        let coverage = coverages.get(replica);
+        match async { restore(cx, topology, reserved?, &coverage).await }.await {
             Ok(delta) => {
                 reseeded.deltas.insert(replica.name.to_string(), delta);
-                drop_old(cx, replica).await?;
+                drop_old(cx, replica, &coverage).await?;
             }
             Err(e) => {
                 let note = format!("{} got a full copy, as it could not fetch only what differs: {}", replica.name, e.message);
                 tracing::warn!(inside = e.inside, "{note}");
                 reseeded.notes.push(note);
-                copy(cx, topology, replica, old).await?;
+                copy(cx, topology, replica, old, &coverage).await?;
             }
         }
     }
@@ -96,23 +146,22 @@ async fn reserve_log(cx: &Cx<App>, topology: &Topology, replica: &Node) -> Resul
 }
 
 /// All replicas use the backup that is made for the first one.
-async fn restore(cx: &Cx<App>, topology: &Topology, join: JoinNode) -> Result<DeltaBytes> {
+async fn restore(cx: &Cx<App>, topology: &Topology, join: JoinNode, coverage: &Coverage) -> Result<DeltaBytes> {
     let why = "after a restore, to rebuild the replicas".to_string();
     let days = Some(cx.world.options.final_backup_days);
     let id = child_backup::child(cx, &topology.cluster.id, "replicas", BackupKind::Scheduled, why, days, ReadFrom::Primary).await?;
-    let (repository, snapshot) = backups::good_copy(&cx.world, &backups::get(&cx.world, &id).await?, None).await?;
-    let delta = act(cx, RestoreReplica { plan: join.plan.clone(), upstream: join.upstream.clone(), repository, snapshot }).await?;
+    let delta = destroy::overwrite_replica(cx, &join, &id, coverage).await?;
     act(cx, join).await?;
     Ok(delta)
 }
 
-async fn copy(cx: &Cx<App>, topology: &Topology, replica: &Node, old: OldData) -> Result<()> {
+async fn copy(cx: &Cx<App>, topology: &Topology, replica: &Node, old: OldData, coverage: &Coverage) -> Result<()> {
     put_aside(cx, topology, replica).await?;
     if old == OldData::Overwrite {
-        drop_old(cx, replica).await?;
+        drop_old(cx, replica, coverage).await?;
     }
     act(cx, hosts::joining(&cx.world, topology, replica).await?).await?;
-    drop_old(cx, replica).await
+    drop_old(cx, replica, coverage).await
 }
 
 async fn put_aside(cx: &Cx<App>, topology: &Topology, node: &Node) -> Result<()> {
@@ -122,6 +171,6 @@ async fn put_aside(cx: &Cx<App>, topology: &Topology, node: &Node) -> Result<()>
     act(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) }).await.map(drop)
 }
 
-async fn drop_old(cx: &Cx<App>, node: &Node) -> Result<()> {
-    act(cx, DropBeside { node: node.id.clone(), label: label("old", &cx.operation) }).await.map(drop)
+async fn drop_old(cx: &Cx<App>, node: &Node, coverage: &Coverage) -> Result<()> {
+    destroy::dispose(cx, node, label("old", &cx.operation), coverage).await
 }

@@ -5,7 +5,7 @@ use crate::{
     App,
     app::act,
     ops::{
-        backups::child_backup,
+        backups::{child_backup, restore_test::Refused},
         nodes::node_steps,
         restores::{
             replicas::{self, OldData},
@@ -21,18 +21,19 @@ use crate::{
         backups::{self, wal_archive},
         clusters::topology::Topology,
         hosts::placement,
+        nodes::destroy::{self, Backing},
         restores::db_users,
     },
 };
 use mainstay_drivers::storage::Depth;
 use mainstay_model::{
-    Error, ErrorCode, RestoreId, Result,
-    backup::{BackupKind, ReadFrom},
+    BackupId, Error, ErrorCode, Kind, RestoreId, Result, StorageId,
+    backup::{Backup, BackupKind, ReadFrom},
     output,
     restore::{Restore, RestoreStatus},
 };
-use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
-use mainstay_rpc::verbs::{CheckDelta, DropBeside, OVERWRITTEN, RefuseClients, StartNode, SwapData, VerifySnapshot};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::{CheckDelta, OVERWRITTEN, RefuseClients, StartNode, SwapData, VerifySnapshot};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -45,19 +46,25 @@ pub struct State {
     pub undoes: Option<RestoreId>,
 }
 
+impl State {
+    fn backing<'a>(&self, safety: Option<&'a BackupId>) -> Backing<'a> {
+        if self.skip_safety_backup { Backing::LossAccepted } else { Backing::SafetyBackup(safety) }
+    }
+}
+
 pub const SAFETY_BACKUP: &str = "safety_backup";
 const FORWARD: &str = "past the point of no return; the old data is in the safety backup";
 
 steps! {
-    Check = effect("check", "Check that the backup is complete in its storage", no_undo("only looks")),
-    Mark = db("mark", "Mark the cluster as restoring", undo),
+    Check = effect("check", "Read the backup, and what the safety backup will reuse", no_undo("only looks")),
+    Mark = db("mark", "Mark the cluster as restoring", undo).disrupts(),
     Hold = effect("hold", "Pause client connections", undo),
     SafetyBackup = effect(SAFETY_BACKUP, "Stop all writes and back up the current data", undo),
     Stop = effect("stop", "Stop the nodes", undo),
-    Overwrite = effect("overwrite", "Overwrite what differs from the backup, and check the result", no_undo(FORWARD)).no_return(),
-    Swap = effect("swap", "Switch to the restored data", no_undo(FORWARD)),
-    Record = db("record", "Record that the data was replaced", no_undo(FORWARD)),
-    Start = effect("start", "Start the primary with the current credentials", no_undo(FORWARD)),
+    Overwrite = effect("overwrite", "Overwrite what differs from the backup, and check the result", no_undo(FORWARD)).no_return().diverges(),
+    Swap = effect("swap", "Switch to the restored data", no_undo(FORWARD)).diverges(),
+    Record = db("record", "Record that the data was replaced", no_undo(FORWARD)).diverges(),
+    Start = effect("start", "Start the primary with the current credentials", no_undo(FORWARD)).diverges(),
     Serve = effect("serve", "Resume client connections", no_undo(FORWARD)),
     Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
@@ -72,33 +79,47 @@ impl Operation for DeltaRestore {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restore_delta";
-    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        RestoreInPlace.check(app, &s.base).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, state: &mut State) -> Result<()> {
+        let safety = state.base.safety.clone();
+        let backing = state.backing(safety.as_ref());
         let s = &mut state.base;
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         // The swap puts an empty directory aside, by which a repeated swap knows that it is done.
         let aside = label("empty", &cx.operation);
         let shared = match step {
-            Effect::Check => return check(cx, s, &topology).await,
+            Effect::Check => return read_backups(cx, s, &topology, state.skip_safety_backup).await,
             Effect::SafetyBackup => return safety_backup(cx, s, &topology).await,
             Effect::Overwrite => {
-                let done = in_place::restore(cx, s, &topology, OldData::Overwrite).await;
+                let done = in_place::restore(cx, s, &topology, Some(&backing)).await;
                 return done.map_err(|e| e.with_hint(way_out(cx, s, &topology)));
             }
             Effect::Swap => {
                 return act(cx, SwapData { plan: topology.plan_of(&s.node)?, label: OVERWRITTEN.into(), aside }).await.map(drop);
             }
-            Effect::Reseed => return replicas::reseed_by_delta(cx, &topology, OldData::Overwrite).await.map(|done| s.reseeded = done),
+            Effect::Reseed => {
+                return replicas::reseed_by_delta(cx, &topology, OldData::Overwrite, &s.coverages).await.map(|done| s.reseeded = done);
+            }
             Effect::Start => {
-                act(cx, DropBeside { node: s.node.clone(), label: aside }).await?;
+                destroy::drop_own(cx, &s.node, aside).await?;
                 in_place::Effect::Start
             }
             Effect::Hold => in_place::Effect::Hold,
             Effect::Stop if topology.cluster.primary.as_ref() != Some(&s.node) => {
                 return Err(Error::conflict(ErrorCode::PrimaryChanged, "another node has become the primary; run the restore again"));
             }
-            Effect::Stop => in_place::Effect::Stop,
+            Effect::Stop => {
+                backing.allow_overwrite()?;
+                if state.skip_safety_backup {
+                    s.coverages.give_up(&topology);
+                }
+                in_place::Effect::Stop
+            }
             Effect::Serve => in_place::Effect::Serve,
             Effect::WaitRunning => in_place::Effect::WaitRunning,
             Effect::OpenEndpoint => in_place::Effect::OpenEndpoint,
@@ -132,17 +153,16 @@ impl Operation for DeltaRestore {
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        RestoreInPlace.finished(end, cx, tx, &mut s.base).await?;
-        if matches!(end, End::Stuck(_)) && !self.is_whole(s) {
+        if end == End::Abandoned && cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
+            s.base.coverages.fence_unrebuilt(cx, tx, &s.base.cluster).await?;
+        }
+        in_place::end_row(end, cx, tx, &s.base).await?;
+        if matches!(end, End::Stuck(_)) && s.base.away_until.is_none() {
             // Retention keeps the backup and the WAL of a running restore, and a retry needs them.
             let row = store::restores::get(tx, &s.base.restore).await?;
             store::restores::update(tx, &Restore { status: RestoreStatus::Running, finished_at: None, ..row }).await?;
         }
         Ok(())
-    }
-
-    fn is_whole(&self, s: &State) -> bool {
-        s.base.away_until.is_some()
     }
 
     fn needs(&self, step: Steps, s: &State) -> bool {
@@ -154,16 +174,33 @@ impl Operation for DeltaRestore {
     }
 }
 
-async fn check(cx: &Cx<App>, s: &in_place::State, topology: &Topology) -> Result<()> {
+/// Damage must be found while clients are still served, and before any file is changed.
+async fn read_backups(cx: &Cx<App>, s: &mut in_place::State, topology: &Topology, skips_safety_backup: bool) -> Result<()> {
     placement::place_anew(&cx.world, topology, |_| true).await?;
     let backup = backups::get(&cx.world, &s.backup).await?;
-    let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
-    act(cx, VerifySnapshot { repository, snapshot, depth: Depth::Structure }).await?;
-    let Some(replay) = wal_archive::replay_of(&cx.world, &backup, s.until).await? else { return Ok(()) };
-    for snapshot in replay.parts {
-        act(cx, VerifySnapshot { repository: replay.repository.clone(), snapshot, depth: Depth::Structure }).await?;
+    let read = read_copy(cx, &backup, Some(&s.storage), Depth::Data).await;
+    s.refused = Refused::by(&read, &s.storage, None);
+    read.map_err(|e| e.with_hint("no data was changed"))?;
+    if let Some(replay) = wal_archive::replay_of(&cx.world, &backup, s.until).await? {
+        for snapshot in replay.parts {
+            act(cx, VerifySnapshot { repository: replay.repository.clone(), snapshot, depth: Depth::Data }).await?;
+        }
+    }
+    let newest = store::backups::last_good(&mut *cx.world.store.read().await?, &s.cluster).await?;
+    if let Some(newest) = newest.filter(|newest| !skips_safety_backup && newest.id != backup.id) {
+        // The storage notes what is damaged, and the safety backup stores that again.
+        match read_copy(cx, &newest, None, Depth::Data).await {
+            Err(e) if cx.is_cancelled() => return Err(e),
+            Err(e) => tracing::warn!(inside = e.inside, "the safety backup cannot reuse all of backup {}: {e}", newest.id),
+            Ok(()) => {}
+        }
     }
     Ok(())
+}
+
+async fn read_copy(cx: &Cx<App>, backup: &Backup, storage: Option<&StorageId>, depth: Depth) -> Result<()> {
+    let (repository, snapshot) = backups::good_copy(&cx.world, backup, storage).await?;
+    act(cx, VerifySnapshot { repository, snapshot, depth }).await.map(drop)
 }
 
 /// The backup is the only way back, so nothing is overwritten unless it can be restored.
@@ -175,11 +212,17 @@ async fn safety_backup(cx: &Cx<App>, s: &mut in_place::State, topology: &Topolog
     let why = "before a restore overwrote the data".to_string();
     let days = Some(cx.world.options.final_backup_days.max(cx.world.options.previous_days));
     let made = child_backup::child(cx, &s.cluster, "safety", BackupKind::PreRestore, why, days, ReadFrom::Primary).await;
-    let id = s.safety.insert(made.map_err(|e| e.with_hint(format!("no data was changed. Try again, {SKIP_SAFETY}")))?);
-    if let Some(damage) = backups::get(&cx.world, id).await?.facts.as_ref().and_then(damage::damaged) {
+    let id = made.map_err(|e| e.with_hint(format!("no data was changed. Try again, {SKIP_SAFETY}")))?;
+    let safety = backups::get(&cx.world, &id).await?;
+    let damage = match read_copy(cx, &safety, None, Depth::Unread).await {
+        Err(e) if e.kind == Kind::Integrity => Some(e.message),
+        read => read.map(|()| safety.facts.as_ref().and_then(damage::damaged))?,
+    };
+    if let Some(damage) = damage {
         let why = format!("no data was changed, as an undo could not restore the safety backup {id}: {damage}");
         return Err(Error::conflict(ErrorCode::NotRestorable, why).with_hint(SKIP_SAFETY));
     }
+    s.safety = Some(id);
     // The safety backup may have taken space on the same disk.
     let backup = backups::get(&cx.world, &s.backup).await?;
     let log_bytes = wal_archive::replay_of(&cx.world, &backup, s.until).await?.map_or(0, |replay| replay.bytes);

@@ -13,7 +13,7 @@ use crate::{
         restores::{
             delta,
             group_barrier::{self, GATHER, MEET},
-            replicas::{self, OldData, Reseeded},
+            replicas::{self, Coverages, OldData, Reseeded},
             restore_new,
         },
         submit::label,
@@ -22,11 +22,15 @@ use crate::{
     state::{
         backups::{self, wal_archive},
         clusters::{
+            preconditions,
             routes::{self, Lead},
             topology::Topology,
         },
         monitoring::probe,
-        nodes::shards,
+        nodes::{
+            destroy::{self, Backing, Coverage},
+            shards,
+        },
         restores::{copy_basis, db_users},
     },
 };
@@ -40,8 +44,8 @@ use mainstay_model::{
     restore::{DeltaBytes, Restore},
     shard::{HashSlots, Shard},
 };
-use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
-use mainstay_rpc::verbs::{Basis, DropBeside, OVERWRITTEN, ReclaimNode, RestoreBeside, RestoreDelta, SwapBack, SwapData};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::{OVERWRITTEN, ReclaimNode, RestoreBeside, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -97,6 +101,8 @@ pub struct State {
     pub delta: Option<DeltaBytes>,
     #[serde(default)]
     pub reseeded: Reseeded,
+    #[serde(default)]
+    pub coverages: Coverages,
 }
 
 impl State {
@@ -124,12 +130,12 @@ steps! {
     SafetyBackup = effect("safety_backup", "Back up the current data", no_undo("a good backup stays")),
     Restore = effect("restore", "Restore next to the current data and check it", undo),
     Gather = effect(GATHER, "Wait for the other members of the group", no_undo("only waits")),
-    Mark = db("mark", "Mark the cluster as restoring", undo),
+    Mark = db("mark", "Mark the cluster as restoring", undo).disrupts(),
     Hold = effect("hold", "Pause client connections", undo),
     Stop = effect("stop", "Stop the nodes", undo),
-    Swap = effect("swap", "Switch to the restored data", undo),
-    Start = effect("start", "Start the primary with the current credentials", undo),
-    Meet = effect(MEET, "Wait for the other members of a group", undo),
+    Swap = effect("swap", "Switch to the restored data", undo).diverges(),
+    Start = effect("start", "Start the primary with the current credentials", undo).diverges(),
+    Meet = effect(MEET, "Wait for the other members of a group", undo).diverges(),
     Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
     Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
@@ -148,8 +154,11 @@ impl Operation for RestoreInPlace {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restore_in_place";
-    /// During an undo the previous data may be in another directory, and only this operation knows which.
-    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::require_hosts(app, Topology::load(app, &s.cluster).await?.primary_first()).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
@@ -157,7 +166,7 @@ impl Operation for RestoreInPlace {
             Effect::SafetyBackup => safety_backup(cx, s, &topology).await,
             Effect::Restore => {
                 crate::state::hosts::placement::place_anew(&cx.world, &topology, |_| true).await?;
-                restore(cx, s, &Topology::load(&cx.world, &s.cluster).await?, OldData::Keep).await
+                restore(cx, s, &Topology::load(&cx.world, &s.cluster).await?, None).await
             }
             Effect::Gather => group_barrier::wait(cx, s.group.as_deref(), GATHER).await,
             Effect::Meet => group_barrier::wait(cx, s.group.as_deref(), MEET).await,
@@ -166,19 +175,23 @@ impl Operation for RestoreInPlace {
                 routes::lead(cx, &topology, &Lead::HoldAndCut).await?;
                 routes::check_address(cx, &s.cluster).await
             }
-            Effect::Stop => last_wal::archive_and_stop(cx, &topology).await,
+            Effect::Stop => {
+                s.voters = voters(cx, &topology, std::slice::from_ref(&s.node)).await?;
+                s.coverages.judge(cx, &topology).await?;
+                last_wal::archive_and_stop(cx, &topology).await
+            }
             Effect::Swap => swap(cx, s, &topology).await,
             Effect::Start if !s.shards.is_empty() => shard_steps::form(cx, &topology, &s.shards).await,
             Effect::Start => node_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
             Effect::Serve => {
-                routes::lead(cx, &topology, &Lead::PrimaryOnly).await?;
+                node_steps::serve_replaced_data(cx, &s.cluster).await?;
                 s.away_until.get_or_insert(cx.world.now());
                 Ok(())
             }
             Effect::Reseed => {
                 s.voters = voters(cx, &topology, std::slice::from_ref(&s.node)).await?;
                 match s.voters.is_empty() {
-                    true => replicas::reseed_by_delta(cx, &topology, OldData::Keep).await.map(|done| s.reseeded = done),
+                    true => replicas::reseed_by_delta(cx, &topology, OldData::Keep, &s.coverages).await.map(|done| s.reseeded = done),
                     false => create_cluster::seed_replicas(cx, &s.cluster).await,
                 }
             }
@@ -215,7 +228,7 @@ impl Operation for RestoreInPlace {
                     act(cx, ReclaimNode { plan }).await?;
                 }
                 for node in s.receivers() {
-                    act(cx, DropBeside { node, label: new.clone() }).await?;
+                    destroy::drop_own(cx, &node, new.clone()).await?;
                 }
                 Ok(())
             }
@@ -224,9 +237,11 @@ impl Operation for RestoreInPlace {
             UndoEffect::Stop if s.was_stopped => Ok(()),
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
             UndoEffect::Swap => {
-                let others = voters(cx, &topology, &s.receivers()).await?.into_iter().map(|voter| (voter, String::new()));
-                for (node, label) in others.chain(s.receivers().into_iter().map(|node| (node, new.clone()))) {
-                    act(cx, SwapBack { plan: topology.plan_of(&node)?, label, aside: old.clone() }).await?;
+                for voter in voters(cx, &topology, &s.receivers()).await? {
+                    destroy::drop_own_copy(cx, topology.plan_of(&voter)?, old.clone()).await?;
+                }
+                for node in s.receivers() {
+                    act(cx, SwapBack { plan: topology.plan_of(&node)?, label: new.clone(), aside: old.clone() }).await?;
                 }
                 Ok(())
             }
@@ -244,11 +259,9 @@ impl Operation for RestoreInPlace {
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         if end == End::Abandoned {
-            node_steps::set_phase(tx, &s.cluster, None).await?;
+            abandon(cx, tx, s).await?;
         }
-        let row = store::restores::get(tx, &s.restore).await?;
-        store::restores::update(tx, &Restore { safety_backup: s.safety.clone(), ..row }).await?;
-        restore_new::end_restore(end, cx, tx, &s.restore, &s.storage, s.refused.as_ref(), s.accepted.clone()).await
+        end_row(end, cx, tx, s).await
     }
 
     fn needs(&self, step: Steps, s: &State) -> bool {
@@ -262,6 +275,29 @@ impl Operation for RestoreInPlace {
     fn output(&self, s: &State) -> impl Serialize {
         s.output()
     }
+}
+
+pub(super) async fn end_row(end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+    let row = store::restores::get(tx, &s.restore).await?;
+    store::restores::update(tx, &Restore { safety_backup: s.safety.clone(), ..row }).await?;
+    restore_new::end_restore(end, cx, tx, &s.restore, &s.storage, s.refused.as_ref(), s.accepted.clone()).await
+}
+
+/// Records what was moved aside so far. After the switch, `restore undo` still returns to the previous data.
+async fn abandon(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    if cx.has_begun(Steps::Restore) && !cx.has_passed(Steps::Swap) {
+        for id in s.receivers() {
+            let node = store::nodes::get(tx, &id).await?;
+            destroy::keep_aside(&cx.world, tx, &node, label("restored", &cx.operation), &Coverage::Covered).await?;
+        }
+    }
+    if !cx.has_begun(Steps::Swap) {
+        return Ok(());
+    }
+    if s.voters.is_empty() && cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
+        s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;
+    }
+    finish(cx, tx, s).await
 }
 
 /// Backs up the current data. If the database does not run, its data files are kept instead.
@@ -283,13 +319,14 @@ async fn safety_backup(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Resu
     Ok(())
 }
 
-pub(super) async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology, old: OldData) -> Result<()> {
+/// With `overwrites`, the data of the node is overwritten, instead of restoring next to it.
+pub(super) async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology, overwrites: Option<&Backing<'_>>) -> Result<()> {
     let plan = restored_plan(s, topology, &s.node)?;
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
     s.emptied = backup.facts.as_ref().and_then(damage::emptied_by_restore);
-    let restored = if old == OldData::Overwrite { OVERWRITTEN.into() } else { label("restored", &cx.operation) };
+    let restored = if overwrites.is_some() { OVERWRITTEN.into() } else { label("restored", &cx.operation) };
     let accept_differences = s.accepted.is_some();
     let mut checks = vec![];
     let source_node = copy_basis::beside(&cx.world, topology, &backup).await?;
@@ -299,11 +336,11 @@ pub(super) async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology, ol
         let plan = restored_plan(s, topology, &node)?;
         act(cx, ReclaimNode { plan: plan.clone() }).await?;
         let restore = RestoreBeside { plan, slots, ..verb.clone() };
-        let done = match old {
-            OldData::Overwrite => act(cx, RestoreDelta { restore, basis: Basis::Overwrite }).await,
+        let done = match overwrites {
+            Some(backing) => destroy::overwrite(cx, restore, backing).await,
             // A success clears the doubt about this copy of the backup, so all of it has to be read.
-            OldData::Keep if backup.may_have_sound_copy() => act(cx, restore).await,
-            OldData::Keep => delta::restore_beside(cx, restore, source_node.as_ref().unwrap_or(&node)).await,
+            None if backup.may_have_sound_copy() => act(cx, restore).await,
+            None => delta::restore_beside(cx, restore, source_node.as_ref().unwrap_or(&node)).await,
         };
         s.refused = Refused::by(&done, &s.storage, s.until);
         let done = done?;

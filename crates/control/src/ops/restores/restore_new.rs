@@ -13,6 +13,7 @@ use crate::{
         },
     },
     plan::{backups::damage, nodes::slot_map},
+    state::nodes::destroy,
     state::{
         backups::{self, wal_archive},
         clusters::{routes, topology::Topology},
@@ -28,7 +29,7 @@ use mainstay_model::{
     shard::HashSlots,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{DropBeside, MaskBeside, RestoreBeside, SwapData};
+use mainstay_rpc::verbs::{MaskBeside, RestoreBeside, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -294,7 +295,7 @@ pub(crate) async fn swap_in(cx: &Cx<App>, s: &State) -> Result<()> {
 pub(crate) async fn start(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.create.cluster).await?;
     for node in topology.primaries() {
-        act(cx, DropBeside { node: node.id.clone(), label: EMPTY.into() }).await?;
+        destroy::drop_own(cx, &node.id, EMPTY.into()).await?;
     }
     if s.shards.is_empty() {
         node_steps::start_restored(cx, topology.primary_plan()?).await

@@ -7,21 +7,23 @@ use crate::{
     ops::{
         backups::last_wal,
         nodes::{cold_start, node_steps, shard_steps},
-        restores::replicas::{self, OldData},
+        restores::replicas::{self, Coverages, OldData},
         submit::label,
     },
     state::{
         backups::wal_archive,
         clusters::{
+            preconditions,
             routes::{self, Lead},
             topology::Topology,
         },
+        nodes::destroy::{self, Coverage},
         restores::db_users,
     },
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{ClusterId, NodeId, RestoreId, Result, cluster::ClusterStatus, db_user::DbUser, output, restore::RestoreStatus};
-use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{EnsureAccounts, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -39,6 +41,8 @@ pub struct State {
     /// Database users that come with the data, and that the cluster did not have.
     #[serde(default)]
     pub returning: Vec<DbUser>,
+    #[serde(default)]
+    pub coverages: Coverages,
 }
 
 impl State {
@@ -50,11 +54,11 @@ impl State {
 const FORWARD: &str = "past the point of no return";
 
 steps! {
-    Mark = db("mark", "Mark the cluster as restoring", undo),
+    Mark = db("mark", "Mark the cluster as restoring", undo).disrupts(),
     Hold = effect("hold", "Pause client connections", undo),
     Stop = effect("stop", "Stop the nodes", undo),
-    Swap = effect("swap", "Switch back to the old data", undo),
-    Start = effect("start", "Start the primary with the current credentials", undo),
+    Swap = effect("swap", "Switch back to the old data", undo).diverges(),
+    Start = effect("start", "Start the primary with the current credentials", undo).diverges(),
     Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
     Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
@@ -69,15 +73,21 @@ impl Operation for UndoRestore {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "undo_restore";
-    /// During an undo the previous data may be in another directory, and only this operation knows which.
-    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::require_hosts(app, Topology::load(app, &s.cluster).await?.primary_first()).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         let plan = topology.plan_of(&s.node)?;
         match step {
             Effect::Hold => routes::lead(cx, &topology, &Lead::HoldAndCut).await,
-            Effect::Stop => last_wal::archive_and_stop(cx, &topology).await,
+            Effect::Stop => {
+                s.coverages.judge(cx, &topology).await?;
+                last_wal::archive_and_stop(cx, &topology).await
+            }
             Effect::Swap => {
                 for plan in s.plans(&topology)? {
                     act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside: s.aside.clone() }).await?;
@@ -94,9 +104,9 @@ impl Operation for UndoRestore {
                 if topology.cluster.is_sharded() {
                     shard_steps::settled(cx, &s.cluster).await?;
                 }
-                routes::lead(cx, &topology, &Lead::PrimaryOnly).await
+                node_steps::serve_replaced_data(cx, &s.cluster).await
             }
-            Effect::Reseed if s.voters.is_empty() => replicas::reseed_by_delta(cx, &topology, OldData::Keep).await.map(drop),
+            Effect::Reseed if s.voters.is_empty() => replicas::reseed_by_delta(cx, &topology, OldData::Keep, &s.coverages).await.map(drop),
             Effect::Reseed => cold_start::start_all(cx, &topology).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
             Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
@@ -110,18 +120,7 @@ impl Operation for UndoRestore {
                 let sentence = "a restore is being undone; client connections are paused";
                 node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Restoring, sentence))).await
             }
-            Db::Finish => {
-                let mut row = store::restores::get(tx, &s.restore).await?;
-                row.status = match row.status {
-                    RestoreStatus::Undone => RestoreStatus::Completed,
-                    _ => RestoreStatus::Undone,
-                };
-                row.previous_label = Some(label("undone", &cx.operation));
-                row.previous_until = Some(cx.world.now().plus_days(cx.world.options.previous_days));
-                store::restores::update(tx, &row).await?;
-                wal_archive::end_line(tx, &s.cluster, cx.world.now(), "a restore was undone").await?;
-                node_steps::set_phase(tx, &s.cluster, None).await
-            }
+            Db::Finish => finish(cx, tx, s).await,
         }
     }
 
@@ -145,14 +144,38 @@ impl Operation for UndoRestore {
         node_steps::set_phase(tx, &s.cluster, None).await
     }
 
-    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end == End::Abandoned {
-            node_steps::set_phase(tx, &s.cluster, None).await?;
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if end != End::Abandoned || !cx.has_begun(Steps::Swap) {
+            return Ok(());
         }
-        Ok(())
+        if !cx.has_passed(Steps::Start) {
+            let coverage = Coverage::Unknown("the undo of a restore was abandoned halfway".into());
+            for id in std::iter::once(&s.node).chain(&s.voters) {
+                let node = store::nodes::get(tx, id).await?;
+                destroy::keep_aside(&cx.world, tx, &node, label("undone", &cx.operation), &coverage).await?;
+            }
+            return wal_archive::end_line(tx, &s.cluster, cx.world.now(), "the undo of a restore was abandoned").await;
+        }
+        if s.voters.is_empty() && !cx.has_passed(Steps::Reseed) {
+            s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;
+        }
+        finish(cx, tx, s).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
         output::RestoreUndone { restore: s.restore.clone(), cluster: s.cluster.clone() }
     }
+}
+
+async fn finish(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+    let mut row = store::restores::get(tx, &s.restore).await?;
+    row.status = match row.status {
+        RestoreStatus::Undone => RestoreStatus::Completed,
+        _ => RestoreStatus::Undone,
+    };
+    row.previous_label = Some(label("undone", &cx.operation));
+    row.previous_until = Some(cx.world.now().plus_days(cx.world.options.previous_days));
+    store::restores::update(tx, &row).await?;
+    wal_archive::end_line(tx, &s.cluster, cx.world.now(), "a restore was undone").await?;
+    node_steps::set_phase(tx, &s.cluster, None).await
 }

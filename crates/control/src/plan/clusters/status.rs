@@ -6,6 +6,7 @@ use mainstay_model::{
     Time,
     cluster::{Cluster, ClusterStatus, Wanted},
     node::{EngineState, Node, NodeRole, NodeStatus, Observed},
+    remedy,
 };
 
 /// An older observation says nothing about now.
@@ -13,9 +14,7 @@ pub const STALE_SECONDS: f64 = 15.0;
 /// A replica further behind than this, in bytes, is lagging.
 pub const LAG_BYTES: u64 = 64 * 1024 * 1024;
 
-/// What fenced means, and what to do.
-const FENCED: &str = "another node is the primary now, and this node may have writes that no other node has; \
-                      `cluster resync --rewind` keeps those aside and makes it a replica";
+const FENCED: &str = "another node is the primary now, and this node may have writes that no other node has";
 
 pub fn node_status(node: &Node, role: NodeRole, wanted: Wanted, seen: &Observed, now: Time) -> (NodeStatus, Option<String>) {
     if node.is_fenced() {
@@ -47,7 +46,7 @@ fn ready(role: NodeRole, seen: &Observed) -> (NodeStatus, Option<String>) {
         return (NodeStatus::Running, seen.detail.clone());
     }
     if seen.is_ahead {
-        return (NodeStatus::Ahead, Some("has writes that the primary lacks; promote it to keep them".into()));
+        return (NodeStatus::Ahead, Some("has writes that the primary lacks".into()));
     }
     if let Some(error) = &seen.apply_error {
         return (NodeStatus::Lagging, Some(format!("stopped applying changes: {error}")));
@@ -72,11 +71,18 @@ pub fn cluster_status(cluster: &Cluster, nodes: &[(String, NodeRole, NodeStatus,
     if cluster.wanted == Wanted::Stopped {
         return (ClusterStatus::Stopped, Some("stopped by a user; start it with `cluster start`".into()));
     }
-    if cluster.has_own_failover() {
-        return equals(nodes);
-    }
+    let (status, reason) = match if cluster.has_own_failover() { equals(nodes) } else { with_one_primary(nodes) } {
+        (ClusterStatus::Running, _) if cluster.setup.is_start_due => {
+            (ClusterStatus::Degraded, Some("an operation was left unfinished, and clients may be locked out until the next start".into()))
+        }
+        found => found,
+    };
+    (status, reason.map(|reason| format!("{reason}; {}", remedy::hint(cluster.name.as_str()))))
+}
+
+fn with_one_primary(nodes: &[(String, NodeRole, NodeStatus, Option<String>)]) -> (ClusterStatus, Option<String>) {
     let Some(primary) = nodes.iter().find(|n| n.1 == NodeRole::Primary) else {
-        return (ClusterStatus::Failed, Some("there is no primary; restore a backup".into()));
+        return (ClusterStatus::Failed, Some("there is no primary".into()));
     };
     match primary.2 {
         NodeStatus::Running => replicas(nodes),
@@ -86,14 +92,7 @@ pub fn cluster_status(cluster: &Cluster, nodes: &[(String, NodeRole, NodeStatus,
             (ClusterStatus::Unreachable, Some(format!("{} {}{but}", primary.0, why(&primary.3, "does not answer"))))
         }
         NodeStatus::Seeding => (ClusterStatus::Degraded, Some(format!("{} is starting{}", primary.0, tail(&primary.3)))),
-        _ => (
-            ClusterStatus::Failed,
-            Some(format!(
-                "{} is not running correctly{}; check `node logs`, then run `cluster start`, promote a replica or restore a backup",
-                primary.0,
-                tail(&primary.3)
-            )),
-        ),
+        _ => (ClusterStatus::Failed, Some(format!("{} is not running correctly{}", primary.0, tail(&primary.3)))),
     }
 }
 
@@ -106,7 +105,7 @@ fn equals(nodes: &[(String, NodeRole, NodeStatus, Option<String>)]) -> (ClusterS
         _ if runs && missing.is_empty() => (ClusterStatus::Running, None),
         _ if runs => (ClusterStatus::Degraded, Some(format!("clients are served, but not all nodes are running: {names}"))),
         true => (ClusterStatus::Unreachable, Some(format!("no node answers: {names}"))),
-        false => (ClusterStatus::Failed, Some(format!("no node accepts clients: {names}; check `node logs`, then run `cluster start`"))),
+        false => (ClusterStatus::Failed, Some(format!("no node accepts clients: {names}"))),
     }
 }
 
@@ -132,13 +131,7 @@ fn replicas(nodes: &[(String, NodeRole, NodeStatus, Option<String>)]) -> (Cluste
     if bad.is_empty() {
         return (ClusterStatus::Running, None);
     }
-    (
-        ClusterStatus::Degraded,
-        Some(format!(
-            "the primary is running, but not all replicas are: {}; `cluster resync` rebuilds those that have no more than the primary",
-            bad.join(", ")
-        )),
-    )
+    (ClusterStatus::Degraded, Some(format!("the primary is running, but not all replicas are: {}", bad.join(", "))))
 }
 
 fn why(detail: &Option<String>, otherwise: &str) -> String {

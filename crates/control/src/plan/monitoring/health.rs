@@ -3,7 +3,7 @@
 use crate::plan::{
     clusters::status,
     monitoring::alert_delays::{Delays, Pending},
-    nodes::{better_copy, candidate},
+    nodes::better_copy,
 };
 use mainstay_model::{
     ClusterId, ProjectId, Time,
@@ -11,6 +11,7 @@ use mainstay_model::{
     cluster::{Cluster, Wanted},
     fleet::Host,
     node::{EngineState, Node, NodeRole, NodeStatus, Observed},
+    remedy,
 };
 use mainstay_operations::View;
 
@@ -181,32 +182,18 @@ fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, (since, now): (Tim
     let is_silent_primary = node.role == NodeRole::Primary && node.seen.state == EngineState::Unknown && !health.cluster.is_multi_primary();
     let is_fed = |seen: &Observed| seen.link_up == Some(true) && now.seconds_since(seen.at) <= status::STALE_SECONDS;
     let fed = replicas.iter().find(|(_, seen)| is_silent_primary && is_fed(seen));
-    let logs = format!("; for details, run `mainstay node logs {cluster} {name}`");
-    let restart = format!("To restart it, run `mainstay node restart {cluster} {name}`");
-    let start = match node.seen.state {
-        // A process exists, and `node start` would only wait for it.
-        EngineState::Unknown | EngineState::Starting => restart,
-        _ if node.seen.trouble.is_some() => restart,
-        _ => format!("To start it, run `mainstay cluster start {cluster}`"),
+    let what = match node.role {
+        _ if node.node.is_fenced() => "a former primary",
+        _ if health.cluster.is_multi_primary() && health.nodes.len() > 1 => "one of several primaries",
+        NodeRole::Replica if node.seen.is_ahead => "a replica with writes that the primary lacks",
+        NodeRole::Replica => "a replica",
+        NodeRole::Primary if !replicas.is_empty() => "the primary",
+        NodeRole::Primary if health.cluster.is_sharded() => "the only node of a shard",
+        NodeRole::Primary => "the only node",
     };
-    let (what, way_out) = match (node.role, candidate::best(&replicas).or(replicas.first().copied())) {
-        // The reason for a fenced node already says what to do.
-        _ if node.node.is_fenced() => ("a former primary", String::new()),
-        _ if health.cluster.is_multi_primary() && health.nodes.len() > 1 => ("one of several primaries", format!("{logs}. {start}")),
-        (NodeRole::Primary, _) if let Some((better, _)) = replicas.iter().find(|(n, _)| node.seen.held_back_for.contains(&n.id)) => {
-            ("the primary", format!(". {}", better_copy::way_out(cluster.as_str(), &better.name)))
-        }
-        (role, _) if better_copy::is_writable_replica(role, &node.node, &node.seen) => {
-            ("a replica", format!(". {}", better_copy::writable_way_out(cluster.as_str(), name)))
-        }
-        (NodeRole::Replica, _) if node.seen.is_ahead => ("a replica with writes that the primary lacks", format!("{logs}. {start}")),
-        (NodeRole::Primary, Some((replica, _))) => {
-            let promote = format!("to promote a replica, run `mainstay node promote {cluster} {}`", replica.name);
-            ("the primary", format!("{logs}. {start}; {promote}"))
-        }
-        (NodeRole::Primary, None) if health.cluster.is_sharded() => ("the only node of a shard", format!("{logs}. {start}")),
-        (NodeRole::Primary, None) => ("the only node", format!("{logs}. {start}")),
-        (NodeRole::Replica, _) => ("a replica", format!("{logs}. To rebuild it, run `mainstay cluster resync {cluster}`")),
+    let details = match better_copy::is_writable_replica(node.role, &node.node, &node.seen) {
+        true => better_copy::how_to_save_writes(name),
+        false => format!("for details, run `mainstay node logs {cluster} {name}`"),
     };
     let sentence = if health.cluster.setup.attached {
         format!("the attached cluster {cluster} has been unhealthy since {since}: {why}. Check it on the machines where it runs")
@@ -217,7 +204,10 @@ fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, (since, now): (Tim
             replica.name
         )
     } else {
-        format!("node {name}, {what} of cluster {cluster}, has been down since {since}: {why}{way_out}")
+        format!(
+            "node {name}, {what} of cluster {cluster}, has been down since {since}: {why}; {details}. {}",
+            remedy::hint(cluster.as_str())
+        )
     };
     Condition {
         object_kind: "node".into(),
@@ -380,8 +370,7 @@ pub(crate) mod tests {
         assert!(alone.starts_with("node shop-primary, the only node of cluster shop, has been down since 1970-01-01T00:00:00"), "{alone}");
         assert!(alone.contains("exit code 1") && alone.contains("`mainstay node logs shop shop-primary`"), "{alone}");
         let replica = node(NodeRole::Replica, None, EngineState::Ready);
-        assert!(said(health(NodeRole::Primary, vec![replica])).contains("`mainstay node promote shop shop-replica`"));
-        assert!(said(health(NodeRole::Replica, vec![])).contains("`mainstay cluster resync shop`"));
+        assert!(said(health(NodeRole::Primary, vec![replica])).ends_with("`mainstay cluster repair shop` shows what to do"));
         let mut attached = health(NodeRole::Primary, vec![]);
         attached.cluster.setup.attached = true;
         assert!(said(attached).ends_with("exit code 1. Check it on the machines where it runs"));
@@ -402,7 +391,7 @@ pub(crate) mod tests {
             down(&health, &health.nodes[0], "its host does not answer", (at(0), at(120))).sentence
         };
         assert!(said(true).contains("still feeds shop-3") && !said(true).contains("promote"), "{}", said(true));
-        assert!(said(false).contains("`mainstay node promote shop shop-3`"), "{}", said(false));
+        assert!(said(false).contains("has been down since"), "{}", said(false));
     }
 
     fn operation(parent: Option<&View>) -> View {

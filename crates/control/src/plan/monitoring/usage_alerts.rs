@@ -5,7 +5,7 @@ use crate::plan::{
         alert_delays::{Delays, Pending},
         health::{ClusterHealth, NodeHealth},
     },
-    nodes::{better_copy, stopped_replicas},
+    nodes::stopped_replicas,
 };
 use mainstay_model::{
     ProjectId, Time,
@@ -130,8 +130,8 @@ fn is_behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds) -> Option<
 
 fn ahead(cluster: &Cluster, node: &NodeHealth) -> Condition {
     let (cluster_name, name) = (cluster.name.as_str(), &node.node.name);
-    let way_out = better_copy::way_out(cluster_name, name);
-    let sentence = format!("the replica {name} of cluster {cluster_name} has writes that the primary lacks. {way_out}");
+    let hint = mainstay_model::remedy::hint(cluster_name);
+    let sentence = format!("the replica {name} of cluster {cluster_name} has writes that the primary lacks; {hint}");
     Condition::of_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
 }
 
@@ -139,7 +139,8 @@ fn stopped(cluster: &Cluster, node: &NodeHealth, error: &str) -> Condition {
     let (cluster_name, name) = (&cluster.name, &node.node.name);
     let sentence = format!(
         "the replica {name} of cluster {cluster_name} has stopped and will not catch up: {error}. Its data is old, so the read-only \
-         endpoint sends it no clients; rebuild it with `mainstay cluster resync {cluster_name} --node {name}`"
+         endpoint sends it no clients; {}",
+        mainstay_model::remedy::hint(cluster_name.as_str())
     );
     Condition::of_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
 }
@@ -153,8 +154,9 @@ fn behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds, since: Time) 
     let (name, node) = (&cluster.name, &node.node);
     let sentence = format!(
         "the replica {} of cluster {name} {how} since {since}: promoting it now would lose data. `mainstay node list {name}` shows how \
-         far it is behind; if it does not catch up, rebuild it with `mainstay cluster resync {name}`",
-        node.name
+         far it is behind, and {}",
+        node.name,
+        mainstay_model::remedy::hint(name.as_str())
     );
     Condition {
         object_kind: "node".into(),

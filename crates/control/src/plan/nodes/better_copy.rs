@@ -1,7 +1,7 @@
 //! Recognises a replica that has more than its primary, so that no rebuild deletes the better copy.
 
 use mainstay_model::{
-    Error, ErrorCode, NodeId, Result,
+    NodeId,
     node::{EngineState, Node, NodeRole, Observed},
 };
 
@@ -11,38 +11,14 @@ pub fn is_ahead(id: &NodeId, replica: &Observed, primary: &Observed) -> bool {
     primary.held_back_for.contains(id) || replica.link_up == Some(false) && lead > Some(0)
 }
 
-/// A fenced node was given up already.
-pub fn may_rebuild(cluster: &str, node: &Node, seen: &Observed) -> Result<()> {
-    if !seen.is_ahead || node.is_fenced() {
-        return Ok(());
-    }
-    let sentence =
-        format!("{} has writes that the primary lacks, and a resync would delete them. {}", node.name, way_out(cluster, &node.name));
-    Err(Error::conflict(ErrorCode::BetterCandidate, sentence))
-}
-
 /// Whether a node that should be a replica accepts writes. Positions cannot tell whether it has any, as the histories have parted.
 pub fn is_writable_replica(role: NodeRole, node: &Node, seen: &Observed) -> bool {
     role == NodeRole::Replica && !node.is_fenced() && seen.state == EngineState::Ready && seen.role == Some(NodeRole::Primary)
 }
 
-pub fn writable_refusal(cluster: &str, node: &str) -> Error {
-    let sentence = format!("{node} is writable and may have writes of its own, which a resync would delete");
-    Error::conflict(ErrorCode::NotAReplica, format!("{sentence}. {}", writable_way_out(cluster, node)))
-}
-
-pub fn writable_way_out(cluster: &str, node: &str) -> String {
-    format!(
-        "To save its writes, dump them at the URL that `mainstay agent open-node {node}` prints on its host. Then replace it with `mainstay \
-         node remove {cluster} {node}` and `mainstay node add {cluster}`"
-    )
-}
-
-pub fn way_out(cluster: &str, replica: &str) -> String {
-    format!(
-        "To keep these writes, run `mainstay node promote {cluster} {replica} --allow-data-loss` (the flag is about what only the \
-         primary had); to give them up, run `mainstay node remove {cluster} {replica}`"
-    )
+/// How the writes of a replica that accepts some are saved.
+pub fn how_to_save_writes(node: &str) -> String {
+    format!("to save its writes, dump them at the URL that `mainstay agent open-node {node}` prints on its host")
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ pub use mainstay_model::output::{Loss, stopped_applying};
 use crate::plan::clusters::status::STALE_SECONDS;
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result, Time,
+    cluster::Cluster,
     node::{EngineState, Node, NodeRole, Observed, Position},
 };
 use std::cmp::Reverse;
@@ -27,13 +28,10 @@ pub fn may_promote(name: &str, candidate: &Observed, primary: &Observed, max_lag
         return refuse(ErrorCode::CandidateUnhealthy, format!("it is {:?}{}", candidate.state, detail(candidate)).to_lowercase());
     }
     if candidate.role == Some(NodeRole::Primary) {
-        return refuse(
-            ErrorCode::CandidateDiverged,
-            "the database on it accepts writes, so its data may differ from the primary's; rebuild it with `cluster resync`".into(),
-        );
+        return refuse(ErrorCode::CandidateDiverged, "the database on it accepts writes, so its data may differ from the primary's".into());
     }
     if let Some(error) = &candidate.apply_error {
-        return refuse(ErrorCode::CandidateDisconnected, format!("{}; rebuild it with `cluster resync`{ANYWAY}", stopped_applying(error)));
+        return refuse(ErrorCode::CandidateDisconnected, format!("{}{ANYWAY}", stopped_applying(error)));
     }
     if primary.state != EngineState::Ready {
         let why = format!(
@@ -43,10 +41,7 @@ pub fn may_promote(name: &str, candidate: &Observed, primary: &Observed, max_lag
         return refuse(ErrorCode::PrimaryUnreachable, why);
     }
     if candidate.link_up != Some(true) {
-        return refuse(
-            ErrorCode::CandidateDisconnected,
-            format!("it is not connected to the primary; wait, or rebuild it with `cluster resync`{ANYWAY}"),
-        );
+        return refuse(ErrorCode::CandidateDisconnected, format!("it is not connected to the primary{ANYWAY}"));
     }
     let (Some(theirs), Some(ours)) = (&candidate.position, &primary.position) else {
         return refuse(ErrorCode::PositionUnknown, format!("its replication position is unknown{ANYWAY}"));
@@ -54,10 +49,7 @@ pub fn may_promote(name: &str, candidate: &Observed, primary: &Observed, max_lag
     match theirs.behind(ours) {
         None => refuse(
             ErrorCode::CandidateDiverged,
-            format!(
-                "its history (timeline) is {}, but the primary's is {}; rebuild it with `cluster resync`",
-                theirs.history, ours.history
-            ),
+            format!("its history (timeline) is {}, but the primary's is {}", theirs.history, ours.history),
         ),
         Some(lag) if lag > max_lag => {
             refuse(ErrorCode::CandidateBehind, format!("it is {lag} bytes behind the primary; {max_lag} are allowed{ANYWAY}"))
@@ -73,19 +65,13 @@ pub type LastKnown = (Position, Time);
 pub fn may_force(node: &Node, candidate: &Observed, primary: Option<&LastKnown>, now: Time) -> Result<Loss> {
     let refuse = |code: ErrorCode, why: String| Err(Error::conflict(code, format!("{} cannot be promoted: {why}", node.name)));
     if node.is_fenced() {
-        return refuse(
-            ErrorCode::Fenced,
-            "it is fenced and may have writes that no other node has; rebuild it with `cluster resync`".into(),
-        );
+        return refuse(ErrorCode::Fenced, "it is fenced and may have writes that no other node has".into());
     }
     if candidate.state != EngineState::Ready {
         return refuse(ErrorCode::CandidateUnhealthy, format!("it is {:?}{}", candidate.state, detail(candidate)).to_lowercase());
     }
     if candidate.role == Some(NodeRole::Primary) {
-        return refuse(
-            ErrorCode::CandidateDiverged,
-            "the database on it accepts writes, so its data may differ from the primary's; rebuild it with `cluster resync`".into(),
-        );
+        return refuse(ErrorCode::CandidateDiverged, "the database on it accepts writes, so its data may differ from the primary's".into());
     }
     let here = candidate.position.as_ref();
     Ok(Loss {
@@ -97,6 +83,20 @@ pub fn may_force(node: &Node, candidate: &Observed, primary: Option<&LastKnown>,
         unit: here.map(|here| here.unit).unwrap_or_default(),
         apply_error: candidate.apply_error.clone(),
     })
+}
+
+/// Whether the node may be started and promoted whatever its role is: it has data, and either the records do not say which node has
+/// the right data, or neither the primary nor a replica can serve. `looks` are all nodes with their probes.
+pub fn may_reinstate(cluster: &Cluster, node: &Node, looks: &[(&Node, Observed)]) -> bool {
+    let seen_of = |id: &NodeId| looks.iter().find(|(other, _)| other.id == *id).map(|(_, seen)| seen);
+    let (Some(seen), Some(primary)) = (seen_of(&node.id), cluster.primary.as_ref().and_then(seen_of)) else { return false };
+    if cluster.has_own_failover() || seen.lacks_data() || !matches!(seen.state, EngineState::Ready | EngineState::Stopped) {
+        return false;
+    }
+    let is_read_only = primary.state == EngineState::Ready && primary.role == Some(NodeRole::Replica);
+    let is_down = !primary.serves() && cluster.primary.as_ref() != Some(&node.id);
+    let all: Vec<_> = looks.iter().map(|(node, seen)| (*node, seen)).collect();
+    cluster.setup.interrupted_by.is_some() || is_read_only || is_down && best(&all).is_none()
 }
 
 /// Of the replicas that answer, the one with the most of the primary's data. One that has stopped applying comes last.
@@ -125,7 +125,7 @@ pub fn no_better(cluster: &str, (node, seen): (&Node, &Observed), replicas: &[(&
         _ => return Ok(()),
     };
     let (name, better) = (&node.name, &better.name);
-    let sentence = format!("{name} cannot be promoted: {why}. Run `mainstay node promote {cluster} {better} --allow-data-loss` instead");
+    let sentence = format!("{name} cannot be promoted: {why}. The better choice in {cluster} is {better}");
     Err(Error::conflict(ErrorCode::BetterCandidate, sentence))
 }
 
@@ -249,7 +249,7 @@ mod tests {
             let refused = no_better("shop", (&chosen, &seen), &[(&chosen, &seen), (&other, &theirs)], 500).err();
             assert_eq!(refused.is_some(), refusal.is_some(), "{what}: {refused:?}");
             for (refused, why) in refused.iter().zip(refusal) {
-                assert!(refused.message.contains(why) && refused.message.contains("promote shop shop-3"), "{what}: {refused}");
+                assert!(refused.message.contains(why) && refused.message.contains("in shop is shop-3"), "{what}: {refused}");
             }
         }
         let without_reads = |seen, theirs| outdated(&[(&chosen, seen), (&other, theirs)], Time(0));

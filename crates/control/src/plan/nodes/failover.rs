@@ -9,6 +9,7 @@ use crate::plan::nodes::candidate::{LastKnown, best, may_force, stopped_applying
 use mainstay_model::{
     NodeId, Time,
     node::{Node, Observed},
+    remedy,
 };
 
 /// After this many failed starts, or this long without an answer, a replica takes over.
@@ -112,8 +113,7 @@ pub fn decide<'a>(f: &Facts<'a>) -> Decision<'a> {
         None if unable.is_empty() => "no replica is connected to it".into(),
         None => unable.into_iter().filter_map(Result::err).collect::<Vec<_>>().join("; "),
     };
-    let all: Vec<_> = f.candidates.iter().filter(|c| !f.outage.has_better_than(c.node)).map(|c| (c.node, &c.seen)).collect();
-    Decision::Tell(advice(f, &why, best(&all).map(|(node, _)| node)))
+    Decision::Tell(without_failover(f, &why))
 }
 
 /// The error says why the replica cannot take over automatically.
@@ -135,26 +135,19 @@ fn may_take_over(f: &Facts, c: &Candidate) -> Result<(), String> {
     }
 }
 
-fn advice(f: &Facts, why: &str, node: Option<&Node>) -> String {
+fn without_failover(f: &Facts, why: &str) -> String {
     let (cluster, primary) = (f.cluster, &f.primary.name);
-    let way_out = match node {
-        Some(node) => format!("to make {} the primary, run `mainstay node promote {cluster} {} --allow-data-loss`", node.name, node.name),
-        None => format!("to see why it does not start, run `mainstay node logs {cluster} {primary}`"),
-    };
     let what = if f.outage.held_back_for.is_empty() {
         "crashed and does not start again"
     } else {
         "has less data than a replica and is held back"
     };
-    format!("{primary}, the primary of {cluster}, {what}. No automatic failover: {why}. What to do: {way_out}")
+    format!("{primary}, the primary of {cluster}, {what}. No automatic failover: {why}. {}", remedy::hint(cluster))
 }
 
 /// The sentence after a failover.
 pub fn outcome(cluster: &str, (old, cause): (&str, &str), new: &str, lost: &str) -> String {
-    format!(
-        "{old} {cause}; {new} is now the primary of {cluster}. {lost}. {old} is fenced and keeps its data; \
-         `mainstay cluster resync {cluster} --rewind` makes {old} a replica"
-    )
+    format!("{old} {cause}; {new} is now the primary of {cluster}. {lost}. {old} is fenced and keeps its data; {}", remedy::hint(cluster))
 }
 
 #[cfg(test)]
@@ -244,7 +237,7 @@ mod tests {
         assert!(
             matches!(decision(starting(), true, 11), Decision::Tell(text) if text.contains("held back") && !text.contains("promote shop"))
         );
-        assert!(matches!(decision(replica("h", 800), false, 0), Decision::Tell(text) if text.contains("node promote shop shop-3")));
+        assert!(matches!(decision(replica("h", 800), false, 0), Decision::Tell(text) if text.contains("turned off")));
     }
 
     #[test]
@@ -312,8 +305,8 @@ mod tests {
         let Decision::Tell(said) = decide(&facts) else { panic!("it was decided") };
         assert_eq!(
             said,
-            "shop-1, the primary of shop, crashed and does not start again. No automatic failover: the disk of shop-2 is full. What to \
-             do: to make shop-2 the primary, run `mainstay node promote shop shop-2 --allow-data-loss`"
+            "shop-1, the primary of shop, crashed and does not start again. No automatic failover: the disk of shop-2 is full. \
+             `mainstay cluster repair shop` shows what to do"
         );
     }
 }

@@ -24,10 +24,7 @@ pub fn refuse_silent(cluster: &str, looks: &[(&Node, Observed)]) -> Result<()> {
     let is_silent = |(node, seen): &&(&Node, Observed)| !node.is_fenced() && !seen.missing && seen.state == EngineState::Unknown;
     let Some((node, seen)) = looks.iter().find(is_silent) else { return Ok(()) };
     let (name, why) = (&node.name, seen.detail.as_deref().unwrap_or("no answer"));
-    let sentence = format!(
-        "it is unknown whether {name} serves clients, so {cluster} is not started anew: {why}. If {name} hangs, run `mainstay cluster stop \
-         {cluster}`, then `mainstay cluster start {cluster}`"
-    );
+    let sentence = format!("it is unknown whether {name} serves clients, so {cluster} is not started anew: {why}");
     Err(Error::unavailable(ErrorCode::NodeSilent, sentence))
 }
 
@@ -43,23 +40,16 @@ pub fn newest<'a>(cluster: &str, found: &[(&'a Node, Result<Position>)]) -> Resu
             Ok(position) => known.push((*node, position)),
             Err(e) if IS_COPY.contains(&e.code) => {}
             Err(e) => {
-                return refuse(format!(
-                    "it is unknown how new the data of {name} is: {}. If its data is lost, remove the node with `mainstay node remove \
-                     {cluster} {name}`, then run `mainstay cluster start {cluster}`",
-                    e.message
-                ));
+                return refuse(format!("it is unknown how new the data of {name} is: {}", e.message));
             }
         }
     }
     let Some((first, newest)) = known.first().copied() else {
-        return refuse(format!("{cluster} has no node with complete data; restore a backup"));
+        return refuse(format!("{cluster} has no node with complete data"));
     };
     if let Some((other, _)) = known.iter().find(|(_, position)| position.history != newest.history) {
         let (one, two) = (&first.name, &other.name);
-        return refuse(format!(
-            "{one} and {two} have data of different histories, which cannot be compared. Remove the node with the wrong data with \
-             `mainstay node remove {cluster} {two}` (or {one}), then run `mainstay cluster start {cluster}`"
-        ));
+        return refuse(format!("{one} and {two} have data of different histories, which cannot be compared"));
     }
     // Of equal ones the last would win.
     Ok(known.iter().rev().max_by_key(|(_, position)| position.bytes).map_or(first, |(node, _)| *node))
@@ -120,7 +110,7 @@ mod tests {
         assert_eq!(with([at("h", 7), at("h", 9), at("h", 8)]).unwrap(), "shop-2");
         assert_eq!(with([at("h", 9), at("h", 9), at("h", 8)]).unwrap(), "shop-1", "clients are sent there");
         let unknown = with([at("h", 7), Err(Error::unavailable("gone".into(), "its disk is missing")), at("h", 8)]).unwrap_err();
-        assert!(unknown.code == "newest_unknown" && unknown.message.contains("`mainstay node remove shop shop-2`"), "{unknown}");
+        assert!(unknown.code == "newest_unknown" && unknown.message.contains("the data of shop-2"), "{unknown}");
         assert!(with([at("h", 7), at("x", 9), at("h", 8)]).unwrap_err().message.contains("shop-1 and shop-2"));
         assert_eq!(newest("shop", &[]).unwrap_err().code, "newest_unknown");
         let copy = |code: &str| Err(Error::conflict(code.into(), "it was being copied"));

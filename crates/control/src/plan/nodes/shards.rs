@@ -79,11 +79,8 @@ pub fn status(
     serving.setup.shards.retain(|shard| !is_new(shard));
     if let Some(why) = down(&serving, looks) {
         let any = shards.iter().any(|shard| state(shard, looks).is_some_and(|state| state.is_up));
-        let sentence = format!(
-            "{why}, so {} keys are unavailable; if this lasts, run `mainstay cluster start {name}`, or promote a replica with \
-             --allow-data-loss",
-            if any { "its" } else { "all" }
-        );
+        let sentence =
+            format!("{why}, so {} keys are unavailable; {}", if any { "its" } else { "all" }, mainstay_model::remedy::hint(name.as_str()));
         return (if any { ClusterStatus::Degraded } else { ClusterStatus::Failed }, Some(sentence));
     }
     match (unfinished_move(cluster, looks), uncovered(cluster, looks)) {

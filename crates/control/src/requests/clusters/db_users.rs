@@ -51,8 +51,8 @@ pub(crate) fn find<'a>(cluster: &Cluster, accounts: &'a Accounts, name: &str) ->
 /// Each node has rules of its own, so all hosts must answer.
 async fn with_all_hosts(app: &App, cluster: &Cluster) -> Result<Topology> {
     let topology = serving(app, cluster).await?;
+    crate::state::clusters::preconditions::require_hosts(app, topology.primary_first()).await?;
     for node in topology.primary_first() {
-        app.agent.agent(node.host.as_ref())?;
         app.agent.require(node.host.as_ref(), mainstay_rpc::verbs::since(<CheckUser as mainstay_rpc::Verb>::NAME))?;
     }
     Ok(topology)

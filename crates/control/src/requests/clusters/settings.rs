@@ -12,12 +12,12 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ErrorCode, HostId, OperationId, Result,
+    Error, HostId, OperationId, Result,
     cluster::{Cluster, Wanted},
     engine::{Parameter, RecommendedSetting, WaitingSetting},
     size_plan::SizePlan,
 };
-use mainstay_operations::{Lock, Operation, Status, Submit};
+use mainstay_operations::Operation;
 use mainstay_rpc::verbs::{CheckSettings, RecommendSettings, ShowSettings};
 use mainstay_store as store;
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
@@ -133,38 +133,21 @@ pub async fn planned(app: &App, cluster: &Cluster, change: &Change) -> Result<co
 /// What the planned settings would do to the data. Settings can also be changed while the primary does not answer.
 pub async fn data_warnings(app: &App, planned: &configure::State) -> Vec<String> {
     let asking = state::clusters::settings::data_warnings(app, &planned.cluster, &planned.settings);
-    tokio::time::timeout(unlogged::ANSWERS, asking).await.ok().and_then(Result::ok).unwrap_or_default()
+    let late = |_| Err(Error::timed_out("the primary does not answer"));
+    let warnings = tokio::time::timeout(unlogged::ANSWERS, asking).await.unwrap_or_else(late);
+    warnings.unwrap_or_else(|e| vec![format!("what these settings do to the data could not be checked: {e}")])
 }
 
 pub async fn change(app: &App, by: &Actor, cluster: &Cluster, change: &Change) -> Result<OperationId> {
     let state = planned(app, cluster, change).await?;
-    let submission = |lock| submit::submission::<configure::Configure>(&state, Some(submit::subject(cluster)), lock, &by.name);
-    let submitted = submit(app, cluster, submission(configure::Configure::LOCK)?).await;
-    let is_held = submitted.as_ref().is_err_and(|e| e.code == ErrorCode::OperationInProgress);
-    if is_held && start_is_stuck(app, cluster).await? {
-        // Wrong settings may be the reason why it is stuck, and nothing else works on the nodes.
-        return submit(app, cluster, submission(Lock::None)?).await;
-    }
-    submitted
-}
-
-async fn submit(app: &App, cluster: &Cluster, submission: Submit) -> Result<OperationId> {
+    let submission =
+        submit::submission::<configure::Configure>(&state, Some(submit::subject(cluster)), configure::Configure::LOCK, &by.name)?;
     let mut tx = app.store.begin_write().await?;
     let operation = app.runner.submit_in(&mut tx, submission).await?;
     unchanged(&mut tx, cluster).await?;
     store::commit(tx).await?;
     app.runner.wake();
     Ok(operation)
-}
-
-/// Whether the cluster is locked only by a start that is stuck.
-async fn start_is_stuck(app: &App, cluster: &Cluster) -> Result<bool> {
-    const STARTS: [&str; 3] = ["restart_cluster", "restart_node", "start_cluster"];
-    let key = cluster.id.as_str();
-    let Some(holder) = app.runner.holder(key).await?.filter(|h| STARTS.contains(&h.kind.as_str())) else { return Ok(false) };
-    let stuck = mainstay_operations::Filter { cluster_key: Some(key.into()), status: Some(Status::Stuck), ..Default::default() };
-    let stuck = app.runner.list(stuck, None, 10).await?.items;
-    Ok(stuck.iter().any(|o| o.id == holder.id || o.parent.as_ref() == Some(&holder.id)))
 }
 
 /// Warnings about the settings, each with what to do.

@@ -25,13 +25,8 @@ pub async fn start(app: &App, by: &Actor, cluster: &Cluster, confirm: Option<&st
 /// For a usual start, by the latest probes.
 pub(super) async fn refuse_without_data(app: &App, cluster: &Cluster) -> Result<()> {
     let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
-    if nodes.is_empty() || !nodes.iter().all(|node| app.observed(&node.id).has_no_data()) {
+    if nodes.is_empty() || !nodes.iter().all(|node| app.observed(&node.id).lacks_data()) {
         return Ok(());
     }
-    let name = &cluster.name;
-    let why = format!(
-        "no node of {name} has data; restore a backup with `mainstay restore run latest --to {name}`, or start without data with \
-         `mainstay cluster start {name} --empty`"
-    );
-    Err(Error::conflict(ErrorCode::NoData, why))
+    Err(Error::conflict(ErrorCode::NoData, format!("no node of {} has data", cluster.name)))
 }

@@ -139,7 +139,19 @@ pub async fn upgrade(app: &App, by: &Actor, cluster: &Cluster, planned: Planned,
             let rehearsal = rehearse.then(|| rehearse::State::new(&id, &backup.id, &to));
             let (away_from, away_until, warnings, backup) = (None, None, planned.warnings, None);
             let lock = if rehearse { Lock::None } else { major::UpgradeCluster::LOCK };
-            let state = major::State { cluster: id, node, from, to, rehearsal, away_from, away_until, warnings, broken: vec![], backup };
+            let state = major::State {
+                cluster: id,
+                node,
+                from,
+                to,
+                rehearsal,
+                away_from,
+                away_until,
+                warnings,
+                broken: vec![],
+                backup,
+                coverages: Default::default(),
+            };
             submit_with::<major::UpgradeCluster>(app, by, cluster, &state, lock).await
         }
     }
@@ -223,7 +235,16 @@ async fn refuse_missing(app: &App, engine: &str, version: &str) -> Result<()> {
 pub async fn undo(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     let (old, new) = (undoable(app, cluster).await?, release_of(cluster));
     let returning = crate::state::restores::db_users::returning_from(app, &cluster.id, &cluster.engine, old.since).await?;
-    let state = undo::State { cluster: cluster.id.clone(), returning, old, new, away_from: None, backup: None, warnings: vec![] };
+    let state = undo::State {
+        cluster: cluster.id.clone(),
+        returning,
+        old,
+        new,
+        away_from: None,
+        backup: None,
+        warnings: vec![],
+        coverages: Default::default(),
+    };
     let to = Some(&state.old.node).filter(|_| cluster.is_multi_primary());
     submit_to::<undo::UndoUpgrade>(app, by, cluster, &state, to).await
 }

@@ -14,6 +14,7 @@ use mainstay_model::{
     cluster::{Cluster, Wanted},
     fleet::Host,
     node::Node,
+    remedy,
 };
 
 /// What removing the host means for each of its nodes. An error if it cannot be removed.
@@ -42,11 +43,10 @@ fn refuse_first(host: &Host) -> Result<()> {
 fn what_is_lost((cluster, node): &(Cluster, Node)) -> String {
     match (&cluster.name, &node.name) {
         (_, node) if cluster.wanted == Wanted::Deleted => format!("{node} loses its data"),
-        (of, name) if cluster.depends_on(&node.id) => format!(
-            "{name}, the primary of {of}, loses its data; promote a replica with `mainstay node promote {of} NODE --allow-data-loss`, or \
-             restore a backup with `mainstay restore run BACKUP --to {of}`"
-        ),
-        (of, name) => format!("{name} loses its data; rebuild it on another host with `mainstay cluster resync {of}`"),
+        (of, name) if cluster.depends_on(&node.id) => {
+            format!("{name}, the primary of {of}, loses its data; afterwards, {}", remedy::hint(of.as_str()))
+        }
+        (of, name) => format!("{name} loses its data; rebuild it on another host with `mainstay cluster resync {of} --node {name}`"),
     }
 }
 
@@ -122,7 +122,7 @@ pub async fn replace(app: &App, by: &Actor, (old, new): (&Host, &Host), is_gone:
             Some(primary) => Err(Error::conflict(ErrorCode::NoData, what_is_lost(primary))),
             None => nodes::resync(app, by, cluster, &names, Some(cluster.name.as_str()))
                 .await
-                .map_err(|e| Error { message: format!("{}; then run `mainstay cluster resync {}`", e.message, cluster.name), ..e }),
+                .map_err(|e| Error { message: format!("{}; {}", e.message, remedy::hint(cluster.name.as_str())), ..e }),
         };
         begun.push((cluster.clone(), rebuilt));
     }

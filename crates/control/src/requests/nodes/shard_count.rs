@@ -44,7 +44,6 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
     let entry = engines::with_mode(app, &cluster.engine, Mode::Sharded).await?;
     clusters::check_shards(app, count)?;
     let topology = shards::load(app, &cluster.id).await?;
-    topology.nodes.iter().try_for_each(|node| app.agent.agent(node.host.as_ref()).map(drop))?;
     let (cluster, converts) = (&topology.cluster, !topology.cluster.is_sharded());
     let states =
         if converts { check_conversion(app, &topology).await.map(|()| Default::default())? } else { shards::states(app, &topology)? };
@@ -115,7 +114,7 @@ async fn check_conversion(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster;
     let refuse = |why: String| Err(Error::conflict(ErrorCode::NotShardable, format!("{} cannot be sharded: {why}", cluster.name)));
     if let Some(node) = topology.nodes.iter().find(|node| node.phase.is_some()) {
-        return refuse(format!("{} does not have all data; rebuild it with `mainstay cluster resync {}`", node.name, cluster.name));
+        return refuse(format!("{} does not have all data", node.name));
     }
     if cluster.is_multi_primary() || !cluster.auto_failover {
         return refuse("it must have one primary, and automatic failover must be on, as shards always fail over".into());
@@ -130,6 +129,6 @@ pub async fn set(app: &App, by: &Actor, cluster: &Cluster, planned: Planned, con
         return submit::<reshard::Reshard>(app, by, cluster, &planned.state).await;
     }
     app::confirmed(confirm, cluster.name.as_str())?;
-    let state = convert::State { reshard: planned.state, before: None, lower_sizes: planned.lower_sizes };
+    let state = convert::State { reshard: planned.state, before: None, lower_sizes: planned.lower_sizes, coverages: Default::default() };
     submit::<convert::ConvertToShards>(app, by, cluster, &state).await
 }

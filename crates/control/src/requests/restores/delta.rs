@@ -7,7 +7,7 @@ use crate::{
         backups::damage,
         restores::{delta, restore::RestorePlan},
     },
-    state::{clusters::topology::Topology, hosts::engines, monitoring::probe},
+    state::{clusters::topology::Topology, hosts::engines},
 };
 use mainstay_drivers::delta::DeltaMethod;
 use mainstay_model::{Error, ErrorCode, RestoreId, Result, backup::Backup};
@@ -40,7 +40,6 @@ impl Overwrite {
         if self.skip_safety_backup {
             plan.loses.push(format!("no safety backup of {} will be made, so this restore cannot be undone", cluster.name));
         } else {
-            probe::look(app, topology).await?;
             if !app.observed(&topology.primary()?.id).serves() {
                 let why = format!("{} does not run, so no safety backup can be made; start it, {}", cluster.name, delta::SKIP_SAFETY);
                 return Err(Error::conflict(ErrorCode::NotRunning, why));

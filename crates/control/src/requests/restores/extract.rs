@@ -6,8 +6,9 @@ use crate::{
     requests::{
         self,
         restores::{
-            planning::{check_engine_for_rows, refuse_without_space},
+            planning::check_engine_for_rows,
             source::{self, RestoreRequest, Source},
+            space::refuse_without_space,
         },
         submit::submit,
     },

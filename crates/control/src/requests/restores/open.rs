@@ -5,8 +5,8 @@ use crate::{
     ops::{restores::open_backup, submit},
     requests::restores::{
         extract::{restores_in_part, supported},
-        planning::refuse_without_space,
         source::{self, RestoreRequest, Source},
+        space::refuse_without_space,
     },
     state::clusters::topology::Topology,
 };

@@ -15,25 +15,28 @@ use crate::{
         self,
         restores::{
             delta::Overwrite,
+            kept_data,
             source::{self, RestoreRequest, Source},
+            space,
         },
     },
     state::{
         self,
-        clusters::topology::Topology,
+        clusters::{preconditions, topology::Topology},
         hosts::{self, engines},
+        monitoring::probe,
     },
 };
 use mainstay_drivers::{storage::SNAPSHOT, upgrade::order};
 use mainstay_model::{
-    ClusterName, Error, ErrorCode, HostId, Kind, OptionalExtension, ProjectId, Result, Time,
+    ClusterName, Error, ErrorCode, OptionalExtension, ProjectId, Result, Time,
     backup::{Backup, Copy},
     build::plain,
     cluster::{Cluster, Mode, Release, Wanted},
     node::Node,
 };
 use mainstay_operations::Operation;
-use mainstay_rpc::verbs::{AccountNames, CheckTarget, Describe, NameAccounts, PlanUpgrade};
+use mainstay_rpc::verbs::{AccountNames, CheckTarget, NameAccounts, PlanUpgrade};
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
@@ -92,52 +95,9 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
     }
     // Data restored from a snapshot on this host shares its disk blocks.
     if planned.copy_kind != SNAPSHOT && !request.delta && planned.shares_with.is_none() {
-        check_space(app, &mut planned).await?;
+        space::check(app, planned.target.as_ref(), &mut planned.plan, request.is_copy).await?;
     }
     Ok(planned)
-}
-
-async fn check_space(app: &App, planned: &mut Planned) -> Result<()> {
-    let bytes = planned.plan.space_needed_bytes;
-    let Some(target) = &planned.target else {
-        // The host of a new cluster is not chosen yet; its agent checks that.
-        return if app.agent.is_alone() { refuse_without_space(app, None, bytes).await } else { Ok(()) };
-    };
-    let support = match Topology::load(app, &target.id).await?.primary_plan() {
-        Ok(primary) => state::restores::delta::support(app, primary).await,
-        Err(_) => Default::default(),
-    };
-    if support.shares_blocks() {
-        let shared = "the disk has reflinks, so only what differs from the current data takes space; the restore checks that it fits";
-        planned.plan.notes.push(shared.into());
-        return Ok(());
-    }
-    // Shards may be on other hosts, whose agents check their own part.
-    let parts = if app.agent.is_alone() { 1 } else { target.setup.shards.len().max(1) };
-    let host = hosts::of_primary(app, &target.id).await?;
-    match refuse_without_space(app, host.as_ref(), bytes / parts as u64).await {
-        Err(e) if e.kind == Kind::NoSpace && support.method.is_some() && !target.is_multi_primary() => {
-            Err(e.with_hint("or overwrite the current data with `restore run --delta`"))
-        }
-        checked => checked,
-    }
-}
-
-/// The restored data is written next to the current data. The agent wants a tenth more free.
-pub(super) async fn refuse_without_space(app: &App, host: Option<&HostId>, bytes: u64) -> Result<()> {
-    let free = app.agent.on(host).look(&Describe {}).await?.host.disk_free_bytes;
-    let needed = bytes.saturating_add(bytes / 10);
-    if free >= needed {
-        return Ok(());
-    }
-    let mib = |n: u64| format!("{} MiB", n.div_ceil(1 << 20));
-    let why = format!(
-        "the restore needs {} in addition to the current data, but only {} are free; free {} first",
-        mib(needed),
-        mib(free),
-        mib(needed - free)
-    );
-    Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, why))
 }
 
 fn base(source: &Source, copy: &Copy, target: &str, action: Action, steps: &[mainstay_operations::Step]) -> RestorePlan {
@@ -178,6 +138,7 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     state::clusters::managed(&target)?;
     state::clusters::accepts_backup_of(&target, &backup.cluster)?;
     let topology = Topology::load(app, &target.id).await?;
+    preconditions::require_hosts(app, topology.primary_first()).await?;
     let upgrade = if request.follow_version { newer_release(app, &topology, backup).await? } else { None };
     if upgrade.is_none() {
         refuse_unreadable(app, backup, &target).await?;
@@ -188,10 +149,7 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     if request.undoes.is_none() {
         plan.loses.push(format!("all changes to {} since {} will be lost", target.name, plan.recovery_point));
     }
-    plan.loses.extend(source.emptied());
-    plan.loses.extend(state::clusters::slots::lost_with_data(app, &target.id).await?);
-    let contents = backup.facts.as_ref().and_then(|facts| facts.contents.as_ref());
-    plan.loses.extend(contents.map(|contents| format!("only what the backup has remains: {contents}")));
+    plan.loses.extend(lost_with_data(app, &source, &target).await?);
     plan.warnings.extend(restore::other_build(&backup.engine_version, upgrade.as_ref().map_or(&target.version, |to| &to.version)));
     if action == Action::OtherCluster {
         plan.loses.push(format!("all data of {} will be replaced by the data of {}", target.name, backup.cluster_name));
@@ -201,10 +159,12 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     }
     let is_stopped = target.wanted == Wanted::Stopped;
     let overwrite = request.delta.then(|| Overwrite { skip_safety_backup: request.skip_safety_backup, undoes: request.undoes.clone() });
+    probe::look(app, &topology).await?;
     match &overwrite {
         Some(overwrite) => overwrite.complete(app, &topology, backup, &mut plan).await?,
-        None => add_kept_data(app, &target, &mut plan).await?,
+        None => kept_data::describe(app, &topology, &mut plan).await?,
     }
+    plan.warnings.extend(kept_data::of_replicas(app, &topology, request.skip_safety_backup).await?);
     let accounts = store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &target.id).await?;
     let returning = state::restores::db_users::returning(app, backup, plan.until, &accounts).await?;
     plan.warnings.extend(crate::plan::restores::db_users::returning(target.name.as_str(), &returning));
@@ -231,17 +191,12 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     })
 }
 
-/// Adds what remains of the current data after a restore next to it.
-async fn add_kept_data(app: &App, target: &Cluster, plan: &mut RestorePlan) -> Result<()> {
-    plan.notes.push(format!("the current data will be kept for {} days; undo the restore to return to it", app.options.previous_days));
-    if target.wanted == Wanted::Stopped {
-        plan.warnings.push(format!("{} is stopped, so no safety backup can be made; the cluster runs after the restore", target.name));
-        return Ok(());
-    }
-    plan.notes.push("a safety backup will be made first if the database can be read; to get back later writes, undo the restore".into());
-    let note = engines::backup_note(app, &target.engine).await?;
-    plan.warnings.extend(note.map(|note| format!("the safety backup is made of the running cluster. {note}")));
-    Ok(())
+/// What the target loses besides its newer writes.
+async fn lost_with_data(app: &App, source: &Source, target: &Cluster) -> Result<Vec<String>> {
+    let slots = state::clusters::slots::lost_with_data(app, &target.id).await?;
+    let contents = source.backup.facts.as_ref().and_then(|facts| facts.contents.as_ref());
+    let others = contents.map(|contents| format!("only what the backup has remains: {contents}"));
+    Ok([source.emptied(), slots, others].into_iter().flatten().collect())
 }
 
 /// Fails unless the engine and the version of the cluster can read the backup.

@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 /// How many interruptions are remembered for the user.
 const BREAKS: usize = 10;
 /// A restore to the end of a line replays all of it. Otherwise an engine that logs whole seconds would leave out the last writes.
-pub(crate) const PAST_THE_END_SECONDS: i64 = 10;
+const PAST_THE_END_SECONDS: i64 = 10;
 
 /// Everything about one cluster that point-in-time recovery needs.
 pub struct Catalogue {
@@ -167,7 +167,7 @@ pub(crate) async fn replay(app: &App, chosen: &Chosen, until: Time) -> Result<Re
     let line = store::log::archive(&mut *app.store.read().await?, &base.cluster).await?.and_then(|archive| archive.line);
     let is_end = chosen.parts.last().is_some_and(|last| last.until == until && line.is_none_or(|line| line.id != last.line));
     let until = if is_end { until.plus_seconds(PAST_THE_END_SECONDS) } else { until };
-    Ok(Replay { until, repository, parts: chosen.parts.iter().map(|p| p.snapshot.clone()).collect(), bytes })
+    Ok(Replay { until, is_end, repository, parts: chosen.parts.iter().map(|p| p.snapshot.clone()).collect(), bytes })
 }
 
 // ---- found again ----

@@ -109,6 +109,8 @@ pub(crate) async fn lead(cx: &Cx<App>, topology: &Topology, lead: &Lead) -> Resu
     if topology.cluster.setup.attached {
         return Ok(());
     }
+    let is_closed = topology.cluster.setup.interrupted_by.is_some() && matches!(lead, Lead::Roles { .. } | Lead::PrimaryOnly);
+    let lead = if is_closed { &Lead::Closed } else { lead };
     if !matches!(lead, Lead::Roles { without } if !without.iter().any(|node| topology.node(node).is_ok_and(serves))) {
         leaders::pause(&cx.world, topology, false).await?;
     }

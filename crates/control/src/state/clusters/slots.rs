@@ -121,8 +121,16 @@ pub async fn lost_by_forced_promotion(app: &App, topology: &Topology, replica: &
 
 /// A sentence about the slots that no replica has.
 pub async fn lost_by_promotion(app: &App, topology: &Topology) -> Option<String> {
-    may_have(app, topology).await.ok().filter(|may_have| *may_have)?;
-    let slots = app.agent.look(&ListSlots { plan: topology.primary_plan().ok()? }).await.ok()?;
+    let listed = async {
+        match may_have(app, topology).await? {
+            true => app.agent.look(&ListSlots { plan: topology.primary_plan()? }).await,
+            false => Ok(vec![]),
+        }
+    };
+    let slots = match listed.await {
+        Ok(slots) => slots,
+        Err(e) => return Some(format!("it is unknown whether all replication slots follow a promotion: {e}")),
+    };
     let names = slots.into_iter().filter(|slot| !slot.failover && !slot.lost).map(|slot| slot.name).collect::<Vec<_>>().join(", ");
     let sentence =
         || format!("these replication slots do not follow a promotion in this version, so their consumers must start again: {names}");

@@ -67,7 +67,8 @@ pub(crate) async fn refuse_too_large(app: &App, size: &SizePlan) -> Result<()> {
 /// Finds hosts for those of the nodes whose host was removed. Call it before they get data.
 pub(crate) async fn place_anew(app: &App, topology: &Topology, wanted: impl Fn(&Node) -> bool) -> Result<()> {
     let mut homeless = leaders::stored(app).await?.homeless.clone();
-    let nodes: Vec<&Node> = topology.primary_first().filter(|node| wanted(node) && homeless.contains(&node.id)).collect();
+    let fenced = topology.nodes.iter().filter(|node| node.is_fenced());
+    let nodes: Vec<&Node> = topology.primary_first().chain(fenced).filter(|node| wanted(node) && homeless.contains(&node.id)).collect();
     if !nodes.is_empty() {
         probe::look(app, topology).await?;
     }

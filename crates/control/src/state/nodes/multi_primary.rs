@@ -60,12 +60,7 @@ pub async fn may_leave(app: &App, topology: &Topology, node: &Node) -> Result<()
     probe::look(app, topology).await?;
     let nodes: Vec<_> = topology.nodes.iter().map(|n| (n.name.as_str(), serves(app, n))).collect();
     if vote(app, &topology.cluster).await? && !nodes.iter().any(|(_, serves)| *serves) {
-        let name = &topology.cluster.name;
-        let sentence = format!(
-            "a majority of the nodes must run to remove {}; run `mainstay cluster start {name}`. If most nodes have lost their data, \
-             restore a backup",
-            node.name
-        );
+        let sentence = format!("a majority of the nodes must run to remove {}", node.name);
         return Err(Error::conflict(ErrorCode::MajorityLost, sentence));
     }
     multi_primary::may_leave(&node.name, &nodes)?;

@@ -1,12 +1,15 @@
-//! The data that a restore, an upgrade or the rebuild of a former primary has replaced, and that is kept for some days.
+//! The data that a restore, an upgrade or the rebuild of a node has replaced, and that is kept for some days.
 
-use crate::{App, app::leaders::Aside, state::nodes::leaders};
+use crate::{
+    App,
+    app::leaders::Aside,
+    state::nodes::{destroy, leaders},
+};
 use mainstay_model::{
     ClusterId, NodeId, Result, Time,
     cluster::{Cluster, PreviousVersion},
     restore::Restore,
 };
-use mainstay_rpc::verbs::DropBeside;
 use mainstay_store as store;
 
 /// How the directory of the data before a restore or an upgrade is named. That of an undo has another name.
@@ -15,7 +18,7 @@ const PREVIOUS: &str = "previous-";
 pub(crate) enum ReplacedData {
     Restore(Box<Restore>),
     Upgrade(ClusterId, Box<PreviousVersion>),
-    FormerPrimary(Aside),
+    RebuiltNode(Aside),
 }
 
 /// All that the cluster has.
@@ -25,7 +28,7 @@ pub(crate) async fn of_cluster(app: &App, cluster: &Cluster) -> Result<Vec<Repla
     let mut all: Vec<ReplacedData> = restores.map(|restore| ReplacedData::Restore(Box::new(restore))).collect();
     all.extend(cluster.setup.previous_version.clone().map(|old| ReplacedData::Upgrade(cluster.id.clone(), Box::new(old))));
     let stored = leaders::stored(app).await?;
-    all.extend(stored.asides.iter().filter(|aside| aside.cluster == cluster.id).cloned().map(ReplacedData::FormerPrimary));
+    all.extend(stored.asides.iter().filter(|aside| aside.cluster == cluster.id).cloned().map(ReplacedData::RebuiltNode));
     Ok(all)
 }
 
@@ -34,7 +37,7 @@ impl ReplacedData {
         match self {
             ReplacedData::Restore(restore) => &restore.target,
             ReplacedData::Upgrade(cluster, _) => cluster,
-            ReplacedData::FormerPrimary(aside) => &aside.cluster,
+            ReplacedData::RebuiltNode(aside) => &aside.cluster,
         }
     }
 
@@ -42,7 +45,7 @@ impl ReplacedData {
         match self {
             ReplacedData::Restore(restore) => restore.previous_voters.iter().chain(&restore.previous_node).cloned().collect(),
             ReplacedData::Upgrade(_, old) => vec![old.node.clone()],
-            ReplacedData::FormerPrimary(aside) => vec![aside.node.clone()],
+            ReplacedData::RebuiltNode(aside) => vec![aside.node.clone()],
         }
     }
 
@@ -50,7 +53,7 @@ impl ReplacedData {
         match self {
             ReplacedData::Restore(restore) => restore.previous_label.as_deref(),
             ReplacedData::Upgrade(_, old) => Some(old.label.as_str()),
-            ReplacedData::FormerPrimary(aside) => Some(aside.label.as_str()),
+            ReplacedData::RebuiltNode(aside) => Some(aside.label.as_str()),
         }
     }
 
@@ -59,19 +62,11 @@ impl ReplacedData {
         if !self.label().is_some_and(|label| label.starts_with(PREVIOUS)) {
             return Ok(None);
         }
-        match self {
-            ReplacedData::Restore(restore) => {
-                let Some(id) = &restore.safety_backup else { return Ok(None) };
-                let backup = store::backups::get(&mut *app.store.read().await?, id).await;
-                let sentence = format!(
-                    "the data from before restore {} was deleted, so the restore cannot be undone; backup {id} was made before it",
-                    restore.id
-                );
-                Ok(backup.is_ok_and(|backup| backup.is_good()).then_some(sentence))
-            }
-            ReplacedData::Upgrade(..) => Ok(Some("the data from before the upgrade was deleted, so the upgrade cannot be undone".into())),
-            ReplacedData::FormerPrimary(_) => Ok(None),
-        }
+        // The data before a restore has the writes that came after its safety backup.
+        let ReplacedData::Upgrade(cluster, old) = self else { return Ok(None) };
+        let newest = store::backups::last_good(&mut *app.store.read().await?, cluster).await?;
+        let sentence = "the data from before the upgrade was deleted, so the upgrade cannot be undone";
+        Ok(newest.is_some_and(|backup| backup.created_at > old.since).then(|| sentence.into()))
     }
 
     /// This runs outside an operation and its lock. So it does nothing, and returns `false`, while the cluster is in use.
@@ -81,7 +76,7 @@ impl ReplacedData {
         }
         if let Some(label) = self.label() {
             for node in self.nodes() {
-                app.agent.perform("tidy", app.now().micros(), &DropBeside { node, label: label.into() }, |_| {}).await?;
+                destroy::drop_expired(app, None, &node, label).await?;
             }
         }
         let mut tx = app.store.begin_write().await?;
@@ -95,9 +90,7 @@ impl ReplacedData {
                 row.setup.previous_version = row.setup.previous_version.filter(|now| *now != **old);
                 store::clusters::update(&mut tx, &row).await?;
             }
-            ReplacedData::FormerPrimary(aside) => {
-                leaders::change_in(&mut tx, |stored| stored.asides.retain(|other| other != aside)).await?
-            }
+            ReplacedData::RebuiltNode(aside) => leaders::change_in(&mut tx, |stored| stored.asides.retain(|other| other != aside)).await?,
         }
         store::commit(tx).await.map(|()| true)
     }

@@ -13,7 +13,10 @@ use crate::{
         monitoring::probe,
         nodes::multi_primary,
     },
-    tasks::supervisor::{activate, catch_panic},
+    tasks::{
+        interrupt,
+        supervisor::{activate, catch_panic},
+    },
 };
 use mainstay_model::{
     ClusterId, Error, Kind, Result,
@@ -152,7 +155,10 @@ async fn wanted(app: &App) -> Result<Vec<Arc<Topology>>> {
 /// Whether [`keep`] would find nothing to do, by the latest probes.
 fn is_well(app: &App, topology: &Topology, route: Option<&RouteState>) -> bool {
     let is_served = !topology.cluster.is_multi_primary() || topology.nodes.iter().any(|n| multi_primary::serves(app, n));
-    is_served && (topology.cluster.setup.attached || route.is_some_and(|route| !route.held)) && all_run(app, topology)
+    is_served
+        && !topology.cluster.setup.is_start_due
+        && (topology.cluster.setup.attached || route.is_some_and(|route| !route.held))
+        && all_run(app, topology)
 }
 
 fn all_run(app: &App, topology: &Topology) -> bool {
@@ -169,6 +175,9 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Resul
         }
         if !multi_primary::vote(app, cluster).await? {
             multi_primary::refuse_silent(app, &topology)?;
+            if is_down_for_good(app, &topology) {
+                interrupt::make_way_for_start(app, cluster).await?;
+            }
         } else if is_worked_on(app, cluster).await? {
             // It may be starting one node, which waits for a majority.
             futures::future::join_all(down(app, &topology).await?.iter().map(|n| resume(app, n))).await;
@@ -182,23 +191,31 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Resul
     // A cluster with a phase is handled by its operation.
     // Nothing can be started on a host that does not answer, or without data. The attempt would be in the way of a promotion
     // or a restore.
-    let is_gone = |node: &Node| app.agent.is_silent(node.host.as_ref()) || app.observed(&node.id).has_no_data();
+    let is_gone = |node: &Node| app.agent.is_silent(node.host.as_ref()) || app.observed(&node.id).lacks_data();
     let is_lost = if cluster.is_sharded() { topology.nodes.iter().all(is_gone) } else { topology.primary().is_ok_and(is_gone) };
     // Where the agents decide the roles, they start the primary and open the endpoint.
     let primary_is_ready = cluster.primary.as_ref().is_some_and(|primary| app.observed(primary).state == EngineState::Ready);
     let is_led = app.leaders.key(&cluster.id).is_some_and(|value| !value.key.paused) && route.is_some_and(|r| r.held || !primary_is_ready);
-    if cluster.phase.is_none() && !is_lost && !is_led && !cluster.setup.attached {
+    let is_due = cluster.setup.is_start_due;
+    if cluster.phase.is_none() && !is_lost && (is_due || !is_led) && !cluster.setup.attached {
         // A node that was left stopped needs an operation. One that keeps crashing is started again later; an operation
         // could not do more.
-        let left = !ended.is_empty() && down(app, &topology).await?.iter().any(|n| app.observed(&n.id).state == EngineState::Stopped);
+        let is_left = |seen: &Observed| seen.state == EngineState::Stopped && !seen.lacks_data();
+        let left = !ended.is_empty() && down(app, &topology).await?.iter().any(|n| app.with_observed(&n.id, is_left));
         // Failover opens the endpoint of a primary that is held back.
         let is_held_back = cluster.primary.as_ref().is_some_and(|primary| app.observed(primary).is_held_back()) && !cluster.is_sharded();
-        if left || !is_held_back && leads_nowhere(app, cluster, route).await? {
+        if left || !is_held_back && (is_due || leads_nowhere(app, cluster, route).await?) {
             start(app, cluster).await?;
             good = false;
         }
     }
     resumed.into_iter().collect::<Result<()>>().map(|()| good)
+}
+
+/// Whether no node has served for longer than a restart or an election takes.
+fn is_down_for_good(app: &App, topology: &Topology) -> bool {
+    let patience = app.options.settle.as_secs_f64() / 6.0;
+    topology.primary_first().all(|node| app.probes.unwell_since(&node.id).is_some_and(|since| app.now().seconds_since(since) > patience))
 }
 
 async fn is_served(app: &App, topology: &Topology) -> Result<bool> {

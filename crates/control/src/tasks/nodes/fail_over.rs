@@ -14,6 +14,7 @@ use crate::{
         monitoring::{alerts, probe},
         nodes::multi_primary,
     },
+    tasks::interrupt,
 };
 use futures::{StreamExt, stream};
 use mainstay_model::{
@@ -180,6 +181,7 @@ async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<
 /// Records the time of the attempt, so that it is not repeated soon.
 async fn promote(app: &App, topology: &Topology, node: &Node) -> Result<()> {
     let (cluster, old) = (&topology.cluster, topology.primary()?);
+    interrupt::make_way_for_failover(app, cluster).await?;
     let state = forced::State { automatic: true, ..forced::State::new(&cluster.id, &node.id, &old.id) };
     // Clients must not wait for a running backup.
     let submit =

@@ -1,14 +1,10 @@
-//! Makes a primary that was replaced by a takeover a replica again, by a rewind or a new copy. Writes that no other node has
-//! stay beside its data for some days, and until there is a newer backup.
+//! Makes a primary that was replaced by a takeover a replica again, by a rewind or a new copy.
 
 use crate::{
     Actor, App,
     ops::nodes::resync_node::{self, ResyncNode},
     requests::submit::submit_with,
-    state::{
-        clusters::topology::Topology,
-        nodes::leaders::{self, Aside},
-    },
+    state::{clusters::topology::Topology, nodes::leaders},
 };
 use mainstay_model::{
     Kind, NodeId, OptionalExtension, Result,
@@ -16,7 +12,7 @@ use mainstay_model::{
     node::{EngineState, Node},
 };
 use mainstay_operations::Lock;
-use mainstay_rpc::verbs::{DropBeside, NodeUsage};
+use mainstay_rpc::verbs::NodeUsage;
 use mainstay_store as store;
 
 /// After an attempt that may have failed, or found no room.
@@ -30,9 +26,6 @@ pub async fn all(app: &App) -> Result<()> {
             Some(node) if !app.agent.is_silent(node.host.as_ref()) => attempt(app, &node).await?,
             Some(_) => {}
         }
-    }
-    for aside in stored.asides.iter().filter(|aside| aside.since.plus_days(app.options.previous_days) <= app.now()) {
-        expire(app, aside).await?;
     }
     Ok(())
 }
@@ -59,16 +52,4 @@ async fn attempt(app: &App, node: &Node) -> Result<()> {
         }
     }
     leaders::change(app, |stored| _ = stored.to_bring_back.insert(node.id.clone(), app.now().plus_seconds(AGAIN_SECONDS))).await
-}
-
-async fn expire(app: &App, aside: &Aside) -> Result<()> {
-    if let Some(node) = find(app, &aside.node).await? {
-        let newest = store::backups::last_good(&mut *app.store.read().await?, &aside.cluster).await?;
-        let is_busy = app.agent.is_silent(node.host.as_ref()) || app.runner.holder(aside.cluster.as_str()).await?.is_some();
-        if is_busy || newest.is_none_or(|backup| backup.created_at < aside.since) {
-            return Ok(());
-        }
-        app.agent.perform("tidy", app.now().micros(), &DropBeside { node: node.id, label: aside.label.clone() }, |_| {}).await?;
-    }
-    leaders::change(app, |stored| stored.asides.retain(|other| other != aside)).await
 }

@@ -23,7 +23,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node, NodePlan},
-    wal_archive::{Archived, Keeper, Piece, Reach, WalArchive},
+    wal_archive::{Archived, Keeper, Piece, Reach, ReplayGoal, WalArchive},
 };
 use mainstay_model::{
     Error, ErrorCode, Time,
@@ -91,8 +91,8 @@ impl WalArchive for MariaDb {
         replay::lay(node, fetched).await
     }
 
-    async fn replayed(&self, node: &Node, until: Time) -> Result<Check> {
-        replay::run(node, until).await
+    async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check> {
+        replay::run(node, goal).await
     }
 }
 

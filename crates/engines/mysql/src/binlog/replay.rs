@@ -19,7 +19,7 @@ use mainstay_drivers::{
     engine::Node,
     files,
     runtime::{Exec, Streams},
-    wal_archive::PIECES,
+    wal_archive::{PIECES, ReplayGoal},
 };
 use mainstay_engine_support::{arg, migrating::said, remove_dir};
 use mainstay_model::{Error, ErrorCode, Time, backup::Check};
@@ -85,12 +85,12 @@ struct Plan {
     written: Option<Time>,
 }
 
-pub(super) async fn run(node: &Node, until: Time) -> Result<Check> {
+pub(super) async fn run(node: &Node, goal: ReplayGoal) -> Result<Check> {
     let mut session = admin(node).await?.patient();
     let base = base(node, &mut session).await?;
     let laid = laid(node);
     let from = laid.clone();
-    let plan = tokio::task::spawn_blocking(move || plan(&from, base, until)).await.map_err(Error::internal)??;
+    let plan = tokio::task::spawn_blocking(move || plan(&from, base, goal.until)).await.map_err(Error::internal)??;
     // Numbers go on from the backup's. The largest rows make the largest statements.
     let state = format!("SET GLOBAL gtid_binlog_state = '{}'", base.position().text);
     session.run_all(DOING, &["SET GLOBAL max_allowed_packet = 1073741824".into(), "RESET MASTER".into(), state]).await?;
@@ -111,8 +111,8 @@ pub(super) async fn run(node: &Node, until: Time) -> Result<Check> {
     // One transaction may take two numbers here: `CREATE TABLE … AS SELECT` is logged as a definition and rows, and the client
     // commits each of them.
     if reached.as_ref().is_some_and(|reached| reached.bytes >= last.bytes) {
-        let mut check = replayed(&mut session, until, plan.written.map(|written| (last.text, written))).await?;
-        check.detail.extend(plan.written.and_then(|second| past_the_target(second, until)));
+        let mut check = replayed(&mut session, goal, plan.written.map(|written| (last.text, written))).await?;
+        check.detail.extend(plan.written.and_then(|second| past_the_target(second, goal.until)));
         return Ok(check);
     }
     let (reached, last) = (reached.map_or("none".into(), |p| p.text), last.text);
@@ -144,10 +144,10 @@ async fn prepared(session: &mut Session) -> Result<Vec<String>> {
 }
 
 /// All went well, up to this transaction of that time.
-pub(crate) async fn replayed(session: &mut Session, until: Time, last: Option<(String, Time)>) -> Result<Check> {
+pub(crate) async fn replayed(session: &mut Session, goal: ReplayGoal, last: Option<(String, Time)>) -> Result<Check> {
     let mut detail = match last {
-        Some((last, written)) => format!("replayed to {until}: the last transaction is {last}, from {written}"),
-        None => format!("replayed to {until}: no transaction was written since the backup"),
+        Some((last, written)) => format!("replayed to {goal}: the last transaction is {last}, from {written}"),
+        None => format!("replayed to {goal}: no transaction was written since the backup"),
     };
     for id in prepared(session).await? {
         detail += &format!("; an XA transaction was prepared then, and locks its rows until you run XA COMMIT or XA ROLLBACK {id}");

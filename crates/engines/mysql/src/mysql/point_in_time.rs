@@ -29,7 +29,7 @@ use mainstay_drivers::{
     Result,
     engine::Node,
     files,
-    wal_archive::{Archived, Keeper, Piece, Reach, WalArchive},
+    wal_archive::{Archived, Keeper, Piece, Reach, ReplayGoal, WalArchive},
 };
 use mainstay_engine_support::remove_dir;
 use mainstay_model::{Error, ErrorCode, Time, backup::Check};
@@ -90,8 +90,8 @@ impl WalArchive for MySql {
         MariaDb.replay(node, fetched, until).await
     }
 
-    async fn replayed(&self, node: &Node, until: Time) -> Result<Check> {
-        replay(node, until).await
+    async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check> {
+        replay(node, goal).await
     }
 }
 
@@ -165,7 +165,7 @@ struct Plan {
     replayed: String,
 }
 
-async fn replay(node: &Node, until: Time) -> Result<Check> {
+async fn replay(node: &Node, goal: ReplayGoal) -> Result<Check> {
     let mut session = admin(node).await?.patient();
     defaults::try_to_ensure(node).await;
     // A backup of a group ends with a log of its own. What does not come to a good end is thrown away.
@@ -176,7 +176,7 @@ async fn replay(node: &Node, until: Time) -> Result<Check> {
     let dir = laid(node);
     let logs = logs(&dir)?;
     let is_empty = logs.is_empty();
-    let plan = tokio::task::spawn_blocking(move || plan(logs, until)).await.map_err(Error::internal)??;
+    let plan = tokio::task::spawn_blocking(move || plan(logs, goal.until)).await.map_err(Error::internal)??;
     let held = written(&session.one(DOING, "SELECT @@GLOBAL.gtid_executed").await?);
     if is_empty || !subtract(&mut session, &literal(&plan.before), &union(&[&held, &plan.replayed])).await?.is_empty() {
         return Err(missing(&held));
@@ -190,7 +190,7 @@ async fn replay(node: &Node, until: Time) -> Result<Check> {
     let lacking = subtract(&mut session, &literal(&plan.replayed), "@@GLOBAL.gtid_executed").await?;
     remove_dir(&dir).await?;
     match lacking.is_empty() {
-        true => replayed(&mut session, until, plan.last).await,
+        true => replayed(&mut session, goal, plan.last).await,
         false => Ok(Check::new("replay", false, format!("transactions of the log were not applied: {lacking}"))),
     }
 }

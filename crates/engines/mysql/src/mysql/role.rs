@@ -157,7 +157,7 @@ pub(super) async fn refuse_other_history(node: &Node, session: &mut Session, add
         return Ok(());
     }
     let more: String = more.split_whitespace().collect();
-    let sentence = format!("{} has writes that its primary lacks ({more}); rebuild it with `cluster resync`", node.plan.name);
+    let sentence = format!("{} has writes that its primary lacks ({more})", node.plan.name);
     Err(Error::conflict(ErrorCode::OtherHistory, sentence))
 }
 

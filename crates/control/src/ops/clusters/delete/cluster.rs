@@ -6,7 +6,6 @@
 
 use crate::{
     App,
-    app::act,
     ops::{
         backups::delete_snapshots,
         clusters::{
@@ -18,9 +17,11 @@ use crate::{
     state::{
         backups::{self, wal_archive},
         clusters::{
+            preconditions,
             routes::{self, Lead},
             topology::Topology,
         },
+        nodes::destroy,
         storages::{
             repositories,
             undeletable::{self, Refusals},
@@ -28,13 +29,12 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, NodeId, Result,
+    ClusterId, Error, ErrorCode, NodeId, Result,
     cluster::{Bin, ClusterStatus, Wanted},
     log::Archive,
     output,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::RemoveNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -62,8 +62,8 @@ pub struct State {
 const FORWARD: &str = "past the point of no return; the backups that are kept hold the data";
 
 steps! {
-    FinalBackup = effect("final_backup", "Disconnect all clients, then make the final backup and verify it", undo),
-    Mark = db("mark", "Mark the cluster as being deleted", undo),
+    FinalBackup = effect("final_backup", "Disconnect all clients, then make the final backup and verify it", undo).disrupts(),
+    Mark = db("mark", "Mark the cluster as being deleted", undo).disrupts(),
     CloseEndpoint = effect("close_endpoint", "Remove the endpoint", undo),
     RemoveNodes = effect("remove_nodes", "Stop the nodes and delete their data", no_undo(FORWARD)).no_return(),
     RemoveBackups = effect("remove_backups", "Delete the earlier backups", no_undo(FORWARD)),
@@ -77,6 +77,11 @@ impl Operation for DeleteCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "delete_cluster";
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &s.cluster).await?;
+        preconditions::require_hosts(app, &nodes).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -92,6 +97,9 @@ impl Operation for DeleteCluster {
 
     async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
+            Db::Mark if s.final_backup && s.backup.is_none() => {
+                Err(Error::conflict(ErrorCode::NoFinalBackup, "the cluster is not deleted, as its final backup was skipped"))
+            }
             Db::Mark => {
                 if !s.keep_backups {
                     backups::all_unread(tx, &s.cluster).await?;
@@ -118,10 +126,10 @@ impl Operation for DeleteCluster {
         if s.final_backup { Ok(()) } else { node_steps::set_phase(tx, &s.cluster, None).await }
     }
 
-    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        // Abandoned before anything was deleted.
-        if end == End::Abandoned && store::clusters::get(tx, &s.cluster).await?.wanted != Wanted::Deleted {
-            node_steps::set_phase(tx, &s.cluster, None).await?;
+    /// A cluster stays if its deletion is abandoned before anything was deleted.
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if end == End::Abandoned && cx.has_begun(Steps::Mark) && !cx.has_begun(Steps::RemoveNodes) && !cx.has_passed(Steps::RemoveNodes) {
+            node_steps::set_wanted(tx, &s.cluster, s.wanted_before.unwrap_or(Wanted::Running)).await?;
         }
         Ok(())
     }
@@ -154,10 +162,8 @@ async fn reopen(cx: &Cx<App>, s: &State) -> Result<()> {
 }
 
 async fn remove_nodes(cx: &Cx<App>, s: &State) -> Result<()> {
-    for node in &s.nodes {
-        act(cx, RemoveNode { node: node.clone() }).await?;
-    }
-    Ok(())
+    let cluster = store::clusters::get(&mut *cx.world.store.read().await?, &s.cluster).await?;
+    destroy::remove_cluster_nodes(cx, &cluster, &s.nodes).await
 }
 
 async fn remove_backups(cx: &Cx<App>, s: &mut State) -> Result<()> {

@@ -12,12 +12,12 @@ use crate::{
         submit::child,
     },
     state::{
-        clusters::{rolling_update, slots, topology::Topology, unlogged},
+        clusters::{preconditions, rolling_update, slots, topology::Topology, unlogged},
         monitoring::probe,
     },
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, output};
-use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
+use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_rpc::verbs::WaitFor;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -59,7 +59,11 @@ impl Operation for RestartCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restart_cluster";
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &s.cluster).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -94,7 +98,7 @@ impl Operation for RestartCluster {
 }
 
 async fn restart(cx: &Cx<App>, s: &State, why: &str, node: &NodeId) -> Result<()> {
-    let state = restart_node::State { cluster: s.cluster.clone(), node: node.clone(), takes_own_user: true };
+    let state = restart_node::State { takes_own_user: true, ..restart_node::State::new(&s.cluster, node) };
     child::<restart_node::RestartNode>(cx, &format!("{why}-{node}"), &state).await.map(drop)
 }
 
@@ -124,17 +128,23 @@ async fn restart_replicas(cx: &Cx<App>, s: &State, topology: &Topology, why: &st
 
 /// Unlogged tables are empty on a replica, but survive a clean restart of the primary: then no replica takes over.
 async fn keep_unlogged_rows(cx: &Cx<App>, s: &mut State, topology: &Topology) {
-    if s.next.is_some() && !unlogged::unlogged(&cx.world, topology).await.is_empty() {
-        cx.progress(None, "no replica is promoted during the restart, because its unlogged tables would be empty");
-        s.next = None;
+    if s.next.is_none() {
+        return;
     }
+    let why = match unlogged::find(&cx.world, topology).await {
+        Ok(tables) if tables.is_empty() => return,
+        Ok(_) => "its unlogged tables would be empty".into(),
+        Err(e) => format!("it is unknown whether the primary has unlogged tables: {e}"),
+    };
+    cx.progress(None, &format!("no replica is promoted during the restart, because {why}"));
+    s.next = None;
 }
 
 /// Why a promotion would cost a consumer its replication slot.
 async fn slots_stay(cx: &Cx<App>, topology: &Topology, next: &NodeId) -> Option<String> {
     match slots::wait_for_copies(&cx.world, topology, next).await {
         Ok(()) => slots::lost_by_promotion(&cx.world, topology).await,
-        Err(e) => (e.code == ErrorCode::SlotNotSynced).then_some(e.message),
+        Err(e) => Some(e.message),
     }
 }
 

@@ -5,16 +5,16 @@ use crate::{
     app::act,
     ops::nodes::{cold_start, node_steps},
     state::{
-        clusters::{rolling_update, routes, settings, topology::Topology},
+        clusters::{preconditions, rolling_update, routes, settings, topology::Topology},
         monitoring::probe,
     },
 };
 use mainstay_drivers::multi_primary::StopFor;
-use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, output};
-use mainstay_operations::{Cx, GivesWay, Operation, steps};
+use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, node::Observed, output};
+use mainstay_operations::{Cx, Operation, steps};
 use mainstay_rpc::{
     Verb,
-    verbs::{StopNode, TakeOwnUser, since},
+    verbs::{Follow, StopNode, TakeOwnUser, since},
 };
 use serde::{Deserialize, Serialize};
 
@@ -25,10 +25,19 @@ pub struct State {
     /// Whether it gets the cluster's own OS user. Only if all nodes restart, as they must have the same.
     #[serde(default)]
     pub takes_own_user: bool,
+    /// Whether no other node restarts after it, so that it need not wait for nodes that were down before.
+    #[serde(default)]
+    pub is_alone: bool,
+}
+
+impl State {
+    pub fn new(cluster: &ClusterId, node: &NodeId) -> State {
+        State { cluster: cluster.clone(), node: node.clone(), takes_own_user: false, is_alone: false }
+    }
 }
 
 steps! {
-    Drain = effect("drain", "Stop sending clients to the node", undo),
+    Drain = effect("drain", "Stop sending clients to the node", undo).disrupts(),
     Stop = effect("stop", "Stop the node", undo),
     Start = effect("start", "Start the node", no_undo("a started node is what an undo wants")),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo("only waits")),
@@ -42,7 +51,13 @@ impl Operation for RestartNode {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restart_node";
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        let topology = Topology::load(app, &s.cluster).await?;
+        preconditions::refuse_interrupted(&topology.cluster)?;
+        preconditions::require_hosts(app, [topology.node(&s.node)?]).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -59,7 +74,7 @@ impl Operation for RestartNode {
                 start(cx, s).await?;
                 check_settings(cx, s).await
             }
-            Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
+            Effect::WaitRunning => wait_running(cx, s).await,
             Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
         }
     }
@@ -74,6 +89,35 @@ impl Operation for RestartNode {
     fn output(&self, s: &State) -> impl Serialize {
         output::OfNode { cluster: s.cluster.clone(), node: s.node.clone() }
     }
+}
+
+/// Clients of a primary do not wait until its replicas have connected again.
+async fn wait_running(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let is_primary = topology.cluster.depends_on(&s.node) && !topology.cluster.is_sharded();
+    if is_primary {
+        node_steps::wait_for(cx, &s.cluster, &|node, _| node.id == s.node).await?;
+        routes::lead_by_role(cx, &s.cluster).await?;
+        reconnect_replicas(cx, &topology, &s.node).await?;
+    }
+    let can_follow = |seen: &Observed| is_primary && seen.serves() && seen.apply_error.is_none() && !seen.is_ahead;
+    node_steps::wait_for(cx, &s.cluster, &|node, seen| !s.is_alone || node.id == s.node || can_follow(seen)).await
+}
+
+/// Some engines begin a new history at each start, which their replicas do not follow by themselves. After a crash, such a replica
+/// may have more than the primary, and is left alone.
+async fn reconnect_replicas(cx: &Cx<App>, topology: &Topology, primary: &NodeId) -> Result<()> {
+    let seen_primary = cx.world.observed(primary);
+    let Some(position) = &seen_primary.position else { return Ok(()) };
+    for replica in topology.replicas() {
+        let seen = cx.world.observed(&replica.id);
+        let has_other_history = seen.position.as_ref().is_some_and(|own| own.history != position.history);
+        let has_crashed_since = seen_primary.crash.as_ref().map(|crash| crash.at) > cx.world.probes.connected_at(&replica.id);
+        if seen.link_up == Some(false) && has_other_history && !has_crashed_since {
+            act(cx, Follow { plan: topology.plan(replica)?, upstream: topology.peer_of(primary)? }).await?;
+        }
+    }
+    Ok(())
 }
 
 /// An error if the node did not start with its new settings and runs with the previous ones. The task `settings`

@@ -9,17 +9,31 @@ use crate::{
     App,
     app::act,
     ops::nodes::{cold_start, node_steps},
-    state::clusters::{
-        routes::{self, Lead},
-        topology::Topology,
+    state::{
+        clusters::{
+            preconditions,
+            routes::{self, Lead},
+            topology::Topology,
+        },
+        monitoring::probe,
+        nodes::{leaders, multi_primary},
     },
 };
-use mainstay_model::{ErrorCode, Result, cluster::Wanted, output};
-use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
-use mainstay_rpc::verbs::StartNode;
+use mainstay_model::{
+    ErrorCode, Result,
+    cluster::Wanted,
+    node::{Node, NodeRole},
+    output,
+};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_rpc::verbs::{EnsureAccounts, FenceNode, ReleaseFence, StartNode};
+use mainstay_store as store;
 use serde::Serialize;
 
 const FORWARD: &str = "past the point of no return; the primary serves";
+/// Errors of a primary that another start would not cure.
+const IS_BROKEN: [ErrorCode; 5] =
+    [ErrorCode::StartFailed, ErrorCode::EngineHangs, ErrorCode::DataMissing, ErrorCode::DataLost, ErrorCode::NotFound];
 
 steps! {
     Want = db("want", "Record that the cluster should run", undo),
@@ -37,13 +51,19 @@ impl Operation for StartCluster {
     type Steps = Steps;
     const KIND: &'static str = "start_cluster";
     const LOCK: Lock = Lock::Joining;
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        let topology = Topology::load(app, &s.cluster).await?;
+        preconditions::refuse_interrupted(&topology.cluster)?;
+        preconditions::require_hosts(app, needed_nodes(app, &topology).await?).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         match step {
             Effect::StartPrimary => start_primary(cx, &topology, s).await,
-            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            Effect::OpenEndpoint => open_endpoint(cx, &topology).await,
             Effect::StartReplicas => start_replicas(cx, &topology).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
         }
@@ -75,14 +95,65 @@ impl Operation for StartCluster {
     }
 }
 
-/// If the primary is held back, the cluster stays wanted and its replicas are started, so that one of them can take over.
+/// The nodes without which the cluster cannot start. Of several primaries that do not vote, any may have the newest data.
+async fn needed_nodes<'a>(app: &App, topology: &'a Topology) -> Result<Vec<&'a Node>> {
+    let cluster = &topology.cluster;
+    if !cluster.has_own_failover() {
+        return Ok(topology.primaries().collect());
+    }
+    let is_served = topology.nodes.iter().any(|node| multi_primary::serves(app, node));
+    let needs_all = cluster.is_multi_primary() && !is_served && !multi_primary::vote(app, cluster).await?;
+    Ok(topology.primary_first().filter(|_| needs_all).collect())
+}
+
+/// If the primary cannot start, the cluster stays wanted and its replicas are started, so that one of them can take over.
 async fn start_primary(cx: &Cx<App>, topology: &Topology, s: &mut State) -> Result<()> {
+    if topology.cluster.setup.is_start_due {
+        align_fences(cx, topology).await?;
+    }
     let started = cold_start::start_primary(cx, topology).await;
-    if started.as_ref().is_err_and(|e| e.code == ErrorCode::HeldBack) {
+    let has_successor = !topology.cluster.has_own_failover() && topology.replicas().next().is_some();
+    if started.as_ref().is_err_and(|e| e.code == ErrorCode::HeldBack || has_successor && IS_BROKEN.contains(&e.code)) {
         s.wanted_before = Some(Wanted::Running);
-        start_replicas(cx, topology).await?;
+        cold_start::start_replicas_if_possible(cx, topology).await?;
     }
     started
+}
+
+/// After an abandoned operation, the agents fence exactly the nodes that are recorded as fenced.
+async fn align_fences(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+    let to_release = leaders::stored(&cx.world).await?.to_release.clone();
+    for node in topology.nodes.iter().filter(|node| !cx.world.agent.is_silent(node.host.as_ref())) {
+        if node.is_fenced() {
+            act(cx, FenceNode { node: node.id.clone() }).await?;
+        } else if to_release.contains(&node.id) {
+            act(cx, ReleaseFence { node: node.id.clone() }).await?;
+        }
+        if to_release.contains(&node.id) {
+            leaders::change(&cx.world, |stored| _ = stored.to_release.remove(&node.id)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// An abandoned operation may have left the servers refusing logins.
+async fn open_endpoint(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+    let id = &topology.cluster.id;
+    if !topology.cluster.setup.is_start_due {
+        return routes::lead_by_role(cx, id).await;
+    }
+    let looks = probe::look(&cx.world, topology).await?;
+    for (node, _) in topology.nodes.iter().zip(looks).filter(|(node, seen)| node.phase.is_none() && seen.serves()) {
+        if topology.cluster.role_of(&node.id) == NodeRole::Primary {
+            act(cx, EnsureAccounts { plan: topology.plan(node)? }).await?;
+        }
+    }
+    routes::lead_by_role(cx, id).await?;
+    let mut tx = cx.world.store.begin_write().await?;
+    let mut cluster = store::clusters::get(&mut tx, id).await?;
+    cluster.setup.is_start_due = false;
+    store::clusters::update(&mut tx, &cluster).await?;
+    store::commit(tx).await
 }
 
 /// Starts all replicas at once; one whose host does not answer is started when that is back. Where all nodes are primaries, one after the other joins.

@@ -5,12 +5,13 @@
 use crate::{
     App,
     app::act,
-    ops::{clusters::create_cluster, nodes::node_steps},
+    ops::{clusters::create_cluster, nodes::node_steps, submit::label},
     state::{
         backups::wal_archive,
         clusters::{routes, topology::Topology},
         hosts::placement,
         monitoring::probe,
+        nodes::destroy::{self, Coverage},
     },
 };
 use mainstay_model::{
@@ -19,7 +20,7 @@ use mainstay_model::{
     output,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::ReclaimNode;
+use mainstay_rpc::verbs::{ReclaimNode, SwapData};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -63,6 +64,7 @@ impl Operation for StartEmpty {
         match step {
             Db::Mark => {
                 node_steps::set_wanted(tx, &s.cluster, Wanted::Running).await?;
+                node_steps::end_interruption(tx, &s.cluster).await?;
                 wal_archive::end_line(tx, &s.cluster, cx.world.now(), "the cluster was started without its data").await?;
                 node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Restoring, "an empty database is being created"))).await
             }
@@ -82,8 +84,14 @@ impl Operation for StartEmpty {
 async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     let topology = Topology::load(&cx.world, cluster).await?;
     placement::place_anew(&cx.world, &topology, |_| true).await?;
+    probe::look(&cx.world, &topology).await?;
     for plan in Topology::load(&cx.world, cluster).await?.plans()? {
-        act(cx, ReclaimNode { plan }).await?;
+        act(cx, ReclaimNode { plan: plan.clone() }).await?;
+        if cx.world.observed(&plan.id).is_data_lost {
+            let (node, aside) = (topology.node(&plan.id)?, label("remains", &cx.operation));
+            destroy::dispose(cx, node, aside.clone(), &Coverage::GivenUp).await?;
+            act(cx, SwapData { plan, label: String::new(), aside }).await?;
+        }
     }
     create_cluster::prepare(cx, cluster).await
 }
@@ -91,9 +99,9 @@ async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
 /// An error unless the hosts of all nodes confirm that they have no data.
 pub(crate) async fn refuse_with_data(app: &App, topology: &Topology) -> Result<()> {
     probe::look(app, topology).await?;
-    let Some(node) = topology.nodes.iter().find(|node| !app.observed(&node.id).has_no_data()) else { return Ok(()) };
+    let Some(node) = topology.nodes.iter().find(|node| !app.observed(&node.id).lacks_data()) else { return Ok(()) };
     let why = match app.agent.is_silent(node.host.as_ref()) {
-        true => format!("{} may have data, as its host does not answer; if the host is lost, run `mainstay host remove --gone`", node.name),
+        true => format!("{} may have data, as its host does not answer", node.name),
         false => format!("{} has data; only a cluster whose data is lost can be started empty", node.name),
     };
     Err(Error::conflict(ErrorCode::HasData, why))

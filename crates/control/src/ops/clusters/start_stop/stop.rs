@@ -5,16 +5,17 @@ use crate::{
     App,
     ops::nodes::{cold_start, node_steps},
     state::clusters::{
+        preconditions,
         routes::{self, Lead},
         topology::Topology,
     },
 };
 use mainstay_model::{Result, cluster::Wanted, output};
-use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
+use mainstay_operations::{Cx, Operation, Tx, steps};
 use serde::Serialize;
 
 steps! {
-    Want = db("want", "Record that the cluster should be stopped", undo),
+    Want = db("want", "Record that the cluster should be stopped", undo).disrupts(),
     CloseEndpoint = effect("close_endpoint", "Close the endpoint", undo),
     StopReplicas = effect("stop_replicas", "Stop the replicas", undo),
     StopPrimary = effect("stop_primary", "Stop the primary", undo),
@@ -27,7 +28,11 @@ impl Operation for StopCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "stop_cluster";
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &s.cluster).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
@@ -50,7 +55,7 @@ impl Operation for StopCluster {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         match step {
             UndoEffect::CloseEndpoint => routes::lead_by_role(cx, &s.cluster).await,
-            UndoEffect::StopReplicas => node_steps::start_nodes(cx, &topology, topology.replicas()).await,
+            UndoEffect::StopReplicas => cold_start::start_replicas_if_possible(cx, &topology).await,
             UndoEffect::StopPrimary => cold_start::start_primary(cx, &topology).await,
         }
     }

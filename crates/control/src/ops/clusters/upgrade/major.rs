@@ -11,13 +11,17 @@ use crate::{
     ops::{
         backups::{child_backup, last_wal},
         nodes::{cold_start, node_steps},
-        restores::replicas,
+        restores::replicas::{self, Coverages},
         submit::{child, label},
     },
-    state::clusters::{
-        routes::{self, Lead},
-        running,
-        topology::Topology,
+    state::{
+        clusters::{
+            preconditions,
+            routes::{self, Lead},
+            running,
+            topology::Topology,
+        },
+        nodes::destroy::{self, Coverage},
     },
 };
 use mainstay_model::{
@@ -25,8 +29,8 @@ use mainstay_model::{
     cluster::{ClusterStatus, Release},
     output,
 };
-use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
-use mainstay_rpc::verbs::{DropBeside, PlanUpgrade, StopNode, SwapBack, SwapData, UpgradeBeside};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::{PlanUpgrade, StopNode, SwapBack, SwapData, UpgradeBeside};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +51,8 @@ pub struct State {
     pub broken: Vec<String>,
     /// The first backup of the new version.
     pub backup: Option<BackupId>,
+    #[serde(default)]
+    pub coverages: Coverages,
 }
 
 const FORWARD: &str = "past the point of no return; `cluster upgrade --undo` brings the old version back";
@@ -55,13 +61,13 @@ steps! {
     Rehearse = effect("rehearse", "Rehearse the upgrade with the newest backup", no_undo("only a copy was changed")),
     Lock = effect("lock", "Wait for other work on the cluster", no_undo("the lock ends with the operation")),
     Check = effect("check", "Check the disk space for a copy of the data", no_undo("only looks")),
-    Mark = db("mark", "Mark the cluster as updating", undo),
+    Mark = db("mark", "Mark the cluster as updating", undo).disrupts(),
     Hold = effect("hold", "Pause client connections", undo),
     Stop = effect("stop", "Stop the nodes", undo),
     Upgrade = effect("upgrade", "Upgrade a copy of the data and gather statistics", undo),
-    Swap = effect("swap", "Switch to the upgraded data", undo),
-    Record = db("record", "Record the new version", undo),
-    Start = effect("start", "Start the primary with the new version", undo),
+    Swap = effect("swap", "Switch to the upgraded data", undo).diverges(),
+    Record = db("record", "Record the new version", undo).diverges(),
+    Start = effect("start", "Start the primary with the new version", undo).diverges(),
     Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
     Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
@@ -78,8 +84,11 @@ impl Operation for UpgradeCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "upgrade_cluster";
-    /// During an undo the old data may be in another directory, and only this operation knows which.
-    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &s.cluster).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
@@ -94,7 +103,10 @@ impl Operation for UpgradeCluster {
                 s.away_from.get_or_insert(cx.world.now());
                 routes::lead(cx, &topology, &Lead::HoldAndCut).await
             }
-            Effect::Stop => last_wal::archive_and_stop(cx, &topology).await,
+            Effect::Stop => {
+                s.coverages.judge(cx, &topology).await?;
+                last_wal::archive_and_stop(cx, &topology).await
+            }
             Effect::Upgrade => upgrade(cx, s, &topology).await,
             Effect::Swap => {
                 let plan = plan_with(topology.plan_of(&s.node)?, &s.to);
@@ -106,7 +118,7 @@ impl Operation for UpgradeCluster {
                 s.away_until.get_or_insert(cx.world.now());
                 Ok(())
             }
-            Effect::Reseed => replicas::reseed(cx, &topology).await,
+            Effect::Reseed => replicas::reseed(cx, &topology, &s.coverages).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
             Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
             Effect::DropOlder => drop_older(cx, &topology).await,
@@ -132,7 +144,7 @@ impl Operation for UpgradeCluster {
         match step {
             UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
-            UndoEffect::Upgrade => act(cx, DropBeside { node: s.node.clone(), label: upgraded }).await.map(drop),
+            UndoEffect::Upgrade => destroy::drop_own(cx, &s.node, upgraded).await,
             UndoEffect::Swap => {
                 let plan = plan_with(topology.plan_of(&s.node)?, &s.from);
                 act(cx, SwapBack { plan, label: upgraded, aside: label("previous", &cx.operation) }).await.map(drop)
@@ -152,12 +164,8 @@ impl Operation for UpgradeCluster {
     /// and the old one can still be brought back.
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         let Some(now) = store::clusters::get(tx, &s.cluster).await.optional()? else { return Ok(()) };
-        // Before it locked the cluster, another operation may have marked it.
-        if end == End::Abandoned && now.phase_reason == Some(sentence(s)) {
-            match now.version == s.to.version {
-                true => keep(cx, tx, &s.cluster, replaced(cx, s)).await?,
-                false => node_steps::set_phase(tx, &s.cluster, None).await?,
-            }
+        if end == End::Abandoned && cx.has_begun(Steps::Upgrade) && !cx.has_passed(Steps::Finish) {
+            abandon(cx, tx, s, now.version == s.to.version).await?;
         }
         let mut row = store::clusters::get(tx, &s.cluster).await?;
         row.setup.planned_upgrade = None;
@@ -172,6 +180,23 @@ impl Operation for UpgradeCluster {
         let away_seconds = s.away_until.zip(s.away_from).map(|(u, f)| u.seconds_since(f));
         let version = s.to.version.clone();
         output::MajorUpgrade { cluster: s.cluster.clone(), version, away_seconds, warnings: s.warnings.clone(), backup: s.backup.clone() }
+    }
+}
+
+/// Records what was moved aside so far.
+async fn abandon(cx: &Cx<App>, tx: &mut Tx, s: &State, is_recorded: bool) -> Result<()> {
+    let node = store::nodes::get(tx, &s.node).await?;
+    destroy::keep_aside(&cx.world, tx, &node, label("upgraded", &cx.operation), &Coverage::Covered).await?;
+    if cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
+        s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;
+    }
+    if is_recorded {
+        keep(cx, tx, &s.cluster, replaced(cx, s)).await
+    } else if cx.has_begun(Steps::Swap) {
+        let coverage = Coverage::Unknown("an upgrade was abandoned halfway".into());
+        destroy::keep_aside(&cx.world, tx, &node, label("previous", &cx.operation), &coverage).await
+    } else {
+        Ok(())
     }
 }
 
@@ -217,7 +242,7 @@ async fn upgrade(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()>
 
 async fn drop_older(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     match &topology.cluster.setup.previous_version {
-        Some(older) => act(cx, DropBeside { node: older.node.clone(), label: older.label.clone() }).await.map(drop),
+        Some(older) => destroy::drop_expired(&cx.world, Some(cx), &older.node, &older.label).await,
         None => Ok(()),
     }
 }

@@ -14,6 +14,7 @@ use crate::{
         submit::child,
     },
     plan::clusters::updates::is_patch,
+    state::clusters::preconditions,
     state::{clusters::topology::Topology, hosts::engines},
 };
 use mainstay_model::{
@@ -23,7 +24,7 @@ use mainstay_model::{
     maintenance::RollingUpdate,
     output,
 };
-use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -58,7 +59,11 @@ impl Operation for UpdateCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "update_cluster";
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &s.cluster).await
+    }
 
     async fn effect(&self, Effect::Restart: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let state = restart::State::new(&s.cluster);
@@ -114,7 +119,7 @@ async fn go_back(cx: &Cx<App>, s: &State) -> Result<()> {
 
 async fn restart_all(cx: &Cx<App>, s: &State, nodes: &[&NodeId]) -> Result<()> {
     for &node in nodes {
-        let state = restart_node::State { cluster: s.cluster.clone(), node: node.clone(), takes_own_user: false };
+        let state = restart_node::State::new(&s.cluster, node);
         child::<restart_node::RestartNode>(cx, &format!("restart-back-{node}"), &state).await?;
     }
     Ok(())

@@ -6,6 +6,7 @@ use crate::{
     App,
     app::act,
     ops::backups::restore_test::{first_failure, temporary_node},
+    state::nodes::destroy,
     state::{backups, clusters::topology::Topology},
 };
 use mainstay_drivers::upgrade::BROKEN;
@@ -17,7 +18,7 @@ use mainstay_model::{
     schedule::Window,
 };
 use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
-use mainstay_rpc::verbs::{Drill, PrepareNode, RemoveNode, RestoreBeside, UpgradeBeside};
+use mainstay_rpc::verbs::{Drill, PrepareNode, RestoreBeside, UpgradeBeside};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -66,12 +67,12 @@ impl Operation for RehearseUpgrade {
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Upgrade => upgrade(cx, s).await,
-            Effect::Remove => act(cx, RemoveNode { node: s.node.clone() }).await.map(drop),
+            Effect::Remove => destroy::remove_own_node(cx, &s.node).await,
         }
     }
 
     async fn undo(&self, UndoEffect::Upgrade: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        act(cx, RemoveNode { node: s.node.clone() }).await.map(drop)
+        destroy::remove_own_node(cx, &s.node).await
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {

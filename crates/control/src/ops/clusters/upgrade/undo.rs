@@ -8,14 +8,16 @@ use crate::{
     ops::{
         backups::{child_backup, last_wal},
         nodes::{cold_start, node_steps},
-        restores::replicas,
+        restores::replicas::{self, Coverages},
         submit::label,
     },
     state::{
         clusters::{
+            preconditions,
             routes::{self, Lead},
             topology::Topology,
         },
+        nodes::destroy::{self, Coverage},
         restores::db_users,
     },
 };
@@ -25,7 +27,7 @@ use mainstay_model::{
     db_user::DbUser,
     output,
 };
-use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{StopNode, SwapBack, SwapData};
 use serde::{Deserialize, Serialize};
 
@@ -43,17 +45,19 @@ pub struct State {
     /// Database users that come with the data, and that the cluster did not have.
     #[serde(default)]
     pub returning: Vec<DbUser>,
+    #[serde(default)]
+    pub coverages: Coverages,
 }
 
 const FORWARD: &str = "past the point of no return";
 
 steps! {
-    Mark = db("mark", "Mark the cluster as updating", undo),
+    Mark = db("mark", "Mark the cluster as updating", undo).disrupts(),
     Hold = effect("hold", "Pause client connections", undo),
     Stop = effect("stop", "Stop the nodes", undo),
-    Swap = effect("swap", "Switch back to the old data", undo),
-    Record = db("record", "Record the old version", undo),
-    Start = effect("start", "Start the primary with the old version", undo),
+    Swap = effect("swap", "Switch back to the old data", undo).diverges(),
+    Record = db("record", "Record the old version", undo).diverges(),
+    Start = effect("start", "Start the primary with the old version", undo).diverges(),
     Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
     Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
@@ -69,8 +73,11 @@ impl Operation for UndoUpgrade {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "undo_upgrade";
-    /// During an undo the data may be in another directory, and only this operation knows which.
-    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::require_hosts(app, Topology::load(app, &s.cluster).await?.primary_first()).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
@@ -80,14 +87,17 @@ impl Operation for UndoUpgrade {
                 s.away_from.get_or_insert(cx.world.now());
                 routes::lead(cx, &topology, &Lead::HoldAndCut).await
             }
-            Effect::Stop => last_wal::archive_and_stop(cx, &topology).await,
+            Effect::Stop => {
+                s.coverages.judge(cx, &topology).await?;
+                last_wal::archive_and_stop(cx, &topology).await
+            }
             Effect::Swap => {
                 let (plan, aside) = (plan_with(plan, &s.old.release), s.old.label.clone());
                 act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside }).await.map(drop)
             }
             Effect::Start => node_steps::start_restored(cx, plan).await,
-            Effect::Serve => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
-            Effect::Reseed => replicas::reseed(cx, &topology).await,
+            Effect::Serve => node_steps::serve_replaced_data(cx, &s.cluster).await,
+            Effect::Reseed => replicas::reseed(cx, &topology, &s.coverages).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
             Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
             Effect::BackUp => {
@@ -106,10 +116,7 @@ impl Operation for UndoUpgrade {
                 node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Updating, sentence.as_str()))).await
             }
             Db::Record => record(tx, &s.cluster, &s.old.release).await,
-            Db::Finish => {
-                let replaced = Replaced { release: &s.new, node: &s.old.node, label: label("undone", &cx.operation), since: s.away_from };
-                keep(cx, tx, &s.cluster, replaced).await
-            }
+            Db::Finish => keep(cx, tx, &s.cluster, replaced(cx, s)).await,
         }
     }
 
@@ -136,15 +143,27 @@ impl Operation for UndoUpgrade {
         }
     }
 
-    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end == End::Abandoned {
-            node_steps::set_phase(tx, &s.cluster, None).await?;
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if end != End::Abandoned || !cx.has_begun(Steps::Swap) || cx.has_passed(Steps::Finish) {
+            return Ok(());
         }
-        Ok(())
+        if !cx.has_passed(Steps::Start) {
+            let node = mainstay_store::nodes::get(tx, &s.old.node).await?;
+            let coverage = Coverage::Unknown("the undo of an upgrade was abandoned halfway".into());
+            return destroy::keep_aside(&cx.world, tx, &node, label("undone", &cx.operation), &coverage).await;
+        }
+        if !cx.has_passed(Steps::Reseed) {
+            s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;
+        }
+        keep(cx, tx, &s.cluster, replaced(cx, s)).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
         let version = s.old.release.version.clone();
         output::UpgradeUndone { cluster: s.cluster.clone(), version, warnings: s.warnings.clone(), backup: s.backup.clone() }
     }
+}
+
+fn replaced<'a>(cx: &Cx<App>, s: &'a State) -> Replaced<'a> {
+    Replaced { release: &s.new, node: &s.old.node, label: label("undone", &cx.operation), since: s.away_from }
 }

@@ -5,6 +5,8 @@
 //! writes at the same time. The new primary then gets what can still be read from the old one's log. A replica that
 //! has more data than the new primary cannot replicate from it, and is fenced as well.
 //!
+//! If no replica can take over in that way, any node with data can be *reinstated*: it is started, and all others are fenced.
+//!
 //! Fencing can be undone until the new primary takes writes. After that the operation only goes forward.
 
 use crate::{
@@ -19,24 +21,26 @@ use crate::{
         },
     },
     state::{
+        backups::wal_archive,
         clusters::{
+            preconditions,
             routes::{self, Lead},
             topology::Topology,
             unlogged,
         },
         monitoring::probe,
-        nodes::leaders,
+        nodes::{leaders, shards},
     },
 };
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, NodeId, Result, Time,
     audit::AuditEntry,
     cluster::{Cluster, Failover},
-    node::{EngineState, Node, NodeStatus},
+    node::{EngineState, Node},
     output,
 };
-use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
-use mainstay_rpc::verbs::{FenceNode, Promote as PromoteVerb, ReleaseFence, StartNode, TakeLog};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::{EnsureAccounts, FenceNode, Promote as PromoteVerb, ReleaseFence, StartNode, TakeLog};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -68,6 +72,9 @@ pub struct State {
     /// Whether the old primary's files have less than a replica. Then its log does not tell what was lost.
     #[serde(default)]
     pub was_held_back: bool,
+    /// Whether `node` is reinstated. It may then be `old` itself, and `ahead` are all other replicas.
+    #[serde(default)]
+    pub reinstates: bool,
 }
 
 impl State {
@@ -87,7 +94,12 @@ impl State {
             emptied: None,
             automatic: false,
             was_held_back: false,
+            reinstates: false,
         }
+    }
+
+    fn fenced(&self) -> impl Iterator<Item = &NodeId> {
+        std::iter::once(&self.old).chain(&self.ahead).filter(|id| **id != self.node)
     }
 }
 
@@ -95,12 +107,12 @@ const FORWARD: &str = "past the point of no return; the old primary is let back 
 
 steps! {
     Check = effect("check", "Check that the node can be promoted", no_undo("only looks")),
-    Hold = effect("hold", "Pause client connections and close open ones", undo),
+    Hold = effect("hold", "Pause client connections and close open ones", undo).disrupts(),
     Fence = effect("fence", "Stop the old primary and fence it", undo),
     Measure = effect("measure", "Copy the remaining changes from the old primary and record any data loss",
         no_undo("the old primary has it too")),
-    Promote = effect("promote", "Promote the node", no_undo(FORWARD)).no_return(),
-    Record = db("record", "Record the new primary and the fenced node", no_undo(FORWARD)),
+    Promote = effect("promote", "Promote the node", no_undo(FORWARD)).no_return().diverges(),
+    Record = db("record", "Record the new primary and the fenced node", no_undo(FORWARD)).diverges(),
     OpenEndpoint = effect("open_endpoint", "Send clients to the new primary", no_undo(FORWARD)),
     Follow = effect("follow", "Connect the other nodes to the new primary", no_undo(FORWARD)),
     WaitRunning = effect("wait_running", "Wait until all nodes are running, except fenced ones", no_undo(FORWARD)),
@@ -114,7 +126,11 @@ impl Operation for ForcePromote {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "force_promote";
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::require_hosts(app, [Topology::load(app, &s.cluster).await?.node(&s.node)?]).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -144,8 +160,15 @@ impl Operation for ForcePromote {
         }
     }
 
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if end == End::Abandoned && cx.has_begun(Steps::Fence) && !cx.has_begun(Steps::Promote) {
+            leaders::change_in(tx, |stored| stored.to_release.extend(s.fenced().cloned())).await?;
+        }
+        Ok(())
+    }
+
     fn output(&self, s: &State) -> impl Serialize {
-        let fenced = std::iter::once(&s.old).chain(&s.ahead).cloned().collect();
+        let fenced = s.fenced().cloned().collect();
         output::Promoted {
             cluster: s.cluster.clone(),
             node: s.node.clone(),
@@ -169,6 +192,11 @@ pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<
     candidate::no_better(cluster, (topology.node(node)?, &app.observed(node)), &replicas, max_lag).map(|()| loss)
 }
 
+/// Whether the node can be reinstated, by the latest probes.
+pub fn may_reinstate(app: &App, topology: &Topology, node: &Node) -> bool {
+    candidate::may_reinstate(&topology.cluster, node, &shards::looks(app, &topology.nodes))
+}
+
 async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss> {
     probe::look(app, topology).await?;
     let candidate = topology.node(node)?;
@@ -178,12 +206,18 @@ async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss>
 
 async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
+    if s.reinstates {
+        probe::look(&cx.world, &topology).await?;
+        s.ahead = topology.replicas().map(|node| node.id.clone()).collect();
+        let changed = || Error::conflict(ErrorCode::ClusterChanged, "the state of the nodes has changed; check the cluster and try again");
+        return may_reinstate(&cx.world, &topology, topology.node(&s.node)?).then_some(()).ok_or_else(changed);
+    }
     // An automatic promotion has chosen the best replica that can take over, which may not be the one with the most data.
     s.expected = match s.automatic {
         true => estimate(&cx.world, &topology, &s.node).await?,
         false => may_force(&cx.world, &topology, &s.node).await?,
     };
-    s.emptied = damage::emptied(&unlogged::unlogged(&cx.world, &topology).await);
+    s.emptied = unlogged::find(&cx.world, &topology).await.ok().and_then(|tables| damage::emptied(&tables));
     let old = cx.world.observed(&s.old).state;
     if s.automatic && cx.world.observed(&s.old).serves() {
         return Err(Error::conflict(ErrorCode::PrimaryBack, "the old primary answers again, so no other node is promoted"));
@@ -204,7 +238,13 @@ async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
 async fn fence(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     probe::look(&cx.world, &topology).await?;
-    fence_node(cx, topology.node(&s.old)?, s).await
+    for id in s.fenced() {
+        fence_node(cx, topology.node(id)?, s).await?;
+    }
+    if s.reinstates {
+        act(cx, ReleaseFence { node: s.node.clone() }).await?;
+    }
+    Ok(())
 }
 
 /// A node whose host does not answer is fenced when that is back. Until then no endpoint leads to it, and no replica follows it.
@@ -218,11 +258,15 @@ async fn fence_node(cx: &Cx<App>, node: &Node, s: &State) -> Result<()> {
 /// Starts the old primary again if it was running.
 async fn unfence(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
-    if !s.automatic && cx.world.agent.is_silent(topology.node(&s.old)?.host.as_ref()) {
-        return Ok(());
+    if topology.node(&s.node)?.is_fenced() {
+        act(cx, FenceNode { node: s.node.clone() }).await?;
     }
-    act(cx, ReleaseFence { node: s.old.clone() }).await?;
-    if s.ran {
+    for id in s.fenced() {
+        if s.automatic || !cx.world.agent.is_silent(topology.node(id)?.host.as_ref()) {
+            act(cx, ReleaseFence { node: id.clone() }).await?;
+        }
+    }
+    if s.ran && !cx.world.agent.is_silent(topology.node(&s.old)?.host.as_ref()) {
         act(cx, StartNode { plan: topology.plan_of(&s.old)? }).await?;
     }
     Ok(())
@@ -231,6 +275,9 @@ async fn unfence(cx: &Cx<App>, s: &State) -> Result<()> {
 /// The old primary takes no more writes: what it had at its last probe and the node does not have now is lost.
 async fn measure(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
+    if s.reinstates {
+        return act(cx, StartNode { plan: topology.plan_of(&s.node)? }).await.map(drop);
+    }
     let taken = match act(cx, TakeLog { plan: topology.plan_of(&s.node)?, lost: s.old.clone() }).await {
         Err(e) if !e.is_transient() => {
             tracing::warn!(inside = e.inside, "the remaining changes of the old primary could not be copied: {e}");
@@ -246,10 +293,9 @@ async fn measure(cx: &Cx<App>, s: &mut State) -> Result<()> {
     });
     let here = cx.world.observed(&s.node).position;
     let ahead = |n: &&Node| {
-        let theirs = cx.world.observed(&n.id).position;
+        let seen = cx.world.observed(&n.id);
         // One that cannot be asked may have more.
-        cx.world.agent.is_silent(n.host.as_ref())
-            || here.as_ref().zip(theirs.as_ref()).is_some_and(|(here, theirs)| here.behind(theirs).is_none_or(|bytes| bytes > 0))
+        !seen.lacks_data() && here.as_ref().zip(seen.position.as_ref()).and_then(|(here, theirs)| here.behind(theirs)) != Some(0)
     };
     s.ahead = topology.replicas().filter(|n| n.id != s.node).filter(ahead).map(|n| n.id.clone()).collect();
     Ok(())
@@ -277,14 +323,16 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
         cluster.failover = Some(Failover { at: now, from: old.id, outcome: Some(outcome) });
     }
     store::clusters::update(tx, &cluster).await?;
-    for id in std::iter::once(&s.old).chain(&s.ahead) {
+    for id in s.fenced() {
         let node = store::nodes::get(tx, id).await?;
-        if let Some(host) = &node.host {
-            let mut host = store::hosts::get(tx, host).await?;
-            host.to_fence.push((id.clone(), cx.generation));
-            store::hosts::put(tx, &host).await?;
-        }
-        store::nodes::update(tx, &Node { phase: Some(NodeStatus::Fenced), ..node }).await?;
+        node_steps::record_fence(cx, tx, node).await?;
+    }
+    if s.reinstates {
+        let node = store::nodes::get(tx, &s.node).await?;
+        store::nodes::update(tx, &Node { phase: None, ..node }).await?;
+        wal_archive::end_line(tx, &s.cluster, now, "a node with older or other data was promoted").await?;
+        node_steps::end_interruption(tx, &s.cluster).await?;
+        node_steps::set_phase(tx, &s.cluster, None).await?;
     }
     Ok(())
 }
@@ -295,13 +343,16 @@ fn event(at: Time, cluster: &Cluster, s: &State, outcome: &str) -> AuditEntry {
 
 async fn open(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
+    if s.reinstates {
+        act(cx, EnsureAccounts { plan: topology.plan_of(&s.node)? }).await?;
+    }
     let replicas = topology.replicas().map(|n| n.id.clone()).collect();
     new_primary::open(cx, &topology, replicas, &mut s.opened_at).await
 }
 
 async fn follow(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
-    for node in &s.ahead {
+    for node in s.fenced().filter(|id| **id != s.old) {
         fence_node(cx, topology.node(node)?, s).await?;
     }
     new_primary::follow(cx, &s.cluster).await

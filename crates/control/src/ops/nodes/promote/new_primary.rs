@@ -55,7 +55,9 @@ fn follows(topology: &Topology) -> Result<Vec<Follow>> {
 /// Makes the other nodes replicate from the new primary, and sends read-only traffic to them again.
 pub(super) async fn follow(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     let topology = Topology::load(&cx.world, cluster).await?;
-    futures::future::try_join_all(follows(&topology)?.into_iter().map(|f| act(cx, f))).await?;
+    // One that fails must not keep the others from following.
+    let followed = futures::future::join_all(follows(&topology)?.into_iter().map(|f| act(cx, f))).await;
+    followed.into_iter().try_for_each(|followed| followed.map(drop))?;
     routes::lead_by_role(cx, cluster).await
 }
 

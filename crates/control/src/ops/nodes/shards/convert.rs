@@ -8,11 +8,12 @@ use crate::{
     ops::{
         clusters::{addresses, configure},
         nodes::{cold_start, node_steps, shard_steps, shards::reshard},
-        restores::replicas,
+        restores::replicas::{self, Coverages},
         submit::child,
     },
     state::{
         clusters::{
+            preconditions,
             routes::{self, Lead},
             settings,
             topology::Topology,
@@ -28,7 +29,7 @@ use mainstay_model::{
     output,
     shard::{HashSlots, Shard},
 };
-use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{CheckConversion, EnsureAccounts, PrepareConversion, StopNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,8 @@ pub struct State {
     /// Settings that suit a node when all new nodes are there.
     #[serde(default)]
     pub lower_sizes: Vec<RecommendedSetting>,
+    #[serde(default)]
+    pub coverages: Coverages,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -54,12 +57,12 @@ const FORWARD: &str = "past the point of no return; restore the backup to a new 
 steps! {
     Check = effect("check", "Check that the data can be sharded", no_undo("only looks")),
     SafetyBackup = effect("safety_backup", "Back up the cluster", no_undo("a good backup stays")),
-    Mark = db("mark", "Mark the cluster as updating", undo),
+    Mark = db("mark", "Mark the cluster as updating", undo).disrupts(),
     Hold = effect("hold", "Pause client connections", undo),
     Prepare = effect("prepare", "Prepare the data of the primary", undo),
     Stop = effect("stop", "Stop the nodes", undo),
-    Record = db("record", "Record the first shard", undo),
-    Start = effect("start", "Start the primary as the first shard", undo),
+    Record = db("record", "Record the first shard", undo).diverges(),
+    Start = effect("start", "Start the primary as the first shard", undo).diverges(),
     Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
     Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
     Finish = db("finish", "Mark the cluster as running", no_undo(FORWARD)),
@@ -73,8 +76,11 @@ impl Operation for ConvertToShards {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "convert_to_shards";
-    /// During an undo, only this operation knows the former ports.
-    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &s.reshard.cluster).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let id = s.reshard.cluster.clone();
@@ -84,7 +90,10 @@ impl Operation for ConvertToShards {
             Effect::SafetyBackup => reshard::safety_backup(cx, &id).await.map(|backup| s.reshard.safety = Some(backup)),
             Effect::Hold => routes::lead(cx, &topology, &Lead::HoldAndCut).await,
             Effect::Prepare => act(cx, PrepareConversion { plan: topology.primary_plan()? }).await.map(drop),
-            Effect::Stop => node_steps::stop_nodes(cx, topology.replicas_first()).await,
+            Effect::Stop => {
+                s.coverages.judge(cx, &topology).await?;
+                node_steps::stop_nodes(cx, topology.replicas_first()).await
+            }
             Effect::Start => {
                 addresses::node_endpoints(cx, &id).await?;
                 tunnels::connect(&cx.world, &id).await?;
@@ -93,7 +102,7 @@ impl Operation for ConvertToShards {
             }
             Effect::Serve => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
             Effect::Reseed => {
-                replicas::reseed(cx, &topology).await?;
+                replicas::reseed(cx, &topology, &s.coverages).await?;
                 node_steps::wait_running(cx, &id).await?;
                 routes::lead_by_role(cx, &id).await
             }
@@ -151,8 +160,11 @@ impl Operation for ConvertToShards {
         store::clusters::update(tx, &cluster).await
     }
 
-    async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end == End::Abandoned { node_steps::set_phase(tx, &s.reshard.cluster, None).await } else { Ok(()) }
+    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if end == End::Abandoned && cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
+            s.coverages.fence_unrebuilt(cx, tx, &s.reshard.cluster).await?;
+        }
+        Ok(())
     }
 
     fn output(&self, s: &State) -> impl Serialize {

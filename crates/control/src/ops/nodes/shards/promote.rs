@@ -5,10 +5,13 @@ use crate::{
     app::act,
     ops::{nodes::shard_steps, submit::child},
     plan::nodes::{candidate, shards},
-    state::{self, clusters::topology::Topology},
+    state::{
+        self,
+        clusters::{preconditions, topology::Topology},
+    },
 };
 use mainstay_model::{ClusterId, NodeId, Result, output};
-use mainstay_operations::{Cx, GivesWay, Operation, steps};
+use mainstay_operations::{Cx, Operation, steps};
 use mainstay_rpc::verbs::TakeOverShard;
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +38,11 @@ impl Operation for PromoteInShard {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "promote_in_shard";
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::refuse_interrupted(&Topology::load(app, &s.cluster).await?.cluster)
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = state::nodes::shards::load(&cx.world, &s.cluster).await?;

@@ -17,9 +17,10 @@ use crate::{
     },
     state::{
         self,
-        clusters::{routes, topology::Topology},
+        clusters::{preconditions, routes, topology::Topology},
         hosts::{self, tunnels},
         monitoring::alerts,
+        nodes::destroy,
     },
 };
 use futures::future::try_join_all;
@@ -32,8 +33,8 @@ use mainstay_model::{
     output,
     shard::Shard,
 };
-use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
-use mainstay_rpc::verbs::{BootstrapNode, CloseSlots, EndMove, IncomingSlots, MeetNodes, MoveSlots, PrepareNode, RemoveNode};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_rpc::verbs::{BootstrapNode, CloseSlots, EndMove, IncomingSlots, MeetNodes, MoveSlots, PrepareNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -85,7 +86,11 @@ impl Operation for Reshard {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "reshard";
-    const GIVES_WAY: GivesWay = GivesWay::Always;
+    const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::require_all_hosts(app, &s.cluster).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -280,13 +285,7 @@ async fn move_to(cx: &Cx<App>, cluster: &ClusterId, wanted: &SlotMap) -> Result<
 async fn remove(cx: &Cx<App>, cluster: &ClusterId, goes: impl Fn(&Shard) -> bool) -> Result<()> {
     let topology = state::nodes::shards::load(&cx.world, cluster).await?;
     let leaving: Vec<&Node> = topology.replicas_first().filter(|node| topology.cluster.shard_of(&node.id).is_some_and(&goes)).collect();
-    let has_data = |node: &&&Node| cx.world.observed(&node.id).shard.is_some_and(|state| !state.slots.is_empty() || state.keys > 0);
-    if let Some(node) = leaving.iter().filter(|node| topology.is_primary(node)).find(has_data) {
-        return Err(Error::failed(ErrorCode::DataPresent, format!("{} still has slots or keys, so it is not removed", node.name)));
-    }
-    for node in &leaving {
-        act(cx, RemoveNode { node: node.id.clone() }).await?;
-    }
+    destroy::remove_empty_shards(cx, &topology, &leaving).await?;
     let peers = leaving.iter().map(|node| topology.peer(node)).collect::<Result<Vec<_>>>()?;
     if peers.is_empty() { Ok(()) } else { shard_steps::forget(cx, &topology, &peers).await }
 }

@@ -8,7 +8,7 @@ use crate::{
     Actor, App,
     ops::{backups::restore_test, submit},
     plan::backups::restore_points::RestorePoint,
-    state::backups::{archive_wal, wal_archive},
+    state::backups::archive_wal,
 };
 use mainstay_model::{
     Error, NodeId, Result, Time,
@@ -36,9 +36,6 @@ pub async fn all(app: &App, options: &Options, started_at: Time, watcher: &dyn W
             result.seconds = Some(began.elapsed().as_secs_f64());
             let tests = store::drills::list(&mut *app.store.read().await?, &plan.cluster.id, &Paging::default()).await?.items;
             result.checks = tests.into_iter().next().filter(|test| test.at >= started_at).map(|test| test.checks).unwrap_or_default();
-            // The replay is told a time after the end of the archive, which its check repeats.
-            let (told, end) = (point.at.plus_seconds(wal_archive::PAST_THE_END_SECONDS).to_string(), point.at.to_string());
-            result.checks.iter_mut().for_each(|check| check.detail = check.detail.replace(&told, &end));
             result.reason = tested.err().map(|e| e.to_string());
             if result.reason.is_none() && !plan.damage.is_empty() {
                 result.reason = Some(format!("{}; the data of {} could be restored", plan.damage.join("; "), point.at));

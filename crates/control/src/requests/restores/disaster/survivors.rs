@@ -49,7 +49,7 @@ pub(super) async fn check(app: &App, plan: &ClusterPlan, watcher: &dyn Watcher, 
         let rebuilt = run(app, cluster, watcher, || requests::nodes::resync(app, &by, cluster, &names, Some(cluster.name.as_str()))).await;
         notes.push(match rebuilt {
             Ok(()) => format!("{listed} got a new copy of the data"),
-            Err(e) => format!("{listed} could not be rebuilt ({e}); run `mainstay cluster resync {}`", cluster.name),
+            Err(e) => format!("{listed} could not be rebuilt ({e}); {}", mainstay_model::remedy::hint(cluster.name.as_str())),
         });
     }
     Ok(())

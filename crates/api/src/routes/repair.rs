@@ -1,0 +1,47 @@
+//! The remedies of a cluster.
+
+use crate::{
+    auth::Caller,
+    body::Json as Body,
+    problem::Answer,
+    routes::{answers::accepted, on_cluster::find},
+    shared::Shared,
+};
+use axum::{
+    Extension, Json,
+    extract::{Path, State},
+    response::IntoResponse,
+};
+use mainstay_api_types::{self as dto, RemedyAction};
+use mainstay_control::requests::clusters::{
+    self,
+    remedies::{self, Choice},
+};
+use mainstay_model::role::Role;
+
+pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+    let view = clusters::show(&s.app, &find(&s, &c, &id).await?).await?;
+    let remedies = remedies::find(&s.app, &view).await?;
+    let repair = dto::Repair { cluster: view.cluster.name.to_string(), status: view.status, status_reason: view.status_reason, remedies };
+    Ok(Json(repair).into_response())
+}
+
+pub(crate) async fn perform(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    Body(b): Body<dto::PerformRemedy>,
+) -> Answer {
+    let cluster = find(&s, &c, &id).await?;
+    c.require(role_for(b.action))?;
+    let choice = Choice { action: b.action, target: b.target.as_deref(), loss: b.loss, loses_after: b.loses_after };
+    accepted(&s, &remedies::perform(&s.app, &c.actor, &cluster, &choice).await?, None).await
+}
+
+/// The role that the action's own route requires.
+fn role_for(action: RemedyAction) -> Role {
+    match action {
+        RemedyAction::Start | RemedyAction::RestartNode | RemedyAction::Retry | RemedyAction::Cancel => Role::Operator,
+        _ => Role::Admin,
+    }
+}

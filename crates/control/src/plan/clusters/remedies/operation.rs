@@ -1,0 +1,42 @@
+//! Remedies that are decisions about the operation that has the cluster's lock.
+
+use super::{Facts, Holder, NodeFacts, remedy, with_unknown_loss};
+use mainstay_model::{
+    remedy::{Remedy, RemedyAction},
+    text::operation_title,
+};
+
+pub(super) fn retry(holder: &Holder) -> Option<Remedy> {
+    let command = format!("operation retry {}", holder.id);
+    holder.choices.may_retry.then(|| decision(holder, RemedyAction::Retry, "Retry", command))
+}
+
+pub(super) fn abandon(holder: &Holder) -> Option<Remedy> {
+    if !holder.choices.may_abandon {
+        return None;
+    }
+    let abandon = decision(holder, RemedyAction::Abandon, "Abandon", format!("operation abandon {}", holder.id));
+    // The cluster is closed afterwards, until somebody chooses which data counts.
+    Some(if holder.choices.is_diverged { with_unknown_loss(abandon) } else { abandon })
+}
+
+/// An operation stops nodes on purpose, so its end is only suggested if a node has been unwell for long.
+pub(super) fn running(facts: &Facts, holder: &Holder) -> Vec<Remedy> {
+    let id = &holder.id;
+    let wait = Remedy { until: Some(holder.deadline), ..decision(holder, RemedyAction::Wait, "Wait for", format!("operation watch {id}")) };
+    let is_overdue = |node: &NodeFacts| node.unwell_since.is_some_and(|since| facts.now.seconds_since(since) > facts.settle_seconds);
+    if !facts.nodes.iter().any(|node| node.silent_host.is_some() || is_overdue(node)) {
+        return vec![wait];
+    }
+    let end = match holder.choices.may_cancel {
+        true => decision(holder, RemedyAction::Cancel, "Cancel", format!("operation cancel {id}")),
+        false => decision(holder, RemedyAction::ForceCancel, "Interrupt", format!("operation cancel {id} --force")),
+    };
+    vec![wait, end]
+}
+
+fn decision(holder: &Holder, action: RemedyAction, verb: &str, command: String) -> Remedy {
+    let what = operation_title(&holder.kind);
+    let reason = format!("the operation \"{what}\" is {}", if holder.is_stuck { "stuck" } else { "running" });
+    remedy(action, Some(holder.id.as_str()), format!("{verb} the operation \"{what}\""), &reason, Some(command))
+}

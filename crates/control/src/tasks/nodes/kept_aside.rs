@@ -1,0 +1,57 @@
+//! Looks after the old data of rebuilt nodes. It stays for some days, and until there is a newer backup. An alert tells of data that
+//! may have writes which exist nowhere else.
+
+use crate::{
+    App,
+    state::{
+        clusters::topology::census,
+        monitoring::alerts,
+        nodes::{
+            destroy,
+            leaders::{self, Aside},
+        },
+    },
+};
+use mainstay_model::{
+    OptionalExtension, Result,
+    alert::{AlertKind, Condition},
+};
+use mainstay_store as store;
+
+pub async fn all(app: &App) -> Result<()> {
+    let stored = leaders::stored(app).await?;
+    let census = census(app).await?;
+    let mut holding: Vec<Condition> = vec![];
+    for aside in &stored.asides {
+        let until = aside.since.plus_days(app.options.previous_days);
+        if until <= app.now() && expire(app, aside).await? {
+            continue;
+        }
+        let topology = census.get(&aside.cluster);
+        let (Some(topology), Some(risk)) = (topology, &aside.risk) else { continue };
+        let Ok(node) = topology.node(&aside.node) else { continue };
+        let sentence = format!(
+            "the old data of {risk}. It is kept in the directory {} next to the data of the node until {until}; copy what you need from it",
+            aside.label
+        );
+        match holding.iter_mut().find(|condition| condition.object == node.id.as_str()) {
+            Some(condition) => condition.sentence = format!("{}. The directory {} is kept until {until}", condition.sentence, aside.label),
+            None => holding.push(Condition::of_node(&topology.cluster, node, AlertKind::DataKeptAside, sentence)),
+        }
+    }
+    alerts::settle(app, &[AlertKind::DataKeptAside], &holding).await
+}
+
+/// Returns whether it is gone.
+async fn expire(app: &App, aside: &Aside) -> Result<bool> {
+    let node = store::nodes::get(&mut *app.store.read().await?, &aside.node).await.optional()?;
+    if let Some(node) = node {
+        let newest = store::backups::last_good(&mut *app.store.read().await?, &aside.cluster).await?;
+        let is_busy = app.agent.is_silent(node.host.as_ref()) || app.runner.holder(aside.cluster.as_str()).await?.is_some();
+        if is_busy || newest.is_none_or(|backup| backup.created_at < aside.since) {
+            return Ok(false);
+        }
+        destroy::drop_expired(app, None, &node.id, &aside.label).await?;
+    }
+    leaders::change(app, |stored| stored.asides.retain(|other| other != aside)).await.map(|()| true)
+}

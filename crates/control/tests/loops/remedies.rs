@@ -1,0 +1,148 @@
+//! After any two failures, the remedies alone bring a cluster back, and lose only the writes that they announced.
+//!
+//! A seed chooses an operation, the steps at which two failures happen, and what the operator decides. `MAINSTAY_SEED` is the first seed,
+//! and `MAINSTAY_REMEDY_SEEDS` says how many run for each topology: 25, or 625 with `make soak`.
+
+mod failures;
+mod operator;
+
+use crate::dice::Dice;
+use failures::Failure;
+use mainstay_control::{
+    App,
+    requests::{
+        self,
+        clusters::{self, create},
+        nodes,
+        restores::{self, RestoreRequest},
+    },
+    state::backups::new_backup::NewBackup,
+};
+use mainstay_model::{
+    OperationId, Result,
+    backup::Backup,
+    cluster::{Cluster, Mode},
+};
+use mainstay_testkit::fake_engine::voters::VOTES;
+use mainstay_world::{Saved, World, cluster, project, somebody, topology, wish};
+use operator::Operator;
+use std::{sync::Arc, time::Duration};
+
+const SEEDS: u64 = 25;
+
+#[derive(Debug, Clone, Copy)]
+struct Shape {
+    engine: &'static str,
+    replicas: u32,
+    is_multi_primary: bool,
+    votes: bool,
+}
+
+const fn replicated(engine: &'static str, replicas: u32) -> Shape {
+    Shape { engine, replicas, is_multi_primary: false, votes: false }
+}
+
+macro_rules! shapes {
+    ($($name:ident: $shape:expr;)*) => {$(
+        #[tokio::test]
+        async fn $name() {
+            all_seeds($shape).await;
+        }
+    )*};
+}
+
+shapes! {
+    one_node_in_memory: replicated("memo", 0);
+    one_node_with_wal: replicated("ledger", 0);
+    two_nodes_in_memory: replicated("memo", 1);
+    two_nodes_with_wal: replicated("ledger", 1);
+    three_nodes_in_memory: replicated("memo", 2);
+    three_nodes_with_wal: replicated("ledger", 2);
+    three_primaries: Shape { is_multi_primary: true, ..replicated("memo", 2) };
+    three_voters: Shape { is_multi_primary: true, votes: true, ..replicated("memo", 2) };
+}
+
+async fn all_seeds(shape: Shape) {
+    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    let first = number("MAINSTAY_SEED").unwrap_or(1);
+    let seeds = first..first + number("MAINSTAY_REMEDY_SEEDS").unwrap_or(if mainstay_testkit::soaks() { 625 } else { SEEDS });
+    let (world, saved, backup) = prepare(shape).await.unwrap();
+    let mut failed = vec![];
+    for seed in seeds {
+        world.put_back(&saved).await.unwrap();
+        world.hosts.reconnect_all();
+        world.outside.faults.switch(VOTES, shape.votes);
+        // Shapes with the same seed get different stories.
+        let salt =
+            u64::from(shape.replicas) * 8 + shape.engine.len() as u64 * 64 + u64::from(shape.is_multi_primary) + u64::from(shape.votes);
+        let mut operator = Operator::new(&world, Dice(seed * 1000 + salt)).await.unwrap();
+        let outcome = play(&mut operator, &backup).await;
+        let story = operator.finish().await;
+        failed.extend(outcome.err().map(|e| format!("MAINSTAY_SEED={seed}: {e}\n  {}", story.join("\n  "))));
+    }
+    assert!(failed.is_empty(), "{} seeds failed\n{}", failed.len(), failed.join("\n"));
+}
+
+/// A cluster with one node on each of several hosts, and a backup.
+async fn prepare(shape: Shape) -> Result<(Arc<World>, Saved, Backup)> {
+    let world = Arc::new(World::new().await?);
+    world.outside.faults.switch(VOTES, shape.votes);
+    world.relay_storages().await?;
+    let desk = world.desk().await?;
+    crate::machines::open(&world, &desk.app).await?;
+    let mut hosts = vec![];
+    for number in 1..=shape.replicas + 1 {
+        desk.done(&crate::machines::add_host(&desk.app).await?).await?;
+        hosts.push(format!("cloud-here-{number}"));
+    }
+    let mode = shape.is_multi_primary.then_some(Mode::MultiPrimary);
+    let new = create::NewCluster { hosts, mode, ..wish("shop", shape.engine, shape.replicas) };
+    desk.done(&create::create(&desk.app, &somebody(), &project(&desk.app).await?, new).await?.1).await?;
+    let shop = cluster(&desk.app, "shop").await?;
+    world.write(&shop, "a")?;
+    let backup = desk.back_up(&shop).await?;
+    desk.close().await;
+    *world.stall.lock() = Some(Duration::from_millis(300));
+    let saved = world.save().await?;
+    Ok((world, saved, backup))
+}
+
+async fn play(operator: &mut Operator, backup: &Backup) -> Result<()> {
+    let nodes = topology(operator.app(), "shop").await?.nodes;
+    let failures = [(); 2].map(|()| Failure::choose(&mut operator.dice, &nodes, backup));
+    let steps = [(); 2].map(|()| operator.dice.below(16));
+    operator.observe().await;
+    operator.failures.arm(steps.into_iter().zip(failures).collect());
+    let shop = cluster(operator.app(), "shop").await?;
+    let choice = operator.dice.below(12);
+    if let Some(Ok(id)) = request(operator.app(), &shop, backup, choice).await {
+        operator.see_through(&id).await?;
+    }
+    operator.inject_the_rest().await?;
+    operator.repair().await?;
+    operator.check().await
+}
+
+/// `None` stands for no operation.
+async fn request(app: &App, shop: &Cluster, backup: &Backup, choice: usize) -> Option<Result<OperationId>> {
+    let by = &somebody();
+    Some(match choice {
+        0 => clusters::restart(app, by, shop).await,
+        1 => clusters::rotate(app, by, shop).await,
+        2 => nodes::promote(app, by, shop, "shop-2", false, Some("shop-2")).await,
+        3 => nodes::resync(app, by, shop, &["shop-2".into()], Some("shop")).await,
+        4 => nodes::add(app, by, shop).await.map(|(_, id)| id),
+        5 => nodes::remove(app, by, shop, "shop-2", Some("shop-2")).await,
+        6 => requests::backups::create(app, by, shop, NewBackup::default()).await.map(|(_, id)| id),
+        7 | 8 => restore(app, shop, backup, choice == 8).await,
+        9 => nodes::reboot(app, by, shop, "shop-1").await,
+        _ => return None,
+    })
+}
+
+async fn restore(app: &App, shop: &Cluster, backup: &Backup, delta: bool) -> Result<OperationId> {
+    let (backup, name) = (Some(backup.id.to_string()), Some(shop.name.to_string()));
+    let request = RestoreRequest { backup, to: name.clone(), confirm: name, delta, ..RestoreRequest::default() };
+    let hash = restores::plan(app, &shop.project, &request).await?.hash;
+    Ok(restores::run(app, &somebody(), &shop.project, &request, &hash).await?.1)
+}

@@ -1,0 +1,63 @@
+//! How far an operation has changed the world, by the journal's record and the operation's table.
+
+use crate::{next::left_something, operation::Step, record::Record, view::StepStatus};
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Extent {
+    /// Steps that may have had an effect that was not undone.
+    pub begun: Vec<&'static str>,
+    /// Steps that are behind an operation that goes forward.
+    pub passed: Vec<&'static str>,
+    /// Whether a step that disrupts clients was ever started.
+    pub has_disrupted: bool,
+    /// Whether roles or data may differ from the records.
+    pub is_diverged: bool,
+}
+
+impl Extent {
+    pub fn new(record: &Record, plan: &[Step]) -> Extent {
+        let steps = || plan.iter().zip(&record.steps);
+        let is_passed = |status| record.ending.is_none() && matches!(status, StepStatus::Done | StepStatus::Skipped);
+        let begun: Vec<_> = steps().filter(|(step, seen)| left_something(seen.status, step.kind)).map(|(step, _)| step.name).collect();
+        let passed: Vec<_> = steps().filter(|(_, seen)| is_passed(seen.status)).map(|(step, _)| step.name).collect();
+        let span = || plan.iter().filter(|step| step.diverges);
+        Extent {
+            has_disrupted: steps().any(|(step, seen)| step.disrupts && seen.started_at.is_some()),
+            is_diverged: span().any(|step| begun.contains(&step.name)) && !span().all(|step| passed.contains(&step.name)),
+            begun,
+            passed,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{next::tests::record, operation::Undo, record::Ending};
+
+    const PLAN: &[Step] = &[
+        Step::effect("hold", "Holds", Undo::With).disrupts(),
+        Step::effect("swap", "Swaps", Undo::With).diverges(),
+        Step::db("record", "Records", Undo::With).diverges(),
+        Step::effect("serve", "Serves", Undo::Nothing("forward")),
+    ];
+
+    #[test]
+    fn an_operation_is_diverged_from_the_first_step_of_its_span_until_the_last_or_until_all_is_undone() {
+        use StepStatus::*;
+        for (statuses, turns_back, is_diverged) in [
+            ([Done, Pending, Pending, Pending], false, false),
+            ([Done, Running, Pending, Pending], false, true),
+            ([Done, Done, Failed, Pending], false, true),
+            ([Done, Done, Done, Failed], false, false),
+            ([Done, Skipped, Done, Pending], false, false),
+            ([Done, Done, Done, Pending], true, true),
+            ([Done, Undoing, Undone, Pending], true, true),
+            ([Undoing, Undone, Failed, Pending], true, false),
+        ] {
+            let mut record = record(statuses);
+            record.ending = turns_back.then_some(Ending::Failed);
+            assert_eq!(Extent::new(&record, PLAN).is_diverged, is_diverged, "{statuses:?} {turns_back}");
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! Failures of one node. Those that are files in its data outlast a restart, and end when the data is replaced.
+
+use crate::fake_runtime::Process;
+use mainstay_drivers::engine::Node;
+use mainstay_model::{
+    Time,
+    node::{EngineState, Observed},
+};
+use std::{fs::OpenOptions, io::Write, path::Path};
+
+/// In the memory of a process that answers nobody.
+pub const HANGS: &str = "hangs";
+/// A file with which the server does not start.
+pub const BROKEN: &str = "broken";
+/// A file with which the server starts, fills its log, and never becomes ready.
+pub const LOOPS: &str = "loops";
+
+pub(super) fn refuse_broken(data: &Path) -> Result<(), String> {
+    if data.join(BROKEN).exists() { Err("a file is damaged".into()) } else { Ok(()) }
+}
+
+/// Whether the process runs, and answers clients and other nodes.
+pub(super) fn works(process: &Process) -> bool {
+    let loops = process.argument("--data").is_some_and(|data| Path::new(data).join(LOOPS).exists());
+    process.runs() && !process.memory.contains_key(HANGS) && !loops
+}
+
+/// What a probe sees of a node that does not work.
+pub(super) fn without_answer(node: &Node, now: Time) -> Observed {
+    if !node.paths.data.join(LOOPS).exists() {
+        return Observed::unknown(now, "connection refused");
+    }
+    if let Ok(mut log) = OpenOptions::new().append(true).open(node.paths.log.join("fake.log")) {
+        let _ = writeln!(log, "trying again");
+    }
+    Observed { state: EngineState::Starting, ..Observed::unknown(now, "trying again") }
+}
