@@ -59,7 +59,7 @@ fn from_borg() {
 
 #[test]
 fn a_storage_is_left_out_and_the_endpoints_get_another_address() {
-    let mut m = Mainstay::start();
+    let mut m = Mainstay::start_with(&["--endpoint-address", "127.0.0.3"]);
     let second = m.dir.join("second");
     add_storage(&m, "second", &["--kind", "local", "--path", second.to_str().unwrap()].map(String::from));
     add_offsite(&m, None);
