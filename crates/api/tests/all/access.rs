@@ -26,6 +26,7 @@ pub fn body(endpoint: &Endpoint) -> serde_json::Value {
     match endpoint.id.as_str() {
         "createCluster" | "attachCluster" => json!({ "name": "x", "engine": "nothing" }),
         "planRestore" | "runRestore" => json!({ "backup": "nobody", "new": "abc" }),
+        "repairCluster" => json!({ "action": "start", "loss": "none" }),
         "addRecoveryKey" => json!({ "name": "laptop" }),
         "acceptFinding" | "reopenFinding" => json!({ "code": "no_schedule", "name": "nobody" }),
         "confirmControlPlaneKit" => json!({ "key": "x" }),

@@ -372,6 +372,9 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
         assert_eq!(s.end(&id).await.status, Status::Succeeded);
         let shop = topology(s.app(), "shop").await.unwrap();
         assert!(shop.nodes.iter().all(|n| n.phase.is_none()), "it follows like any other");
+        let label = mainstay_control::state::nodes::leaders::stored(s.app()).await.unwrap().asides.last().unwrap().label.clone();
+        assert!(s.world.rows_aside(&old, &label).contains(&"only here".to_string()), "its old data is kept aside");
+        std::fs::remove_dir_all(log.parent().unwrap().with_file_name(label)).unwrap();
         s.is_sound().await;
     }
 }

@@ -91,6 +91,10 @@ async fn a_migration_whose_source_is_gone_for_good_can_be_abandoned() {
     let id = story.submit(&desk.app).await.unwrap();
     assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
     desk.app.runner.abandon(&id, "somebody").await.unwrap();
+    let closed = cluster(&desk.app, "shop").await.unwrap();
+    assert!(closed.phase_reason.as_ref().is_some_and(|reason| reason.contains("the source may still be read-only")), "{closed:?}");
+    let kept = mainstay_control::requests::nodes::promote(&desk.app, &somebody(), &closed, "shop-1", true, Some("shop-1")).await.unwrap();
+    desk.done(&kept).await.unwrap();
     assert_eq!(cluster(&desk.app, "shop").await.unwrap().phase, None);
     desk.close().await;
 }

@@ -265,7 +265,7 @@ async fn nodes_that_vote_leave_until_one_is_left() {
     let s = Stand::of(true).await;
     s.desk.done(&clusters::stop(s.app(), &somebody(), &s.shop).await.unwrap()).await.unwrap();
     let refused = nodes::remove(s.app(), &somebody(), &s.now().await, "shop-1", Some("shop-1")).await.unwrap_err();
-    assert!(refused.message.contains("`mainstay cluster start shop`"), "{refused}");
+    assert!(refused.message.contains("a majority of the nodes must run"), "{refused}");
     s.desk.done(&clusters::start(s.app(), &somebody(), &s.now().await).await.unwrap()).await.unwrap();
     for node in ["shop-1", "shop-3"] {
         s.desk.done(&nodes::remove(s.app(), &somebody(), &s.now().await, node, Some(node)).await.unwrap()).await.unwrap();

@@ -33,7 +33,7 @@ async fn a_message_is_sent_once_while_its_delivery_cannot_be_saved() {
 }
 
 #[tokio::test]
-async fn the_data_before_a_restore_gives_way_with_an_alert() {
+async fn the_data_before_a_restore_stays_on_a_disk_that_fills() {
     let world = World::new().await.unwrap();
     let desk = world.desk().await.unwrap();
     let cluster = desk.deploy("shop", "ledger", 0).await.unwrap();
@@ -44,13 +44,13 @@ async fn the_data_before_a_restore_gives_way_with_an_alert() {
     let planned = restores::plan(&desk.app, &project, &request).await.unwrap();
     let (restore, operation) = restores::run(&desk.app, &somebody(), &project, &request, &planned.hash).await.unwrap();
     desk.done(&operation).await.unwrap();
-    for (free_bytes, is_kept) in [(3 << 30, true), (1 << 30, false)] {
+    for free_bytes in [3 << 30, 1 << 30] {
         world.outside.runtime.set_disk_free(free_bytes);
         desk.run_task("disk_use").await.unwrap();
         let mut conn = desk.app.store.read().await.unwrap();
-        assert_eq!(store::restores::get(&mut conn, &restore.id).await.unwrap().previous_label.is_some(), is_kept);
+        assert!(store::restores::get(&mut conn, &restore.id).await.unwrap().previous_label.is_some());
         let open = store::alerts::all_open(&mut conn).await.unwrap();
-        assert_eq!(open.iter().any(|alert| alert.condition.kind == AlertKind::SpaceReclaimed), !is_kept, "{open:?}");
+        assert!(open.iter().all(|alert| alert.condition.kind != AlertKind::SpaceReclaimed), "{open:?}");
     }
     desk.close().await;
 }

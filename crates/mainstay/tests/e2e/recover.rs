@@ -105,7 +105,8 @@ fn everything_from_a_storage_and_a_key() {
     m.up();
     until("what is lost is said", || m.cli(&["cluster", "show", "pg-one"])["status"] == "unreachable");
     let lost = m.cli(&["cluster", "show", "pg-one"]);
-    assert!(lost["status_reason"].as_str().unwrap().contains("restore run BACKUP --to pg-one"), "{lost}");
+    assert!(lost["status_reason"].as_str().unwrap().contains("cluster repair pg-one"), "{lost}");
+    until("the restore is offered", || m.cli(&["cluster", "repair", "pg-one"])["remedies"].to_string().contains("--to pg-one"));
     until("nothing is under way", || m.cli(&["operation", "list"]).as_array().unwrap().iter().all(|o| !o["finished_at"].is_null()));
     for (name, backup) in [("pg-one", &pg), ("kv-one", &kv)] {
         let restored = m.cli(&["restore", "run", backup, "--to", name, "--yes"]);
@@ -150,7 +151,7 @@ fn nothing_is_recovered_beside_databases_of_a_deleted_directory() {
     // Mainstay tries to start it first.
     until("a backup is refused with the way out", || {
         let empty = m.say(&["backup", "create", "kv-one"]);
-        empty.code != 0 && empty.err.contains("restore run BACKUP --to kv-one")
+        empty.code != 0 && mainstay_testkit::saw(empty.err).contains("--to kv-one")
     });
     m.cli(&["restore", "run", &backup, "--to", "kv-one", "--yes"]);
     assert_eq!((m.redis("kv-one", &["get", "a"]), m.redis("kv-one", &["get", "late"])), ("1".into(), String::new()));

@@ -181,8 +181,8 @@ fn survives_random_pairs(engine: &'static str, options: &[&str]) {
 }
 
 #[test]
-fn a_replica_loses_its_data_and_then_its_power() {
-    survives("valkey", &[], [(Failure::LoseData, "c"), (Failure::PowerCut, "c")]);
+fn a_replica_loses_its_data_and_the_control_plane_restarts() {
+    survives("valkey", &[], [(Failure::LoseData, "c"), (Failure::RestartControlPlane, "c")]);
 }
 
 #[test]

@@ -54,6 +54,8 @@ pub struct Holder {
     pub is_stuck: bool,
     /// Whether it keeps a start of the cluster waiting, unlike a backup.
     pub is_exclusive: bool,
+    /// Whether it replaces or deletes the cluster's data, which clients may have written to since it was requested.
+    pub replaces_data: bool,
     pub choices: Choices,
     /// By then it has made progress, or has stalled.
     pub deadline: Time,

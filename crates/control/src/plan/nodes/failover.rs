@@ -263,7 +263,7 @@ mod tests {
             (on, &known, one(replica("other", 900), room), Err("it is unknown how much data shop-2 is missing")),
             (on, &None, one(replica("h", 900), room), Err("it is unknown how much data shop-2 is missing")),
             (on, &Some((position("h", 9000), at(0))), one(replica("h", 900), room), Err("is missing more than 1000 bytes")),
-            (on, &known, one(stopped, room), Err("mainstay node logs shop shop-1")),
+            (on, &known, one(stopped, room), Err("it is stopped")),
             (on, &known, vec![], Err("no replica is connected")),
         ];
         for ((is_on, last), position, candidates, expected) in cases {

@@ -2,6 +2,14 @@
 
 use crate::{
     Actor, App,
+    ops::{
+        clusters::{delete::cluster::DeleteCluster, upgrade::undo::UndoUpgrade},
+        hosts::with_machines::WithMachines,
+        restores::{
+            extract::Extract, latest::RefreshLatest, restore_delta::DeltaRestore, restore_group::RestoreGroup,
+            restore_in_place::RestoreInPlace, undo_restore::UndoRestore,
+        },
+    },
     plan::{
         clusters::remedies::{self, Facts, Holder, NodeFacts, RestorePoint, SilentHost},
         nodes::safe_to_destroy::Coverage,
@@ -24,7 +32,7 @@ use mainstay_model::{
     node::{Node, NodeStatus},
     remedy::{Remedy, RemedyAction, RemedyLoss},
 };
-use mainstay_operations::{Lock, Status};
+use mainstay_operations::{Lock, Operation, Status};
 use mainstay_store::{self as store, Paging, dry_run::until_effect, restores::RestoreFilter};
 use std::time::Duration;
 
@@ -32,6 +40,19 @@ use std::time::Duration;
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many backups are tried until one can be restored.
 const BACKUPS: i64 = 3;
+
+/// Operations whose completion discards what clients have written.
+const REPLACING: [&str; 9] = [
+    RestoreInPlace::KIND,
+    DeltaRestore::KIND,
+    RefreshLatest::KIND,
+    RestoreGroup::KIND,
+    UndoRestore::KIND,
+    UndoUpgrade::KIND,
+    Extract::KIND,
+    DeleteCluster::KIND,
+    WithMachines::<DeleteCluster>::KIND,
+];
 
 /// By the probes that `view` was made of. Empty if the cluster is healthy.
 pub async fn find(app: &App, view: &ClusterView) -> Result<Vec<Remedy>> {
@@ -158,6 +179,7 @@ async fn holder(app: &App, cluster: &Cluster) -> Result<Option<Holder>> {
     Ok(Some(Holder {
         choices: app.runner.choices(&operation.id).await?,
         is_stuck: operation.status == Status::Stuck,
+        replaces_data: REPLACING.contains(&operation.kind.as_str()),
         id: operation.id,
         kind: operation.kind,
         is_exclusive,

@@ -8,7 +8,8 @@ use mainstay_model::{
 
 pub(super) fn retry(holder: &Holder) -> Option<Remedy> {
     let command = format!("operation retry {}", holder.id);
-    holder.choices.may_retry.then(|| decision(holder, RemedyAction::Retry, "Retry", command))
+    let retry = holder.choices.may_retry.then(|| decision(holder, RemedyAction::Retry, "Retry", command))?;
+    Some(if holder.replaces_data { with_unknown_loss(retry) } else { retry })
 }
 
 pub(super) fn abandon(holder: &Holder) -> Option<Remedy> {

@@ -50,6 +50,7 @@ impl Case {
             kind: "resize".into(),
             is_stuck,
             is_exclusive: true,
+            replaces_data: false,
             choices,
             deadline: at(700),
         };
