@@ -28,7 +28,7 @@ enum Failure {
     Crash,
     Hang,
     LoseData,
-    /// Until somebody brings the host back.
+    /// Until the operator brings the host back.
     PowerCut,
     LoseHost,
     RestartControlPlane,

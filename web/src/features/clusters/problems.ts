@@ -109,7 +109,7 @@ export function problemsOf(c: Cluster, isWorkedOn: boolean): Problem[] {
   ];
 }
 
-/** Whether to ask the server for remedies. A busy cluster has some only if its operation is stuck, or if an alert says that a node is unwell. */
+/** Whether to ask the server for remedies. A busy cluster has some only if its operation is stuck, or if an alert says that a node is unhealthy. */
 export function mayNeedRepair(c: Cluster, hasStuckOperation: boolean): boolean {
   if (c.status === 'deleted') return false;
   const hasAlert = (c.alerts ?? []).some((a) => a.state !== 'cleared' && REPAIRABLE.includes(a.kind));

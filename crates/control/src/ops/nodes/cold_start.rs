@@ -140,7 +140,7 @@ pub async fn leave_early(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Re
 
 /// Whether any node serves. Those that run and do not yet are given some time. An error if one does not answer.
 async fn is_served(cx: &Cx<App>, topology: &Topology) -> Result<bool> {
-    // After that, the cluster begins anew.
+    // After that, the cluster is bootstrapped again.
     let until_found = cx.world.options.settle / 3;
     let since = Instant::now();
     loop {

@@ -28,7 +28,7 @@ pub struct Facts<'a> {
     pub restore_points: Vec<RestorePoint>,
     /// The latest restore into the cluster.
     pub last_restore: Option<RestoreId>,
-    /// For how many seconds a node may be unwell before Mainstay is expected to have mended that.
+    /// For how many seconds a node may be unhealthy before Mainstay is expected to have repaired it.
     pub settle_seconds: f64,
     pub now: Time,
 }
@@ -182,7 +182,7 @@ impl Facts<'_> {
         node.with_its_loss(remedy(RemedyAction::RemoveNode, Some(name), format!("Remove {name}"), reason, Some(command)))
     }
 
-    /// `None` once the node has been unwell for `seconds`.
+    /// `None` once the node has been unhealthy for `seconds`.
     fn wait(&self, node: &NodeFacts, seconds: f64, reason: &str) -> Option<Remedy> {
         let until = node.unwell_since?.plus_seconds(seconds.ceil() as i64);
         let title = format!("Wait for {}", node.node.name);

@@ -21,9 +21,9 @@ pub enum Failure {
     /// It starts for ever, and fills its log.
     Loop(Node),
     LoseData(Node),
-    /// Its host cannot be reached until somebody mends that.
+    /// Its host cannot be reached until the operator reconnects it.
     Partition(Node),
-    /// Its host is gone for good.
+    /// Its host is lost permanently.
     LoseHost(Node),
     DamageBackup(String),
     RestartControlPlane,
@@ -99,7 +99,7 @@ impl Failures {
         self.state.lock().unwrap().story.clone()
     }
 
-    /// The nodes of a host that is gone for good.
+    /// The nodes of a host that is lost permanently.
     pub fn lost_with(&self, host: &HostId) -> Vec<Node> {
         self.state.lock().unwrap().lost.iter().filter(|node| node.host.as_ref() == Some(host)).cloned().collect()
     }

@@ -17,11 +17,11 @@ pub(super) fn abandon(holder: &Holder) -> Option<Remedy> {
         return None;
     }
     let abandon = decision(holder, RemedyAction::Abandon, "Abandon", format!("operation abandon {}", holder.id));
-    // The cluster is closed afterwards, until somebody chooses which data counts.
+    // The cluster is closed afterwards, until a user chooses which data counts.
     Some(if holder.choices.is_diverged { with_unknown_loss(abandon) } else { abandon })
 }
 
-/// An operation stops nodes on purpose, so its end is only suggested if a node has been unwell for long.
+/// An operation stops nodes on purpose, so its end is only suggested if a node has been unhealthy for long.
 pub(super) fn running(facts: &Facts, holder: &Holder) -> Vec<Remedy> {
     let id = &holder.id;
     let wait = Remedy { until: Some(holder.deadline), ..decision(holder, RemedyAction::Wait, "Wait for", format!("operation watch {id}")) };
