@@ -1,4 +1,4 @@
-//! The size of a directory tree.
+//! The size and content of a directory tree.
 
 use mainstay_drivers::files;
 use std::path::Path;
@@ -13,4 +13,26 @@ pub(crate) fn tree_bytes(dir: &Path) -> u64 {
         Err(_) => 0,
     };
     entries.map(size).sum()
+}
+
+/// Whether `dir` is known to hold nothing but directories. Symbolic links are not followed.
+pub(crate) fn has_no_files(dir: &Path) -> bool {
+    let is_empty_tree = |entry: files::DirEntry| entry.metadata().is_ok_and(|found| found.is_dir()) && has_no_files(&entry.path());
+    files::read_dir(dir).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_empty_tree)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_directories_are_no_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let wal = dir.path().join("member/wal");
+        std::fs::create_dir_all(&wal).unwrap();
+        assert!(has_no_files(dir.path()));
+        assert!(!has_no_files(&dir.path().join("unreadable")));
+        std::fs::write(wal.join("0.wal"), "").unwrap();
+        assert!(!has_no_files(dir.path()));
+    }
 }

@@ -10,6 +10,7 @@
 use crate::host::{
     files::{at, own_dir},
     owner::Owner,
+    tree::has_no_files,
 };
 use mainstay_drivers::{
     engine::{NodePlan, Paths},
@@ -286,14 +287,12 @@ impl Volumes {
 
     /// An error if the complete database is gone.
     pub fn data_is_there(&self, root: &Root, plan: &NodePlan) -> Result<()> {
-        match root.stands(DATA)? {
-            Stands::Filled => Ok(()),
-            Stands::Nothing | Stands::Empty => {
-                let place = root.path.join(DATA);
-                let sentence = format!("the data of {} is missing: {} is empty, or its volume is not mounted", plan.name, place.display());
-                Err(Error::integrity(sentence).with_code(ErrorCode::DataMissing))
-            }
+        let place = root.path.join(DATA);
+        if root.stands(DATA)? == Stands::Filled && !has_no_files(&place) {
+            return Ok(());
         }
+        let sentence = format!("the data of {} is missing: {} is empty, or its volume is not mounted", plan.name, place.display());
+        Err(Error::integrity(sentence).with_code(ErrorCode::DataMissing))
     }
 
     fn refused(&self, plan: &NodePlan, why: &str) -> Error {
