@@ -28,8 +28,6 @@ use std::time::Duration;
 const KEYS_AT_ONCE: usize = 64;
 /// How long the source waits for the target to take more of a small key.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A larger key moves without a copy in the agent's memory.
-const MAX_COPY_BYTES: u64 = 512 << 20;
 
 pub(super) struct Transfer<'a> {
     pub node: &'a Node,
@@ -54,14 +52,14 @@ impl Transfer<'_> {
         let bytes: u64 = sizes.iter().take(keys.len()).sum();
         self.allow_time(&keys[0], bytes).await;
         let (mut copies, mut conflicts) = (vec![], vec![]);
-        let sent = self.send(&keys, bytes, &mut copies, &mut conflicts).await;
+        let sent = self.send(&keys, &mut copies, &mut conflicts).await;
         self.end_extra_time().await?;
         let resent = if sent.is_err() { self.resend(slots, copies, bytes, &mut conflicts).await } else { Ok(()) };
         resent.and(importing::report_conflicts(&conflicts)).and(sent).map(|()| keys.len())
     }
 
-    async fn send(&mut self, keys: &[Key], bytes: u64, copies: &mut Vec<Dumped>, conflicts: &mut Vec<Key>) -> Result<()> {
-        if self.to.has_replicas() && bytes <= MAX_COPY_BYTES {
+    async fn send(&mut self, keys: &[Key], copies: &mut Vec<Dumped>, conflicts: &mut Vec<Key>) -> Result<()> {
+        if self.to.has_replicas() {
             *copies = importing::dump_at_source(&mut self.from.session, keys).await?;
         }
         let of_slots: Vec<&[Key]> = keys.chunk_by(|one, next| slot::of_key(one) == slot::of_key(next)).collect();
