@@ -1,6 +1,6 @@
 //! What `mainstay up` does about the claim of its control plane: lead, or serve as a replaced one that changes nothing.
 
-use super::{clones, data_dir, serving::Serving};
+use super::{clones, data_dir, network, serving::Serving};
 use mainstay_control::{App, requests::hosts::claims, state::hosts};
 use mainstay_model::{Result, claim::Replaced};
 use std::{
@@ -33,6 +33,8 @@ pub(super) async fn settle(app: &Arc<App>, serving: &Serving, data_dir: &Path, s
     {
         app.leadership.step_down(Replaced::CloneOf { address });
     }
+    // A host decides once for each connection whether the caller is a control plane. A former standby has only a host's certificate.
+    network::renew_certificate(data_dir, &first);
     claims::start(app).await?;
     if missing.is_some() {
         tokio::spawn(shutdown.clone().run_until_cancelled_owned(clones::watch_as_first_host(app.clone(), first, data_dir.into())));

@@ -139,14 +139,18 @@ pub(crate) async fn open(app: Arc<App>, agent: Arc<mainstay_agent::Agent>, data_
     Ok(())
 }
 
+/// Gives this machine the certificate of the control plane, if the first host has an address. A failure is only logged.
+pub(super) fn renew_certificate(data_dir: &Path, first: &Host) {
+    let Some(address) = first.address else { return };
+    if let Err(e) = Hosts(data_dir.into(), vec![]).sign_own(&first.id, address) {
+        tracing::error!(inside = e.inside, "the certificate of this host could not be renewed: {e}");
+    }
+}
+
 fn open_at(first: Host, app: Arc<App>, agent: Arc<mainstay_agent::Agent>, data_dir: PathBuf, shutdown: CancellationToken) {
-    let (Some(address), Some(local)) = (first.address, first.local_address()) else { return };
-    let hosts = Hosts(data_dir.clone(), vec![]);
-    let renew = move || {
-        if let Err(e) = hosts.sign_own(&first.id, address) {
-            tracing::error!(inside = e.inside, "the certificate of this host could not be renewed: {e}");
-        }
-    };
+    let Some(local) = first.local_address() else { return };
+    let own_dir = data_dir.clone();
+    let renew = move || renew_certificate(&own_dir, &first);
     renew();
     let admit = move |peer: &Peer, from| {
         let host = app.agent.others().into_iter().map(|known| known.host.id).find(|id| peer.is(Role::Host(id)));
