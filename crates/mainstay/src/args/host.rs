@@ -1,5 +1,6 @@
 //! `mainstay host …` and `mainstay agent …`
 
+use crate::output::Format;
 use clap::{Args, Subcommand};
 use std::{net::IpAddr, path::PathBuf};
 
@@ -246,6 +247,9 @@ Example:
 pub struct LocalNode {
     /// Name or ID of the node
     pub node: String,
+    /// Output format
+    #[arg(long, short, value_enum, value_name = "FORMAT")]
+    pub output: Option<Format>,
     /// Data directory [default: $XDG_DATA_HOME/mainstay, or /var/lib/mainstay for root]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,

@@ -35,7 +35,7 @@ pub(crate) async fn open(common: &Common, asked: &LocalNode) -> Outcome<()> {
     let database = node.database.map(|name| format!("/{}", encoded(&name))).unwrap_or_default();
     let url = format!("{}://{}@{}{database}", node.url_scheme, encoded(&node.user), node.address);
     let login = Login { node: node.name, engine: node.engine, role: node.role, url, password: node.password.reveal().into() };
-    output::show(&login, common.output.unwrap_or_default())
+    output::show(&login, asked.output.or(common.output).unwrap_or_default())
 }
 
 pub(crate) async fn stop(common: &Common, asked: &LocalNode) -> Outcome<()> {

@@ -119,5 +119,6 @@ fn a_replica_that_became_writable_is_not_resynced() {
     let refused = m.say(&["cluster", "resync", "shop", "--yes"]);
     assert!(refused.code != 0 && refused.err.contains("agent open-node shop-2"), "{refused:?}");
     assert_eq!(query(&opened, "select n from only_here"), "1");
-    m.cli(&["node", "remove", "shop", "shop-2", "--yes"]);
+    assert_eq!(m.say(&["node", "remove", "shop", "shop-2", "--yes"]).code, 4);
+    m.cli(&["node", "remove", "shop", "shop-2", "--allow-data-loss", "--yes"]);
 }

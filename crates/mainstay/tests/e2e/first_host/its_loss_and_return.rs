@@ -5,10 +5,15 @@ use crate::{
     checked::is_ready,
     fleet::{Fleet, Machine, placed, token},
     recover::{Kept, copied},
+    soak::unpacked_dir,
     support::{Said, said},
 };
 use mainstay_testkit::{saw, until};
 use std::{path::Path, process::Command};
+
+fn with_etcd(for_up: &[&str]) -> Option<Fleet> {
+    Fleet::with(&[&format!("--engine-dir={}", unpacked_dir("etcd")?.display())], for_up)
+}
 
 fn on(machine: &Machine, args: &[&str]) -> Said {
     said(machine.mainstay().args(args).args(["--output", "json"]).output().unwrap())
@@ -28,7 +33,7 @@ fn recover_on(d: &mut Machine, kept: &Kept) {
 
 #[test]
 fn the_hosts_refuse_the_old_first_host_until_it_takes_over() {
-    let Some(mut fleet) = Fleet::start(&[]) else { return };
+    let Some(mut fleet) = with_etcd(&[]) else { return };
     let mut d = fleet.add_empty("d", 4);
     let m = &mut fleet.m;
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "2", "--host", "a,b,c"]);
@@ -58,7 +63,7 @@ fn the_hosts_refuse_the_old_first_host_until_it_takes_over() {
 
 #[test]
 fn a_cluster_that_the_recovery_lacks_keeps_serving_and_can_be_saved() {
-    let Some(mut fleet) = Fleet::with(&[], &["--disable-task=self_backup"]) else { return };
+    let Some(mut fleet) = with_etcd(&["--disable-task=self_backup"]) else { return };
     let mut d = fleet.add_empty("d", 4);
     let Fleet { m, b, c, .. } = &mut fleet;
     let kept = Kept::of(m);
@@ -96,7 +101,7 @@ fn a_cluster_that_the_recovery_lacks_keeps_serving_and_can_be_saved() {
 
 #[test]
 fn clones_stay_out_and_are_named() {
-    let Some(fleet) = Fleet::start(&[]) else { return };
+    let Some(fleet) = with_etcd(&[]) else { return };
     let m = &fleet.m;
     until("etcd runs", || saw(m.cli(&["coordination", "show"]))["sentence"] == "etcd runs on three hosts");
     let [mut of_b, mut of_a] = [("d", 4, fleet.b.data.clone()), ("e", 5, m.data())].map(|(name, n, original)| {
