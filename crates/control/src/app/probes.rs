@@ -16,7 +16,7 @@ struct LastProbe {
     /// When it was last seen connected to its primary.
     connected_at: Option<Time>,
     /// The first of the probes in a row that did not find it serving and connected.
-    unwell_since: Option<Time>,
+    unhealthy_since: Option<Time>,
 }
 
 impl LastProbe {
@@ -26,7 +26,7 @@ impl LastProbe {
             self.connected_at = Some(seen.at);
         }
         let is_well = seen.serves() && seen.link_up != Some(false);
-        self.unwell_since = self.unwell_since.or(Some(seen.at)).filter(|_| !is_well);
+        self.unhealthy_since = self.unhealthy_since.or(Some(seen.at)).filter(|_| !is_well);
     }
 }
 
@@ -40,7 +40,7 @@ impl Probes {
         let mut all = self.0.lock();
         let Some(probe) = all.get_mut(&node) else {
             all.entry(node)
-                .or_insert(LastProbe { observed, began, earlier_position: None, connected_at: None, unwell_since: None })
+                .or_insert(LastProbe { observed, began, earlier_position: None, connected_at: None, unhealthy_since: None })
                 .note_times();
             return true;
         };
@@ -63,8 +63,8 @@ impl Probes {
     }
 
     /// `None` if the node is well, or was never probed.
-    pub(crate) fn unwell_since(&self, node: &NodeId) -> Option<Time> {
-        self.0.lock().get(node)?.unwell_since
+    pub(crate) fn unhealthy_since(&self, node: &NodeId) -> Option<Time> {
+        self.0.lock().get(node)?.unhealthy_since
     }
 
     /// The last known position of a node, and its time.

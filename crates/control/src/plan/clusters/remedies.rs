@@ -5,7 +5,7 @@ mod operation;
 mod outage;
 #[cfg(test)]
 mod tests;
-mod unwell_node;
+mod unhealthy_node;
 
 use crate::plan::nodes::{candidate::LastKnown, safe_to_destroy::Coverage};
 use mainstay_model::{
@@ -26,8 +26,8 @@ pub struct Facts<'a> {
     pub holder: Option<Holder>,
     /// Newest first. They are only needed if [`Facts::has_outage`].
     pub restore_points: Vec<RestorePoint>,
-    /// The latest restore into the cluster.
-    pub last_restore: Option<RestoreId>,
+    /// The restore that has closed the cluster.
+    pub abandoned_restore: Option<RestoreId>,
     /// For how many seconds a node may be unhealthy before Mainstay is expected to have repaired it.
     pub settle_seconds: f64,
     pub now: Time,
@@ -38,7 +38,7 @@ pub struct NodeFacts<'a> {
     pub seen: Observed,
     pub coverage: Coverage,
     pub silent_host: Option<SilentHost>,
-    pub unwell_since: Option<Time>,
+    pub unhealthy_since: Option<Time>,
     pub last_position: Option<LastKnown>,
 }
 
@@ -77,8 +77,10 @@ pub fn candidates(facts: &Facts) -> Vec<Remedy> {
     let mut all = vec![];
     match &facts.holder {
         Some(holder) if holder.is_stuck => {
-            all.extend(operation::retry(holder));
             all.extend(of_state(facts));
+            // Most operations fail again until every node has data.
+            let at = if facts.nodes.iter().any(|node| node.seen.lacks_data()) { all.len() } else { 0 };
+            all.splice(at..at, operation::retry(holder));
             all.extend(operation::abandon(holder));
         }
         Some(holder) if holder.is_exclusive => all.extend(operation::running(facts, holder)),
@@ -120,7 +122,7 @@ fn of_state(facts: &Facts) -> Vec<Remedy> {
     }
     let start = facts.cluster.setup.is_start_due.then(|| facts.start("an operation was left unfinished, and may have locked clients out"));
     let reachable = facts.nodes.iter().filter(|node| node.silent_host.is_none());
-    start.into_iter().chain(reachable.flat_map(|node| unwell_node::remedies(facts, node))).collect()
+    start.into_iter().chain(reachable.flat_map(|node| unhealthy_node::remedies(facts, node))).collect()
 }
 
 fn silent_hosts(facts: &Facts) -> Vec<Remedy> {
@@ -184,7 +186,7 @@ impl Facts<'_> {
 
     /// `None` once the node has been unhealthy for `seconds`.
     fn wait(&self, node: &NodeFacts, seconds: f64, reason: &str) -> Option<Remedy> {
-        let until = node.unwell_since?.plus_seconds(seconds.ceil() as i64);
+        let until = node.unhealthy_since?.plus_seconds(seconds.ceil() as i64);
         let title = format!("Wait for {}", node.node.name);
         (until > self.now).then(|| Remedy { until: Some(until), ..remedy(RemedyAction::Wait, Some(&node.node.name), title, reason, None) })
     }

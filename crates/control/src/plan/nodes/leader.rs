@@ -6,6 +6,7 @@ use mainstay_model::{
     fleet::Host,
     leader::{Key, Phase, Replaced, Replication, Timeline},
     node::{Node, PositionUnit},
+    remedy,
 };
 use serde::{Deserialize, Serialize};
 
@@ -109,7 +110,8 @@ fn blockage(f: &Facts) -> Option<String> {
     {
         return Some(format!(
             "the primary of {name} was stopped, because it reaches neither etcd nor the hosts of all replicas. It starts by itself when one \
-             of these hosts is back; if they are gone for good, remove them with `mainstay host remove --gone`"
+             of these hosts is back; {}",
+            remedy::hint(name.as_str())
         ));
     }
     (key.map_or(f.replication, |key| key.replication) == Replication::Strict && !f.nodes.iter().any(can_confirm)).then(|| {

@@ -54,6 +54,9 @@ const REPLACING: [&str; 9] = [
     WithMachines::<DeleteCluster>::KIND,
 ];
 
+/// Operations that record a restore, which can be undone.
+const RESTORES: [&str; 4] = [RestoreInPlace::KIND, DeltaRestore::KIND, RefreshLatest::KIND, UndoRestore::KIND];
+
 /// By the probes that `view` was made of. Empty if the cluster is healthy.
 pub async fn find(app: &App, view: &ClusterView) -> Result<Vec<Remedy>> {
     let cluster = &view.cluster;
@@ -197,15 +200,17 @@ async fn facts<'a>(app: &App, view: &'a ClusterView, topology: &'a Topology, hol
         votes: view.votes,
         holder,
         restore_points: vec![],
-        last_restore: None,
+        abandoned_restore: None,
         settle_seconds: app.options.settle.as_secs_f64(),
         now: app.now(),
     };
     if facts.cluster.wanted == Wanted::Running && (facts.has_outage() || facts.cluster.setup.interrupted_by.is_some()) {
         facts.restore_points = restore_points(app, view).await?;
+    }
+    if facts.cluster.setup.interrupted_by.as_deref().is_some_and(|kind| RESTORES.contains(&kind)) {
         let filter = RestoreFilter { target: Some(facts.cluster.id.clone()), ..RestoreFilter::default() };
         let restores = store::restores::list(&mut *app.store.read().await?, &filter, &Paging::new(Some(1), None)?).await?;
-        facts.last_restore = restores.items.into_iter().next().map(|restore| restore.id);
+        facts.abandoned_restore = restores.items.into_iter().next().map(|restore| restore.id);
     }
     Ok(facts)
 }
@@ -221,7 +226,7 @@ async fn node_facts<'a>(app: &App, view: &ClusterView, topology: &Topology, node
         seen: app.observed(&node.id),
         coverage,
         silent_host: silent_host(app, node).await?,
-        unwell_since: app.probes.unwell_since(&node.id),
+        unhealthy_since: app.probes.unhealthy_since(&node.id),
         last_position: app.probes.last_position(&node.id),
     })
 }

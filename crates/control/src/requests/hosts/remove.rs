@@ -46,7 +46,7 @@ fn what_is_lost((cluster, node): &(Cluster, Node)) -> String {
         (of, name) if cluster.depends_on(&node.id) => {
             format!("{name}, the primary of {of}, loses its data; afterwards, {}", remedy::hint(of.as_str()))
         }
-        (of, name) => format!("{name} loses its data; rebuild it on another host with `mainstay cluster resync {of} --node {name}`"),
+        (of, name) => format!("{name} loses its data; afterwards, {}", remedy::hint(of.as_str())),
     }
 }
 
@@ -96,9 +96,9 @@ pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> R
         if view.seen.silent.is_some() && !is_gone && cluster.depends_on(&node.id) {
             let (of, name) = (&cluster.name, &node.name);
             let why = format!(
-                "host {} does not answer, and {name} there is the primary of {of}; promote a replica with `mainstay node promote {of} NODE \
-                 --allow-data-loss`, or add --gone to give up its data and restore a backup afterwards",
-                old.name
+                "host {} does not answer, and {name} there is the primary of {of}; add --gone to give up its data. Otherwise, {}",
+                old.name,
+                remedy::hint(of.as_str())
             );
             return Err(Error::conflict(ErrorCode::HostInUse, why));
         }

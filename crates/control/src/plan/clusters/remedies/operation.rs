@@ -25,7 +25,7 @@ pub(super) fn abandon(holder: &Holder) -> Option<Remedy> {
 pub(super) fn running(facts: &Facts, holder: &Holder) -> Vec<Remedy> {
     let id = &holder.id;
     let wait = Remedy { until: Some(holder.deadline), ..decision(holder, RemedyAction::Wait, "Wait for", format!("operation watch {id}")) };
-    let is_overdue = |node: &NodeFacts| node.unwell_since.is_some_and(|since| facts.now.seconds_since(since) > facts.settle_seconds);
+    let is_overdue = |node: &NodeFacts| node.unhealthy_since.is_some_and(|since| facts.now.seconds_since(since) > facts.settle_seconds);
     if !facts.nodes.iter().any(|node| node.silent_host.is_some() || is_overdue(node)) {
         return vec![wait];
     }

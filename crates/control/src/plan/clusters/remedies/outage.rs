@@ -22,8 +22,7 @@ pub(super) fn remedies(facts: &Facts) -> Vec<Remedy> {
 /// For a cluster whose records do not say which node has the right data.
 pub(super) fn interrupted(facts: &Facts) -> Vec<Remedy> {
     let reason = "an operation was abandoned halfway";
-    let is_restore = facts.cluster.setup.interrupted_by.as_ref().is_some_and(|kind| kind.contains("restore"));
-    let undo = facts.last_restore.iter().filter(|_| is_restore).map(|id| {
+    let undo = facts.abandoned_restore.iter().map(|id| {
         let title = "Return to the data from before the restore".into();
         with_unknown_loss(remedy(RemedyAction::UndoRestore, Some(id.as_str()), title, reason, Some(format!("restore undo {id}"))))
     });
@@ -90,7 +89,7 @@ fn promote_replica(facts: &Facts, primary: &NodeFacts, replica: &NodeFacts, reas
 fn of_members(facts: &Facts) -> Vec<Remedy> {
     let reachable: Vec<_> = facts.nodes.iter().filter(|node| node.silent_host.is_none() && !node.node.is_fenced()).collect();
     let with_data: Vec<_> = reachable.iter().filter(|node| !node.seen.lacks_data()).collect();
-    let Some(last_to_fail) = with_data.iter().max_by_key(|node| node.unwell_since) else { return vec![] };
+    let Some(last_to_fail) = with_data.iter().max_by_key(|node| node.unhealthy_since) else { return vec![] };
     let reason = "no node accepts clients";
     let mut all = Vec::from_iter(facts.wait(last_to_fail, facts.settle_seconds / 2.0, reason));
     let hanging: Vec<_> = with_data.iter().filter(|node| node.seen.state == EngineState::Unknown).collect();

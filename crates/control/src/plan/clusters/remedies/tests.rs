@@ -11,7 +11,7 @@ struct Case {
     cluster: Cluster,
     nodes: Vec<(Node, Observed)>,
     silent: Option<usize>,
-    unwell_for: i64,
+    unhealthy_for: i64,
     holder: Option<(bool, Choices)>,
 }
 
@@ -26,7 +26,7 @@ fn case(states: &[EngineState]) -> Case {
     };
     let nodes: Vec<_> = states.iter().enumerate().map(one).collect();
     let cluster = Cluster { primary: Some(nodes[0].0.id.clone()), mode: Mode::PrimaryReplica, ..cluster("running", None) };
-    Case { cluster, nodes, silent: None, unwell_for: 100, holder: None }
+    Case { cluster, nodes, silent: None, unhealthy_for: 100, holder: None }
 }
 
 impl Case {
@@ -42,7 +42,7 @@ impl Case {
             seen: self.nodes[n].1.clone(),
             coverage: if n == 0 || self.nodes[n].1.is_ahead { Coverage::Unknown(String::new()) } else { Coverage::Covered },
             silent_host: (self.silent == Some(n)).then(|| SilentHost { name: "h".into(), has_other_clusters: false }),
-            unwell_since: Some(at(100 - self.unwell_for)),
+            unhealthy_since: Some(at(100 - self.unhealthy_for)),
             last_position: Some((Position::in_bytes("h", "", 9), at(0))),
         };
         let holder = |(is_stuck, choices)| Holder {
@@ -62,7 +62,7 @@ impl Case {
             votes: false,
             holder: self.holder.map(holder),
             restore_points: vec![RestorePoint { backup: BackupId::new(), until: None, as_of: at(0) }],
-            last_restore: None,
+            abandoned_restore: None,
             settle_seconds: 60.0,
             now: at(100),
         };
@@ -79,10 +79,14 @@ impl Case {
 fn a_cluster_that_serves_gets_its_replicas_back() {
     for (case, expected) in [
         (case(&[Ready, Ready]), ""),
-        (case(&[Ready, Crashed]).with(|c| c.unwell_for = 5), "Wait:n2 Start Resync:n2 RemoveNode:n2"),
+        (case(&[Ready, Crashed]).with(|c| c.unhealthy_for = 5), "Wait:n2 Start Resync:n2 RemoveNode:n2"),
         (case(&[Ready, Unknown]), "RestartNode:n2 Resync:n2 RemoveNode:n2"),
         (case(&[Ready, Stopped]).with(|c| c.nodes[1].0.phase = Some(NodeStatus::Fenced)), "Rewind:n2 Resync:n2"),
         (case(&[Ready, Stopped]).with(|c| c.nodes[1].1.is_data_lost = true), "Resync:n2 RemoveNode:n2"),
+        (
+            case(&[Ready, Stopped]).with(|c| (c.nodes[1].1.is_data_lost, c.holder) = (true, Some((true, ALL)))),
+            "Resync:n2 Retry Abandon RemoveNode:n2",
+        ),
         (case(&[Ready, Ready]).with(|c| c.nodes[1].1.is_ahead = true), "Promote:n2? RemoveNode:n2?"),
         (case(&[Ready, Unknown]).with(|c| c.silent = Some(1)), "Manual:h RemoveHost:h"),
         (case(&[Ready, Ready]).with(|c| c.cluster.setup.is_start_due = true), "Start"),
@@ -110,15 +114,15 @@ fn what_keeps_all_writes_comes_before_a_promotion_and_that_before_a_restore() {
 }
 
 #[test]
-fn an_operation_is_waited_for_and_ended_only_if_a_node_stays_unwell() {
+fn an_operation_is_waited_for_and_ended_only_if_a_node_stays_unhealthy() {
     let past_return = Choices { may_cancel: false, ..ALL };
-    for (holder, unwell_for, expected) in [
+    for (holder, unhealthy_for, expected) in [
         ((false, ALL), 5, "Wait"),
         ((false, ALL), 100, "Wait Cancel"),
         ((false, past_return), 100, "Wait ForceCancel"),
         ((true, ALL), 100, "Retry Start Abandon Restore!"),
         ((true, Choices { is_diverged: true, ..ALL }), 100, "Retry Start Restore! Abandon?"),
     ] {
-        assert_eq!(case(&[Stopped]).with(|c| (c.holder, c.unwell_for) = (Some(holder), unwell_for)).remedies(), expected);
+        assert_eq!(case(&[Stopped]).with(|c| (c.holder, c.unhealthy_for) = (Some(holder), unhealthy_for)).remedies(), expected);
     }
 }
