@@ -34,8 +34,9 @@ use mainstay_model::{
     backup::Backup,
     cluster::{Cluster, Mode},
     project::Project,
+    route::Target,
 };
-use mainstay_operations::{Clock, Retry, Runner, RunnerOptions, Status, SystemClock, View};
+use mainstay_operations::{Clock, Point, Retry, Runner, RunnerOptions, Status, SystemClock, View};
 use mainstay_store::{Sealer, Store};
 use mainstay_testkit::{FakeNotifiers, FakeWorld, fake_engine::read_log};
 use parking_lot::Mutex;
@@ -65,6 +66,8 @@ pub struct World {
     /// For agents and control planes started from now on: how long a node may go without progress.
     pub stall: Mutex<Option<Duration>>,
     pub hosts: Arc<hosts::Hosts>,
+    /// The kind of operation and the name of each step that may disrupt clients.
+    disrupting: Mutex<Vec<(&'static str, &'static str)>>,
     agent: Mutex<Option<tokio::runtime::Runtime>>,
 }
 
@@ -119,6 +122,7 @@ impl World {
             backs_itself_up: AtomicBool::new(false),
             stall: Mutex::default(),
             hosts: Arc::default(),
+            disrupting: Mutex::default(),
             agent: Mutex::default(),
         };
         world.start_agent().await?;
@@ -239,10 +243,22 @@ impl World {
         };
         let app = App::open(parts).await?;
         *self.cloud.app.lock() = Arc::downgrade(&app);
+        let steps = |kind| app.runner.plan(kind).unwrap_or_default().iter().filter(|step| step.disrupts).map(move |step| (kind, step.name));
+        *self.disrupting.lock() = app.runner.kinds().flat_map(steps).collect();
         if self.cloud.account.lock().is_open {
             self.allow_hosts(&app).await?;
         }
         Ok(app)
+    }
+
+    /// Whether the step is marked as one that disrupts clients.
+    pub fn disrupts(&self, point: &Point) -> bool {
+        self.disrupting.lock().iter().any(|(kind, step)| *kind == point.kind && *step == point.step)
+    }
+
+    /// Whether an endpoint keeps its clients waiting.
+    pub fn has_paused_clients(&self) -> bool {
+        self.outside.endpoint.routes().values().any(|route| matches!(route.read_write.target, Target::Hold | Target::HoldAndCut))
     }
 
     /// For this control plane and all later ones.

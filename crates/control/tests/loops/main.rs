@@ -26,6 +26,7 @@ mod mends;
 mod migrations;
 mod months;
 mod nodes;
+mod pauses;
 mod peers;
 mod proofs;
 mod read_budget;

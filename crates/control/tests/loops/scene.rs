@@ -1,6 +1,7 @@
 //! A story (what there is, what is asked for, what must have come of it) as a scenario of the
 //! harness, each time in a world of its own.
 
+use crate::pauses::Pauses;
 use async_trait::async_trait;
 use mainstay_control::{App, requests::clusters};
 use mainstay_model::{
@@ -99,6 +100,7 @@ struct Set {
     /// What there was before.
     backups: BTreeSet<BackupId>,
     boots: AtomicUsize,
+    pauses: Arc<Pauses>,
     app: Mutex<Option<Arc<App>>>,
     operation: Mutex<Option<OperationId>>,
 }
@@ -116,7 +118,8 @@ impl Scenario for Scene {
         world.put_back(begin).await?;
         let backups = world.backups().await?.into_iter().map(|b| b.id).collect();
         let (story, world) = (self.story.clone(), world.clone());
-        Ok(Box::new(Set { story, world, backups, boots: AtomicUsize::new(0), app: Mutex::default(), operation: Mutex::default() }))
+        let pauses = Arc::new(Pauses::new(world.clone()));
+        Ok(Box::new(Set { story, world, backups, boots: AtomicUsize::new(0), pauses, app: Mutex::default(), operation: Mutex::default() }))
     }
 }
 
@@ -152,6 +155,9 @@ impl Set {
         if !faults.is_empty() {
             return Err(Error::failed("faults".into(), format!("succeeded {succeeded}:\n{}", faults.join("\n"))));
         }
+        if let Some(place) = self.pauses.too_early() {
+            return wrong(format!("clients were paused at {place}, before any step that is marked `.disrupts()`"));
+        }
         self.story.check(&self.world, &app, succeeded).await
     }
 }
@@ -159,7 +165,8 @@ impl Set {
 #[async_trait(?Send)]
 impl Stage<App> for Set {
     /// Every second time the agent is a new one too.
-    async fn boot(&self, options: RunnerOptions) -> Result<Booted<App>> {
+    async fn boot(&self, mut options: RunnerOptions) -> Result<Booted<App>> {
+        options.faults = self.pauses.watching(options.faults);
         if self.boots.fetch_add(1, Ordering::Relaxed) % 2 == 1 {
             self.world.kill_agent().await;
             self.world.start_agent().await?;

@@ -3,11 +3,12 @@
 use crate::dice::Dice;
 use async_trait::async_trait;
 use mainstay_drivers::runtime::InstanceId;
-use mainstay_model::{HostId, NodeId, Time, backup::Backup, node::Node};
+use mainstay_model::{HostId, NodeId, OperationId, Time, backup::Backup, node::Node};
 use mainstay_operations::{Faults, Point, Verdict, When};
 use mainstay_testkit::fake_engine::failures::{BROKEN, HANGS, LOOPS};
 use mainstay_world::World;
 use std::{
+    collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     sync::{Arc, Mutex},
 };
@@ -71,6 +72,11 @@ struct State {
     steps: usize,
     first_at: Option<Time>,
     lost: Vec<Node>,
+    /// How many hosts fell silent so far.
+    silenced: usize,
+    /// That number when an operation came to its first step that disrupts clients.
+    silenced_before: BTreeMap<OperationId, usize>,
+    has_paused: BTreeSet<OperationId>,
     story: Vec<String>,
 }
 
@@ -115,7 +121,10 @@ impl Failures {
     pub fn inject(&self, failure: &Failure, place: &str) -> bool {
         self.tell(format!("FAILURE {} {place}", failure.name()));
         self.state.lock().unwrap().first_at.get_or_insert_with(mainstay_testkit::now);
-        let silence = |node: &Node| node.host.iter().for_each(|host| self.world.hosts.silence(host));
+        let silence = |node: &Node| {
+            self.state.lock().unwrap().silenced += 1;
+            node.host.iter().for_each(|host| self.world.hosts.silence(host));
+        };
         match failure {
             Failure::Crash(node) => self.world.outside.runtime.crash(&instance(&node.id)),
             Failure::Break(node) => self.crash_with(&node.id, BROKEN),
@@ -135,6 +144,23 @@ impl Failures {
             Failure::RestartControlPlane => return true,
         }
         false
+    }
+
+    /// Whether the operation paused clients, and every host that is silent was so before it began to disrupt them.
+    pub fn paused_despite_silence(&self, operation: &OperationId) -> bool {
+        let state = self.state.lock().unwrap();
+        state.has_paused.contains(operation) && state.silenced > 0 && state.silenced_before.get(operation) == Some(&state.silenced)
+    }
+
+    fn note_step(&self, point: &Point) {
+        let state = &mut *self.state.lock().unwrap();
+        state.steps += 1;
+        if self.world.disrupts(point) {
+            state.silenced_before.entry(point.operation.clone()).or_insert(state.silenced);
+        }
+        if self.world.has_paused_clients() {
+            state.has_paused.insert(point.operation.clone());
+        }
     }
 
     /// Whether the node could serve with the data that it has.
@@ -164,7 +190,7 @@ impl Faults for Failures {
         if point.when != When::BeforeStep {
             return Verdict::Go;
         }
-        self.state.lock().unwrap().steps += 1;
+        self.note_step(&point);
         let place = format!("before {}{} of {}", if point.undo { "the undo of " } else { "" }, point.step, point.kind);
         match self.take(false) {
             Some(failure) if self.inject(&failure, &place) => Verdict::Crash,

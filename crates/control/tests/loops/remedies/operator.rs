@@ -11,7 +11,7 @@ use mainstay_control::{
     tasks::clusters::keep_running,
 };
 use mainstay_model::{
-    Error, OperationId, Result, Time,
+    Error, ErrorCode, OperationId, Result, Time,
     cluster::ClusterStatus,
     remedy::{Remedy, RemedyAction, RemedyLoss},
 };
@@ -27,6 +27,7 @@ use std::{
 const MAX_REMEDIES: usize = 10;
 /// No operation of the fake world takes so long, unless it hangs for ever.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
+const OBSERVE_EVERY: Duration = Duration::from_millis(500);
 
 pub struct Operator {
     world: Arc<World>,
@@ -46,7 +47,9 @@ fn fail<T>(why: String) -> Result<T> {
 }
 
 async fn start(world: &World, failures: &Arc<Failures>) -> Result<Desk> {
-    world.desk_with(RunnerOptions { faults: failures.clone(), stall: Duration::from_secs(2), ..hasty() }).await
+    world
+        .desk_with(RunnerOptions { faults: failures.clone(), stall: Duration::from_secs(5), poll: Duration::from_millis(200), ..hasty() })
+        .await
 }
 
 impl Operator {
@@ -95,7 +98,14 @@ impl Operator {
             self.failures.tell(format!("cancel, forced {}: {:?}", decision == 1, answer.map(|view| view.step).map_err(|e| e.code)));
         }
         let mut view = self.wait_for(id).await?;
-        if view.status == Status::Stuck && self.dice.one_in(3) && self.app().runner.abandon(id, "test").await.is_ok() {
+        if self.failures.paused_despite_silence(id) && view.error.as_ref().is_some_and(|e| e.code == ErrorCode::AgentUnreachable) {
+            return fail("clients were paused for an operation that could not finish".into());
+        }
+        if view.status == Status::Stuck && self.dice.one_in(2) {
+            let skips = self.dice.one_in(2);
+            let runner = &self.app().runner;
+            let answer = if skips { runner.skip(id, "test").await } else { runner.abandon(id, "test").await };
+            self.failures.tell(format!("{}: {:?}", if skips { "skip" } else { "abandon" }, answer.map(|view| view.sentence)));
             view = self.wait_for(id).await?;
         }
         // A restore gives up the writes since its backup. After it was abandoned or stuck, either data may be the right one.
@@ -126,7 +136,7 @@ impl Operator {
             let waited = tokio::select! {
                 biased;
                 _ = app.runner.died() => None,
-                view = tokio::time::timeout(Duration::from_millis(100), app.runner.wait(id)) => Some(view),
+                view = tokio::time::timeout(OBSERVE_EVERY, app.runner.wait(id)) => Some(view),
             };
             match waited {
                 None => self.restart_control_plane().await?,
