@@ -203,7 +203,7 @@ fn of_backups_copies_and_deletions() {
     sound(&m, "shop", "memo");
 
     for moment in moments(&m, &["backup", "copy", &first, "--storage", "cloud"], &[("copy", 20), ("copy", 300)]) {
-        let id = m.cli(&["backup", "create", "shop"])["id"].as_str().unwrap().to_string();
+        let id = m.cli(&["backup", "create", "shop", "--storage", "local"])["id"].as_str().unwrap().to_string();
         let o = killed(&mut m, &["backup", "copy", &id, "--storage", "cloud"], &moment);
         assert_eq!(o["status"], "succeeded", "{o}");
         assert!(good(&m, "cloud").contains(&id) && good(&m, "local").contains(&id));

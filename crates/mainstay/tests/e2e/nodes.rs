@@ -125,7 +125,8 @@ fn fenced_until_resynced(m: &mut Mainstay, cluster: &str, old: &str) {
     let status = |m: &Mainstay| m.nodes(cluster).into_iter().find(|n| n["name"] == old).unwrap();
     let node = status(m);
     assert_eq!(node["status"], "fenced", "{node}");
-    assert!(node["status_reason"].as_str().unwrap().contains("resync"), "{node}");
+    let remedies = m.cli(&["cluster", "repair", cluster])["remedies"].to_string();
+    assert!(remedies.contains(&format!("mainstay cluster resync {cluster} --node {old}")), "{remedies}");
     m.kill();
     m.up();
     m.cli(&["cluster", "restart", cluster, "--yes"]);
@@ -143,7 +144,8 @@ fn given_up(m: &Mainstay, cluster: &str, node: &str) {
     let forced = ["node", "promote", cluster, node, "--allow-data-loss"];
     let plan = m.cli(&[&forced[..], &["--dry-run"]].concat());
     assert_eq!(plan["kind"], "force_promote", "{plan}");
-    assert!(plan["numbers"]["seconds_unseen"].is_u64() && plan["warnings"].as_array().unwrap().len() == 1, "{plan}");
+    assert!(plan["numbers"]["seconds_unseen"].is_u64(), "{plan}");
+    assert!(plan["warnings"][0].as_str().unwrap().starts_with("the data loss is unknown"), "{plan}");
     let without_a_yes = m.say(&forced);
     assert_eq!(without_a_yes.code, 2, "{}", without_a_yes.err);
     let done = m.say(&[&forced[..], &["--yes"]].concat());

@@ -1,5 +1,5 @@
 //! Pairs of failures on real engines and three hosts. The test knows nothing but the commands that `cluster repair` prints.
-//! Each engine gets one pair, or ten with `make soak`. `MAINSTAY_SEED` chooses them.
+//! `make test` has one fixed pair. `make soak` has ten for each engine, which `MAINSTAY_SEED` chooses.
 
 use crate::{
     checked::signal,
@@ -135,7 +135,8 @@ impl Run {
         };
         let answer = self.fleet.m.say(&command.split(' ').skip(1).chain(["--yes"]).collect::<Vec<_>>());
         eprintln!("  exit {}: {}", answer.code, answer.err.lines().last().unwrap_or_default());
-        if answer.code > 1 {
+        // An operation that fails was not refused.
+        if answer.code > 1 && !answer.err.contains("the operation is stuck") {
             let again = self.fleet.m.cli(&["cluster", "repair", "shop"]);
             let is_busy = answer.err.contains("to follow the running operation");
             assert!(is_busy || !again["remedies"].as_array().unwrap().contains(remedy), "{command} was refused: {answer:?}");
@@ -149,7 +150,7 @@ impl Run {
     }
 }
 
-fn survives(engine: &'static str, options: &[&str], pair: Pair) {
+fn survives(engine: &'static str, options: &[&str], pair: Pair, repair: fn(&mut Run)) {
     eprintln!("{engine} {options:?}: {pair:?}");
     let unpacked = BTreeSet::from(["etcd", engine]).into_iter().filter(|name| *name != "postgres");
     let Some(fleet) = fleet_with(&Vec::from_iter(unpacked)) else { return };
@@ -162,7 +163,7 @@ fn survives(engine: &'static str, options: &[&str], pair: Pair) {
         run.inject(failure);
     }
     sleep(Duration::from_secs(3));
-    run.repair();
+    repair(&mut run);
     until("it serves again", || run.write(3));
     let numbers = run.numbers();
     assert!(numbers.is_superset(&run.written), "{numbers:?} of {:?}", run.written);
@@ -176,13 +177,16 @@ fn survives_random_pairs(engine: &'static str, options: &[&str]) {
             engine,
             options,
             [(); 2].map(|()| (FAILURES[random.random_range(0..FAILURES.len())], ["b", "c"][random.random_range(0..2)])),
+            Run::repair,
         );
     }
 }
 
 #[test]
 fn a_replica_loses_its_data_and_the_control_plane_restarts() {
-    survives("valkey", &[], [(Failure::LoseData, "c"), (Failure::RestartControlPlane, "c")]);
+    survives("valkey", &[], [(Failure::LoseData, "c"), (Failure::RestartControlPlane, "c")], |run| {
+        assert_eq!(run.fleet.m.cli(&["cluster", "repair", "shop", "--yes"])["status"], "running");
+    });
 }
 
 #[test]
