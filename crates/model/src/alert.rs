@@ -1,5 +1,4 @@
-//! An alert: a condition that holds now. It is raised once, however often the condition is reported, and cleared when
-//! the condition is over.
+//! An alert is a problem that exists now. It is raised once, however often its condition is reported, and cleared when the condition ends.
 
 use crate::{AlertId, ClusterId, ProjectId, Time, cluster::Cluster, node::Node, notice::NoticeKind};
 use serde::{Deserialize, Serialize};
@@ -203,7 +202,7 @@ impl AlertKind {
         }
     }
 
-    /// What people are told when it is raised: some have a switch of their own.
+    /// The kind of notification that is sent when the alert is raised. Some alerts have their own, which a channel can choose.
     pub fn notice(self) -> NoticeKind {
         match self {
             AlertKind::BackupOverdue | AlertKind::ControlPlaneLate => NoticeKind::BackupOverdue,
@@ -214,22 +213,23 @@ impl AlertKind {
     }
 }
 
-/// The condition itself; its kind and object are its identity.
+/// The problem that an alert reports. `kind` and `object` together identify it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Condition {
     pub project: ProjectId,
     pub kind: AlertKind,
-    /// `cluster`, `node`, `operation`, `disk`, `machine`, `host`, `certificate`, `storage`, `schedule`, `group`, `notifier`, `task`,
-    /// `provider`, `control_plane`.
+    /// The type of the affected object: `cluster`, `node`, `operation`, `disk`, `machine`, `host`, `certificate`, `storage`, `schedule`,
+    /// `group`, `notifier`, `task`, `provider` or `control_plane`.
     pub object_kind: String,
+    /// Identifies the affected object, usually by its ID.
     pub object: String,
     pub object_name: String,
     pub cluster: Option<ClusterId>,
     pub cluster_name: Option<String>,
-    /// Those that suffer from it, where it is about something that they share.
+    /// The affected clusters, if the object is something that they share.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clusters: Vec<ClusterId>,
-    /// What is wrong and since when, without numbers that change by themselves.
+    /// The message: the problem and when it began. It has no numbers that change over time.
     pub sentence: String,
 }
 
@@ -265,7 +265,7 @@ impl Condition {
         Condition { object_kind: "node".into(), object: node.id.to_string(), object_name: node.name.clone(), ..of_cluster }
     }
 
-    /// About something that belongs to no single cluster.
+    /// A condition about an object that belongs to no single cluster.
     pub fn of_object(project: &ProjectId, kind: AlertKind, (object_kind, object, name): (&str, &str, &str), sentence: String) -> Condition {
         let (object_kind, object, object_name) = (object_kind.into(), object.into(), name.into());
         Condition {
@@ -281,6 +281,7 @@ impl Condition {
         }
     }
 
+    /// Whether the condition has this kind and is about this object.
     pub fn is(&self, kind: AlertKind, object: &str) -> bool {
         self.kind == kind && self.object == object
     }

@@ -1,4 +1,4 @@
-//! Who may reach a cluster's endpoints: addresses and networks, each with a note.
+//! A cluster's allow-list: the addresses and networks that may connect to its endpoints, each with a note.
 //!
 //! An empty list is open to all. Host bits in a network are refused rather than dropped, so that
 //! what was typed is what is enforced. Each entry is about one family: `::/0` lets no IPv4 address in. IPv4 addresses
@@ -24,7 +24,7 @@ pub struct AllowEntry {
 }
 
 impl AllowEntry {
-    /// Reads one address or a list of them. Each gets the note.
+    /// Parses one address or a list of addresses. Every entry gets the same note.
     pub fn parse_list(typed: &str, note: &str, index: usize) -> Result<Vec<Self>> {
         let mut items = text::list(typed);
         // Text without an address is an error, because an empty list is open to all.
@@ -32,7 +32,7 @@ impl AllowEntry {
         std::iter::once(first).chain(items).map(|item| AllowEntry::parse(item, note, index)).collect()
     }
 
-    /// `index` names the entry in the error.
+    /// Parses one address or network. `index` is the entry's position in the list, for the error's field name.
     pub fn parse(text: &str, note: &str, index: usize) -> Result<Self> {
         let bad = |why: String| Error::invalid(&format!("allow_list[{index}]"), why).with_code(ErrorCode::InvalidCidr);
         let cidr =
@@ -47,13 +47,13 @@ impl AllowEntry {
     }
 }
 
-/// An address is the network of itself alone.
+/// Parses a network in CIDR notation. A single address becomes a /32 or /128 network.
 pub fn network(text: &str) -> Option<IpNet> {
     let text = text.trim();
     text.parse::<IpAddr>().map(IpNet::from).or_else(|_| text.parse()).ok().map(canonical)
 }
 
-/// IPv4 where it is only written as IPv6.
+/// Converts an IPv4-mapped IPv6 network to IPv4.
 fn canonical(cidr: IpNet) -> IpNet {
     let mapped = |v6: ipnet::Ipv6Net| {
         let v4: Ipv4Addr = v6.addr().to_ipv4_mapped()?;
@@ -81,7 +81,7 @@ fn covers(list: &[AllowEntry], v4: bool) -> bool {
     list.iter().any(|e| e.cidr.prefix_len() == 0 && matches!(e.cidr, IpNet::V4(_)) == v4)
 }
 
-/// What a list does that its author may not have meant, in sentences.
+/// Warnings about effects of the list that its author may not have intended.
 pub fn notes(list: &[AllowEntry]) -> Vec<&'static str> {
     let has = |v4| list.iter().any(|e| matches!(canonical(e.cidr), IpNet::V4(_)) == v4);
     let cases = [

@@ -10,13 +10,13 @@ const SIZES: [(&str, u64); 5] = [("TB", 1 << 40), ("GB", 1 << 30), ("MB", 1 << 2
 const DURATIONS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1_000), ("ms", 1)];
 const RATES: [(&str, u64); 5] = [("TB/s", 1_000_000_000_000), ("GB/s", 1_000_000_000), ("MB/s", 1_000_000), ("kB/s", 1_000), ("B/s", 1)];
 
-/// Bytes: `1G`, `1GB`, `1 GiB`, `1Gi`, `1024m`, `1.5GB`; a number alone is bytes.
+/// Parses a size into bytes: `1G`, `1GB`, `1 GiB`, `1Gi`, `1024m`, `1.5GB`. A number without a unit is bytes.
 pub fn size(text: &str) -> Option<u64> {
     let (number, unit) = parts(text);
     scaled(number, factor(unit, 1024)?)
 }
 
-/// Milliseconds: `500ms`, `30s`, `5min`, `1.5 hours`, `1h 30m`; a number alone is milliseconds.
+/// Parses a duration into milliseconds: `500ms`, `30s`, `5min`, `1.5 hours`, `1h 30m`. A number without a unit is milliseconds.
 pub fn duration(text: &str) -> Option<u64> {
     let text = text.trim();
     if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) {
@@ -27,7 +27,8 @@ pub fn duration(text: &str) -> Option<u64> {
     (time.subsec_nanos() % 1_000_000 == 0).then(|| time.as_millis().try_into().ok()).flatten()
 }
 
-/// Bytes a second: `20MB/s`, `512KiB/s`, `1.5GB/s`. Bits are refused: `Mb` and `MB` look alike and are an eighth.
+/// Parses a bandwidth into bytes per second: `20MB/s`, `512KiB/s`, `1.5GB/s`. Bits are refused, because `Mb` looks like `MB` but is an
+/// eighth of it.
 pub fn rate(text: &str) -> Result<u64> {
     let bad = || Error::invalid("bandwidth", format!("\"{}\" is not a valid bandwidth; examples: 20MB/s, 512KiB/s", shown(text)));
     let (number, unit) = parts(text.trim().strip_suffix("/s").unwrap_or(text));
@@ -36,7 +37,7 @@ pub fn rate(text: &str) -> Result<u64> {
     bytes.filter(|bytes| *bytes > 0).ok_or_else(bad)
 }
 
-/// What is switched on or off, in the words of all engines.
+/// Parses a boolean in any of the spellings that engines use.
 pub fn switch(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "on" | "yes" | "true" | "1" => Some(true),
@@ -45,12 +46,12 @@ pub fn switch(text: &str) -> Option<bool> {
     }
 }
 
-/// A size as it is kept: as it was typed, where that is how it is written here.
+/// Normalizes a size for storing. The text is unchanged if it is a whole number, alone or with a canonical unit such as `MB`.
 pub fn plain_size(text: &str) -> Option<String> {
     size(text).map(|bytes| if is_plain(text, &SIZES) { text.into() } else { write_size(bytes) })
 }
 
-/// A duration as it is kept.
+/// Normalizes a duration for storing, as `plain_size` does for a size.
 pub fn plain_duration(text: &str) -> Option<String> {
     duration(text).map(|milliseconds| if is_plain(text, &DURATIONS) { text.into() } else { write_duration(milliseconds) })
 }
@@ -60,14 +61,14 @@ fn is_plain(text: &str, units: &[(&str, u64); 5]) -> bool {
     unit.is_empty() || unit.len() < text.len() && units.iter().any(|(name, _)| *name == unit)
 }
 
-/// The number, and what stands behind it.
+/// Splits the text into its number and its unit.
 fn parts(text: &str) -> (&str, &str) {
     let text = text.trim();
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     (&text[..end], text[end..].trim_start())
 }
 
-/// `thousand` is what a unit without an `i` counts by.
+/// The number of bytes in `unit`. `thousand` (1000 or 1024) is the base of units without an `i`.
 fn factor(unit: &str, thousand: u64) -> Option<u64> {
     let unit = unit.to_ascii_lowercase();
     let power = unit.chars().next().and_then(|first| "kmgt".find(first)).map_or(0, |at| at as u32 + 1);
@@ -78,7 +79,7 @@ fn factor(unit: &str, thousand: u64) -> Option<u64> {
     }
 }
 
-/// Exactly, and to the nearest whole where a fraction leaves a rest.
+/// Multiplies a decimal number by `factor` without floating point, and rounds to the nearest integer.
 fn scaled(number: &str, factor: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     if whole.is_empty() || fraction.is_empty() || fraction.len() > 12 {
@@ -89,22 +90,22 @@ fn scaled(number: &str, factor: u64) -> Option<u64> {
     u64::try_from((digits.checked_mul(factor.into())? + ten / 2) / ten).ok()
 }
 
-/// Always with its unit, the largest that keeps the number whole: `64MB`.
+/// Formats a size exactly, in the largest unit that gives a whole number: `64MB`.
 pub fn write_size(bytes: u64) -> String {
     write(bytes, &SIZES)
 }
 
-/// Always with its unit, the largest that keeps the number whole: `5min`.
+/// Formats a duration exactly, in the largest unit that gives a whole number: `5min`.
 pub fn write_duration(milliseconds: u64) -> String {
     write(milliseconds, &DURATIONS)
 }
 
-/// For people, with one digit after the point: `23.4GB`.
+/// Formats a size for display, truncated to one decimal place: `23.4GB`.
 pub fn about(bytes: u64) -> String {
     in_tenths(bytes, &SIZES, "")
 }
 
-/// As a person reads it, and as [`rate`] takes it back: `1.5 GB/s`.
+/// Formats bytes per second in a form that [`rate`] parses: `1.5 GB/s`.
 pub fn write_rate(bytes: u64) -> String {
     let is_short = |(_, factor): &&(&str, u64)| bytes >= *factor && (bytes % factor * 10).is_multiple_of(*factor);
     match RATES.iter().find(is_short) {
@@ -113,7 +114,7 @@ pub fn write_rate(bytes: u64) -> String {
     }
 }
 
-/// In the largest of the units that it reaches.
+/// Formats the amount with at most one decimal place, in the largest unit that it reaches.
 fn in_tenths(amount: u64, units: &[(&str, u64)], space: &str) -> String {
     let (unit, factor) = units.iter().find(|(_, factor)| amount >= *factor).unwrap_or(&units[units.len() - 1]);
     let tenths = (u128::from(amount) * 10 / u128::from(*factor)) as u64;

@@ -1,30 +1,30 @@
-//! What a user wants proven of a cluster's data: a question in the engine's own words and what the
-//! answer has to be. Asked in every drill, of the restored data.
+//! Assertions: a user's own checks of a cluster's data, each a query in the engine's language with its expected result. Every restore test
+//! runs them on the restored data.
 
 use crate::{Error, Name, Result};
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
-/// Most a cluster may have.
+/// The maximum number of assertions of a cluster.
 pub const MOST: usize = 50;
-/// Bytes of a question.
+/// The maximum length of a query, in bytes.
 pub const LONGEST_QUERY: usize = 8 << 10;
-/// Bytes of an expectation.
+/// The maximum length of an expected result, in bytes.
 pub const LONGEST_EXPECT: usize = 1 << 10;
-/// Characters of an answer that are shown.
+/// The number of characters of a result that are shown.
 const SHOWN: usize = 200;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Assertion {
     pub name: Name,
-    /// One query, or one command with its words.
+    /// One query, or one command with its arguments.
     pub query: String,
     pub expect: Expect,
 }
 
 impl Assertion {
-    /// Refuses what could never be asked. Whether the engine understands it only the engine can say.
+    /// Validates the name, the query's length and characters, and the expected result. Only the engine can check the query's syntax.
     pub fn new(name: &str, query: &str, expect: &str) -> Result<Assertion> {
         let name = Name::parse(name)?;
         let query = query.trim();
@@ -37,25 +37,25 @@ impl Assertion {
         Ok(Assertion { name, query: query.into(), expect: expect.parse()? })
     }
 
-    /// What its check is called.
+    /// The name of the check that reports this assertion's result.
     pub fn check(&self) -> String {
         format!("{CHECK}{}", self.name)
     }
 }
 
-/// What names of checks that are assertions begin with.
+/// The prefix of the names of checks that report assertions.
 pub const CHECK: &str = "assertion:";
-/// The check that names the assertions about data that a kind of backup does not have.
+/// The name of the check that lists the assertions that were not run, because this kind of backup lacks their data.
 pub const SKIPPED: &str = "skipped_assertions";
 
-/// What the answer has to be. An answer is text: its rows one a line, the columns of a row apart by a tab.
+/// The expected result of a query. A result is text, with one line per row and tabs between columns.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Expect {
     /// The same text, or the same number.
     Equals(String),
     AtLeast(f64),
     AtMost(f64),
-    /// A regular expression that is found in it.
+    /// A regular expression that must match somewhere in the result.
     Matches(String),
     NotEmpty,
 }
@@ -125,7 +125,7 @@ impl<'de> Deserialize<'de> for Expect {
 }
 
 impl Expect {
-    /// Whether `answer` is as it has to be, and a sentence that says what it is.
+    /// Returns whether `answer` meets the expectation, and a sentence with the expected and the actual result.
     pub fn judge(&self, answer: &str) -> (bool, String) {
         let text = answer.trim();
         let number = || text.parse::<f64>().ok();
@@ -140,7 +140,7 @@ impl Expect {
     }
 }
 
-/// An answer as it is shown: short, on one line.
+/// Shortens a result to one line for display.
 fn seen(text: &str) -> String {
     if text.is_empty() {
         return "empty".into();

@@ -6,9 +6,9 @@
 use crate::{AuditId, ProjectId, Time};
 use serde::{Deserialize, Serialize};
 
-/// Most characters one text of an entry keeps.
+/// The maximum number of characters kept of each text field.
 pub const MAX_TEXT: usize = 1_000;
-/// Most bytes the JSON of `detail` may take.
+/// The maximum size of `detail` as JSON, in bytes.
 pub const MAX_DETAIL: usize = 16 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]

@@ -84,11 +84,12 @@ pub struct Check {
 }
 
 impl Check {
+    /// Sets the name of the storage whose copy was checked.
     pub fn of_storage(self, name: &str) -> Self {
         Check { storage: Some(name.into()), ..self }
     }
 
-    /// Earlier versions stored it only as the beginning of `detail`.
+    /// The name of the checked storage. Earlier versions stored it only as a prefix of `detail`.
     pub fn storage_name(&self) -> Option<&str> {
         self.storage.as_deref().or_else(|| Some(self.detail.split_once(": ")?.0))
     }
@@ -106,7 +107,7 @@ impl Check {
         !self.ok && !self.optional
     }
 
-    /// Whether it compares numbers that Mainstay counted, such as `key_counts`. Such a check can fail for intact data.
+    /// Whether the check compares numbers that Mainstay counted, such as `key_counts`. Such a check can fail for intact data.
     pub fn compares_counts(&self) -> bool {
         self.name.ends_with("_counts")
     }
@@ -114,10 +115,10 @@ impl Check {
 
 /// The name of the check that compares the size of a backup with that of the previous one.
 pub const PLAUSIBLE: &str = "plausible";
-/// The name of the check that is absent if restored indexes were sorted by other rules than this host has.
+/// The name of the optional check that warns if this host's collations differ from those that the restored indexes were built with.
 pub const COLLATIONS: &str = "collations";
 
-/// The error of the first failed check. It offers a way out if only counts differ.
+/// Returns an error for the first failed check, comparisons of counts last. If only counts differ, it suggests `--accept-differences`.
 pub fn first_failure(checks: &[Check]) -> crate::Result<()> {
     let Some(bad) = checks.iter().filter(|c| c.failed()).min_by_key(|c| c.compares_counts()) else { return Ok(()) };
     let error = crate::Error::integrity(format!("the restored data failed the check {}: {}", bad.name, bad.detail));
@@ -167,17 +168,17 @@ pub struct Drill {
     pub seconds: f64,
 }
 
-/// A deletion that is announced: until its date it can be undone.
+/// A pending deletion, which can be undone until `until`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Deleting {
     pub until: Time,
     pub reason: String,
-    /// What it becomes again when the deletion is undone.
+    /// The status that the backup gets back if the deletion is undone.
     pub was: BackupStatus,
 }
 
-/// What was counted in the source when the backup was made, and is compared after a restore.
-/// Estimates and exact numbers are kept apart by their key: `keys.db0`, `rows.public.t`.
+/// A backup's metadata, recorded at the source when the backup was made. Its counts are compared after a restore. Exact counts and
+/// estimates are separate maps, with keys such as `keys.db0` and `rows.public.t`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Facts {
     pub engine: String,
@@ -185,57 +186,61 @@ pub struct Facts {
     /// The [builds](crate::build) that ran the server, where Mainstay installed it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub builds: Vec<String>,
-    /// For each of these builds that is made of the channel's packages, their paths there. Nothing in it is trusted.
+    /// For each build that consists of packages from the channel: their paths in the channel. This is untrusted input.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub packages: BTreeMap<String, Vec<String>>,
-    /// Identity of the history: system identifier, replication id.
+    /// Identifies the replication history: a system identifier or a replication ID.
     pub history: String,
+    /// The log position at which the backup began.
     pub start: Option<Position>,
+    /// The log position at which the backup ended.
     pub stop: Option<Position>,
     /// Counts that must be equal after a restore at this point.
     pub exact: BTreeMap<String, u64>,
     /// Counts that only serve to notice a suspicious size.
     pub estimates: BTreeMap<String, u64>,
-    /// Names the data was known under, so that a restore elsewhere can rename them (database, role).
+    /// The names of the database and the role at the source, so that a restore to another cluster can rename them.
     pub names: BTreeMap<String, String>,
-    /// For people, where backups of an engine differ in what they have: `definitions, no messages`.
+    /// Describes what the backup contains, for engines whose backups differ in that: `definitions, no messages`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contents: Option<String>,
-    /// Roles beside those. A cluster that this is restored to cannot be called like one of them.
+    /// The database roles besides the one in `names`. A cluster that the backup is restored to cannot have the name of one of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
     /// The database users that Mainstay managed at that time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<crate::db_user::DbUser>,
-    /// What the data took of the server's memory, where it has to fit in there.
+    /// The memory that the data used, for engines whose data must fit into memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
+    /// The name of the node that the backup was read from. With shards, the names of all such nodes, separated by commas.
     pub node: String,
+    /// The role of that node during the backup.
     pub role: Option<crate::node::NodeRole>,
+    /// The versions of the programs that made the backup, by program name.
     pub tools: BTreeMap<String, String>,
-    /// When it came to its `stop`.
+    /// When the backup reached the position `stop`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_at: Option<Time>,
-    /// Everything that was acknowledged before is in it: close to `stopped_at`, and never later than the data.
+    /// The backup has every write acknowledged before this time. It is close to `stopped_at`, and never later than the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<Time>,
-    /// What was damaged on the node's disk already when it was read.
+    /// Tables and indexes that were already damaged on the node's disk when the backup read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub damaged: Vec<DamagedTable>,
-    /// Tables that come back empty.
+    /// Unlogged tables, which are empty after a restore.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unlogged: Vec<UnloggedTable>,
-    /// Tables that the server keeps only in memory, as `database.table`. They come back empty too.
+    /// Tables that the server keeps only in memory, as `database.table`. They are empty after a restore too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub memory_tables: Vec<String>,
-    /// What the next backup needs to know to read only what changed since; `None` where the engine
-    /// reads everything each time.
+    /// The state that lets the next backup read only what has changed. `None` if the engine always reads everything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub captured: Option<Captured>,
-    /// Of a sharded cluster: the backup of each shard.
+    /// The metadata of each shard, if the cluster is sharded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shards: Vec<ShardFacts>,
-    /// Of one shard.
+    /// The shard's hash slots, if this is the metadata of one shard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots: Option<HashSlots>,
 }
@@ -247,44 +252,44 @@ impl Facts {
     }
 }
 
-/// A table or an index with pages whose checksums do not fit them.
+/// A table or index with pages that fail their checksums.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DamagedTable {
-    /// With its database and schema, for people: `table shop.public.orders`.
+    /// The qualified name, for display: `table shop.public.orders`.
     pub name: String,
-    /// Relative to the data directory.
+    /// The path of the damaged file, relative to the data directory.
     pub file: String,
-    /// The first of them, in order.
+    /// The numbers of the first damaged pages, in order.
     pub blocks: Vec<u32>,
-    /// How many there are.
+    /// The total number of damaged pages.
     pub count: u64,
 }
 
 /// A table whose rows are in no backup and on no replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnloggedTable {
-    /// With its database and schema, for people.
+    /// The name with its database and schema, for display.
     pub name: String,
-    /// On the disk, as far as that could be seen.
+    /// The size on disk, as far as it could be determined.
     pub bytes: u64,
 }
 
-/// How a backup was read, as far as a later one may be built on it.
+/// The state that a later incremental backup needs in order to use this backup as its base.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Captured {
-    /// On the node's own clock, before the first byte was read.
+    /// The time on the node's clock before the first byte was read.
     pub began_at: Time,
-    /// What must be the same for anything to be taken over: directory, history, format. The engine's own.
+    /// Identifies the data directory, history and format, in an engine-specific form. Data is reused only if this is unchanged.
     pub identity: String,
-    /// Names this capture; the node remembers it.
+    /// A random ID of this backup run. The node records it too, and a backup is a base only for a node that has the record.
     pub token: String,
-    /// The backup this one was built on.
+    /// The backup whose unchanged data this one reused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub base: Option<BackupId>,
-    /// How many backups since everything was read.
+    /// The number of incremental backups since the last full read; 0 for a full read.
     #[serde(default)]
     pub generation: u32,
-    /// Bytes that were not read but taken over.
+    /// Bytes that were reused from `base` instead of being read.
     #[serde(default)]
     pub kept_bytes: u64,
 }
@@ -300,10 +305,11 @@ pub struct Backup {
     /// The schedule that made it.
     #[serde(default)]
     pub schedule: Option<ScheduleId>,
-    /// The group backup it was begun as a part of. Whether it still is one, that one's parts say.
+    /// The group backup that this backup was started for. That group backup's `parts` say whether it still belongs to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub part_of: Option<GroupBackupId>,
     pub status: BackupStatus,
+    /// How far the backup has been verified.
     pub proof: Proof,
     pub description: String,
     pub engine: String,
@@ -311,58 +317,62 @@ pub struct Backup {
     pub created_at: Time,
     pub finished_at: Option<Time>,
     pub expires_at: Option<Time>,
-    /// What its schedule kept when it was made (editing the schedule changes nothing already made), or
-    /// what was asked for when it was made by hand. Where nothing was said its cluster's policy decides.
+    /// The retention rules of its schedule when the backup was made (later edits do not apply), or those given for a manual backup. With
+    /// `None`, the cluster's backup policy decides.
     #[serde(default)]
     pub retention: Option<Retention>,
+    /// Retention never deletes a pinned backup.
     pub pinned: bool,
-    /// While a policy's deletion of it can still be undone. A backup that is `deleting` without this is
-    /// past that.
+    /// Set while a deletion by retention can be undone. If the status is `deleting` and this is `None`, it no longer can.
     #[serde(default)]
     pub deleting: Option<Deleting>,
+    /// The size before compression and deduplication.
     pub data_bytes: Option<u64>,
     pub facts: Option<Facts>,
     pub checks: Vec<Check>,
+    /// The last restore test.
     pub drill: Option<Drill>,
     pub error: Option<String>,
     pub copies: Vec<Copy>,
 }
 
+/// A backup's copy in one storage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Copy {
     pub storage: StorageId,
     pub storage_name: String,
-    /// The storage's kind; empty where the copy is from before it was noted.
+    /// The storage's kind. Empty for copies from versions that did not record it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub kind: String,
     pub status: BackupStatus,
     /// The snapshot's id in the repository, once published.
     pub snapshot: Option<String>,
+    /// Bytes that the copy added to the storage, after compression and deduplication.
     pub added_bytes: Option<u64>,
     pub verified_at: Option<Time>,
     pub error: Option<String>,
-    /// How often Mainstay tried by itself to make good for a copy that failed.
+    /// The number of automatic retries of a failed copy.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub tries: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tried_at: Option<Time>,
-    /// How it is locked, where its storage can.
+    /// The object lock, if the storage supports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<CopyLock>,
-    /// From when on it may go though its backup stays; without it, it stays as long as that.
+    /// When the copy may be deleted although its backup is kept. With `None`, it is kept as long as the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Time>,
-    /// While its removal can still be undone. A copy that is `deleting` without this is past that.
+    /// Until when the copy's deletion can be undone. If the status is `deleting` and this is `None`, it no longer can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deleting_until: Option<Time>,
 }
 
-/// A copy in a storage with object lock.
+/// The object lock of a backup's copy, or of a part of the WAL archive.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CopyLock {
     /// The copy cannot be deleted before this time. `None` if it is not locked yet.
     pub until: Option<Time>,
-    /// What the lock was made for: the backup's time may be set anew.
+    /// The end of the lock that the last attempt asked for. It is kept because the backup's expiry may change.
     pub wanted: Time,
     pub tried_at: Time,
     pub error: Option<String>,
@@ -373,36 +383,38 @@ fn is_zero(n: &u32) -> bool {
 }
 
 impl Backup {
-    /// Of when its data is. A backup takes its time, and one that was interrupted begins anew.
+    /// The time up to which the backup has the data. It can be later than `created_at`: a backup takes time, and starts over if it is
+    /// interrupted.
     pub fn data_as_of(&self) -> Time {
         self.facts.as_ref().and_then(|facts| facts.as_of).unwrap_or(self.created_at)
     }
-    /// `None` if the cluster had no shards.
+    /// The number of shards in the backup. `None` if the cluster had no shards.
     pub fn shards(&self) -> Option<u32> {
         Some(self.facts.as_ref()?.shards.len() as u32).filter(|shards| *shards > 0)
     }
 
-    /// Until when a storage keeps it from being removed, as far as that is still to come.
+    /// The end of the longest object lock on its copies, if that is in the future.
     pub fn locked_until(&self, now: Time) -> Option<Time> {
         self.copies.iter().filter_map(|c| c.lock.as_ref()?.until).filter(|t| *t > now).max()
     }
-    /// Whether a restore may start from it: read back and checked, or drilled, and not going away.
+    /// Whether the backup can be restored: it is completed or partial, so not being deleted, and has a verified copy.
     pub fn is_restorable(&self) -> bool {
         matches!(self.status, BackupStatus::Completed | BackupStatus::Partial) && self.copies.iter().any(Copy::is_good)
     }
-    /// Whether only a restore or a restore test has failed it, and no check but a comparison of counts is known to fail.
+    /// Whether the backup is failed only because a restore or restore test failed, and no check has failed except comparisons of counts or
+    /// of size.
     pub fn may_only_differ(&self) -> bool {
         self.status == BackupStatus::Failed
             && self.drill.as_ref().is_some_and(|drill| !drill.ok)
             && self.copies.iter().any(Copy::is_good)
             && self.checks.iter().all(|c| !c.failed() || c.compares_counts() || c.name == PLAUSIBLE)
     }
-    /// Whether what failed it may lie in one copy alone. A restore from another one repeats every check that can have failed.
+    /// Whether the failure may be limited to one copy. A restore from another copy repeats every check that can have failed.
     pub fn may_have_sound_copy(&self) -> bool {
         self.copies.len() > 1 && self.may_only_differ() && !self.checks.iter().any(|c| c.failed() && c.compares_counts())
     }
-    /// From when on nothing but other backups keeps it: what its rules say by time is over then. `None`
-    /// where time alone never lets it go. Retention decides; this only says when it is worth asking.
+    /// The earliest time at which the backup or one of its copies expires by age, or its pending deletion is due. `None` if time alone
+    /// never expires it. This only says when to evaluate retention, which may still keep the backup.
     pub fn lapses_at(&self) -> Option<Time> {
         if let Some(deleting) = &self.deleting {
             return Some(deleting.until);
@@ -415,7 +427,7 @@ impl Backup {
         let own = [said, self.expires_at].into_iter().flatten().min().or(failed);
         self.copies.iter().filter_map(Copy::lapses_at).chain(own).min()
     }
-    /// Brings back the copies whose removal was only announced; whether there were any.
+    /// Cancels the pending deletions of copies. Returns whether there were any.
     pub fn bring_copies_back(&mut self) -> bool {
         let mut any = false;
         for copy in self.copies.iter_mut().filter(|c| c.deleting_until.is_some()) {
@@ -430,6 +442,7 @@ impl Backup {
 }
 
 impl Copy {
+    /// Whether the copy is completely stored and verified.
     pub fn is_good(&self) -> bool {
         self.status == BackupStatus::Completed && self.snapshot.is_some() && self.verified_at.is_some()
     }
@@ -437,11 +450,11 @@ impl Copy {
     pub fn is_damaged(&self) -> bool {
         self.status == BackupStatus::Failed && self.snapshot.is_some()
     }
-    /// Whether it was let go, or is being: that it is not there says nothing against its backup.
+    /// Whether the copy was or is being deleted on purpose, so that its absence is no fault of the backup.
     pub fn is_let_go(&self) -> bool {
         matches!(self.status, BackupStatus::Deleting | BackupStatus::Expired)
     }
-    /// When it is worth asking whether it may go.
+    /// When retention should next evaluate this copy.
     fn lapses_at(&self) -> Option<Time> {
         self.deleting_until.or(self.expires_at.filter(|_| self.is_good()))
     }

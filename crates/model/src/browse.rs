@@ -9,12 +9,12 @@ pub const ITEMS: usize = 100;
 /// Rows on a page.
 pub const ROWS: usize = 50;
 
-/// Which page is wanted.
+/// A request for one page of tables, keys or rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PageRequest {
-    /// `None` is the cluster's own.
+    /// `None` means the cluster's default database.
     pub database: Option<String>,
-    /// For a page of items a pattern, which may be empty. For a page of rows the name of the item.
+    /// For a page of tables or keys: a pattern, which may be empty. For a page of rows: the name of the table or key.
     pub name: String,
     pub cursor: Option<String>,
     /// Older agents ignore this field, which [`DataRows::check_selection`] detects.
@@ -23,7 +23,7 @@ pub struct PageRequest {
 }
 
 impl PageRequest {
-    /// The cursor, where that is a number.
+    /// Parses the cursor as a numeric offset, which is 0 without a cursor.
     pub fn offset(&self) -> Result<u64> {
         let invalid = || Error::invalid("cursor", "this is not the next_cursor of a page").with_code(ErrorCode::InvalidCursor);
         self.cursor.as_deref().map_or(Ok(0), |cursor| cursor.parse().map_err(|_| invalid()))
@@ -88,6 +88,7 @@ pub fn value_chars(columns: usize) -> usize {
     (16_000 / columns.max(1)).clamp(4, 1_000)
 }
 
+/// Truncates the text to `chars` characters, and appends `…` if it was longer.
 pub fn cut(text: &str, chars: usize) -> String {
     match text.char_indices().nth(chars) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -95,7 +96,8 @@ pub fn cut(text: &str, chars: usize) -> String {
     }
 }
 
-/// Makes a page of `found`, which was read from `offset` with a limit of one more than `size`, and returns the next cursor.
+/// Truncates `found` to `size` items and returns the next cursor, if more follow. `found` must have been read from `offset` with a limit of
+/// `size + 1`.
 pub fn end_page<T>(found: &mut Vec<T>, offset: u64, size: usize) -> Option<String> {
     let has_more = found.len() > size;
     found.truncate(size);

@@ -1,7 +1,7 @@
 //! Builds of engines that Mainstay installs, and versions that name them.
 //!
-//! A version is *pinned* if the IDs of its builds follow it: `18.6+3fa9c1d2e4b5`. Clusters and backups store that form, so whatever
-//! carries a version carries its build. A version without an ID means a package of the machine.
+//! A version is *pinned* if the IDs of its builds follow it: `18.6+3fa9c1d2e4b5`. Clusters and backups store that form, so the version
+//! always names the build too. A version without an ID means a system package of the machine.
 
 use crate::{Error, Result, error::shown};
 use serde::{Deserialize, Serialize};
@@ -11,15 +11,16 @@ use std::{
 };
 
 pub const ID_LENGTH: usize = 12;
+/// The hint in errors about a version that Mainstay has no build of.
 pub const OTHER_VERSIONS: &str = "other versions must be installed as packages of the machine";
 
 /// An entry of the catalogue: all that is needed to install the same files on any host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Build {
-    /// Follows from name, version and files, and is computed wherever an entry is read.
+    /// Derived from the name, version and files, and computed whenever an entry is read.
     #[serde(default)]
     pub id: String,
-    /// Of an engine, or of what engines need.
+    /// The name of an engine, or of a dependency such as `java`.
     pub name: String,
     pub title: String,
     pub version: String,
@@ -32,15 +33,16 @@ pub struct Build {
     /// A program in the build and its arguments, which must succeed after the install.
     #[serde(default)]
     pub check: Vec<String>,
-    /// Whether its one file is an archive of the engine's makers. Otherwise its files are packages of the channel.
+    /// Whether the build is a single archive from the engine's vendor. Otherwise its files are packages from the download channel.
     #[serde(default)]
     pub is_archive: bool,
     pub files: Vec<Package>,
 }
 
+/// One file to download for a build.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Package {
-    /// Below the channel's address.
+    /// The path relative to the channel's URL.
     pub path: String,
     pub size: u64,
     pub sha256: String,
@@ -52,6 +54,7 @@ impl Build {
         format!("{} {}", self.title, self.version)
     }
 
+    /// Converts the build to the form that the API shows.
     pub fn entry(&self, installed: bool, download_bytes: u64) -> EngineBuild {
         let Build { id, name, title, version, extensions, license, disk_bytes, .. } = self.clone();
         EngineBuild { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed, ..EngineBuild::default() }
@@ -88,11 +91,12 @@ pub struct EngineBuild {
 }
 
 impl EngineBuild {
+    /// The version with the build's ID: `18.6+3fa9c1d2e4b5`.
     pub fn pinned(&self) -> String {
         pin(&self.version, [&self.id])
     }
 
-    /// What names exactly this build in a command.
+    /// The command-line argument that names exactly this build: `postgres@18.6+3fa9c1d2e4b5`.
     pub fn spec(&self) -> String {
         format!("{}@{}", self.name, self.pinned())
     }
@@ -103,7 +107,7 @@ impl EngineBuild {
         format!("{} {}{with}", self.title, self.version)
     }
 
-    /// Its advisories, and what to do about them.
+    /// A warning with the build's advisories and how to get a newer build. `None` if it has no advisories.
     pub fn warning(&self) -> Option<String> {
         let remedy = match &self.replaced_by {
             Some(id) => format!("The newer build {id} is available"),
@@ -141,7 +145,7 @@ pub fn is_id(text: &str) -> bool {
     text.len() == ID_LENGTH && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// The version as its server says it, and the IDs behind it. Other text behind a `+` is a part of the version.
+/// Splits a version into the server's own version and the build IDs after it. Other text after a `+` stays a part of the version.
 pub fn split(version: &str) -> (&str, Option<&str>) {
     match version.split_once('+') {
         Some((plain, ids)) if ids.split('+').all(is_id) => (plain, Some(ids)),
@@ -149,10 +153,12 @@ pub fn split(version: &str) -> (&str, Option<&str>) {
     }
 }
 
+/// The version without its build IDs.
 pub fn plain(version: &str) -> &str {
     split(version).0
 }
 
+/// The build IDs of a pinned version.
 pub fn ids(version: &str) -> Vec<&str> {
     split(version).1.map_or(vec![], |ids| ids.split('+').collect())
 }
@@ -161,25 +167,27 @@ pub fn is_pinned(version: &str) -> bool {
     split(version).1.is_some()
 }
 
+/// Appends build IDs to a version.
 pub fn pin(version: &str, ids: impl IntoIterator<Item: AsRef<str>>) -> String {
     ids.into_iter().fold(version.into(), |pinned, id| format!("{pinned}+{}", id.as_ref()))
 }
 
-/// By their numbers: `9.6` is less than `15.2`, and that is less than `15.18`.
+/// Compares versions numerically: `9.6` is less than `15.2`, and that is less than `15.18`.
 pub fn order(a: &str, b: &str) -> Ordering {
     numbers(a).cmp(&numbers(b))
 }
 
+/// The components of a version. One that is not a number counts as 0.
 pub fn numbers(version: &str) -> Vec<u64> {
     plain(version).split('.').map(|part| part.parse().unwrap_or(0)).collect()
 }
 
-/// A version as people ask for it: `18`, `18.6`, `18+postgis`, `18.6+3fa9c1d2e4b5`.
+/// A version requirement from a user: `18`, `18.6`, `18+postgis`, `18.6+3fa9c1d2e4b5`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// The first numbers; empty for any version.
+    /// The leading components of the version. Empty matches any version.
     pub version: String,
-    /// Extensions and IDs.
+    /// The required extensions and build IDs.
     pub tags: Vec<String>,
 }
 
@@ -205,7 +213,7 @@ impl Wanted {
         self.has_version(version) && self.tags.iter().all(|tag| ids.contains(&tag.as_str()) || is_extension(tag))
     }
 
-    /// The newest version that matches, with the fewest extensions. Of equal ones the last that no other replaces.
+    /// The matching build with the newest version, then the fewest extensions. A tie goes to the last build that no other replaces.
     pub fn best<'a>(&self, builds: &'a [EngineBuild]) -> Option<&'a EngineBuild> {
         let candidates = builds.iter().filter(|build| self.matches(&build.pinned(), builds));
         candidates.max_by_key(|build| (numbers(&build.version), Reverse(build.extensions.len()), build.replaced_by.is_none()))
@@ -218,7 +226,7 @@ pub fn matching(spec: &str, builds: &[EngineBuild]) -> Vec<EngineBuild> {
     builds.iter().filter(|build| is_named(build, name) && wanted.matches(&build.pinned(), builds)).cloned().collect()
 }
 
-/// The build to install for `spec`, or what there is instead.
+/// The build to install for `spec`. If none matches, the error says which builds exist.
 pub fn choose(spec: &str, builds: &[EngineBuild]) -> Result<EngineBuild> {
     if let Some(best) = Wanted::default().best(&matching(spec, builds)) {
         return Ok(best.clone());
@@ -237,7 +245,7 @@ pub fn choose(spec: &str, builds: &[EngineBuild]) -> Result<EngineBuild> {
     Err(Error::invalid("engines", format!("Mainstay has no build of {}; {hint}", shown(spec))))
 }
 
-/// `17.10, 18.6 (extensions: pgvector, postgis)`
+/// Lists the versions and extensions of the builds: `17.10, 18.6 (extensions: pgvector, postgis)`.
 pub fn summary(builds: &[EngineBuild]) -> String {
     let mut versions: Vec<&str> = builds.iter().map(|build| build.version.as_str()).collect();
     versions.sort_by(|a, b| order(a, b));
@@ -249,7 +257,7 @@ pub fn summary(builds: &[EngineBuild]) -> String {
     }
 }
 
-/// The name, and what is wanted of it.
+/// Splits a spec such as `postgres@18+postgis` into the name and the version requirement.
 pub fn read_spec(spec: &str) -> (&str, Wanted) {
     let (name, rest) = spec.trim().split_at(spec.trim().find(['@', ':', '=', ' ', '+']).unwrap_or(spec.trim().len()));
     (name, Wanted::parse(rest.trim_start_matches(['@', ':', '=', ' '])))

@@ -1,25 +1,26 @@
-//! The result of searching the channel for a newer build.
+//! The result of searching the download channel for a newer build of an engine.
 
 use crate::build::Build;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuildSearch {
-    /// Of the build that the search started from: `PostgreSQL 18.6 with pgvector`.
+    /// The label of the build that the search started from: `PostgreSQL 18.6 with pgvector`.
     pub label: String,
     pub outcome: SearchOutcome,
-    /// A sentence about a newer release that the channel has, but that does not fit the build's other packages.
+    /// A sentence about a newer release in the channel that is incompatible with the build's other packages.
     pub held_back: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SearchOutcome {
-    /// `changes` name each new package with its version.
+    /// A newer build exists. `changes` names each new package with its version.
     Found {
         build: Box<Build>,
         changes: Vec<String>,
     },
+    /// The channel has no newer packages that fit the build.
     Current,
     /// Mainstay has no recipe for the build, as for an uploaded archive.
     NotFromChannel,

@@ -6,13 +6,14 @@ use std::net::IpAddr;
 
 const LONGEST_MACHINE: usize = 63;
 
-/// The highest claim leads. The default is the claim of a control plane that has never replaced another one.
+/// A control plane's claim to lead the installation; the highest claim wins. The default is the claim of a control plane that has never
+/// replaced another one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Claim {
     pub number: i64,
-    /// When it was made, by the clock of its machine.
+    /// When the claim was made, by the clock of the claiming machine.
     pub at: Time,
-    /// The name of that machine, in characters that any file name may have.
+    /// The name of that machine, reduced to characters that are safe in file names.
     pub machine: String,
 }
 
@@ -22,11 +23,12 @@ impl Claim {
         Claim { number, at, machine: machine.chars().filter(is_plain).take(LONGEST_MACHINE).collect() }
     }
 
+    /// Whether the control plane has never replaced another one.
     pub fn is_original(&self) -> bool {
         self.number == 0
     }
 
-    /// The form for calls and file names.
+    /// Encodes the claim as text for RPC calls and file names.
     pub fn encode(&self) -> String {
         format!("{}_{}_{}", self.number, self.at.micros(), self.machine)
     }
@@ -43,7 +45,7 @@ impl Claim {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Replaced {
-    /// `source` is the host or the storage that has the higher claim, such as `host db2`.
+    /// Another control plane has a higher claim. `source` names the host or storage where it was found, such as `host db2`.
     By { claim: Claim, source: String },
     /// This machine is a clone, and the original answers at this address.
     CloneOf { address: IpAddr },
@@ -63,7 +65,7 @@ impl Replaced {
         }
     }
 
-    /// The answer to everything that would change something.
+    /// The error for every request that would change something.
     pub fn refusal(&self) -> Error {
         let advice = "it changes nothing. Use the other Mainstay, or make this one lead with `mainstay host take-over`";
         Error::conflict(ErrorCode::ControlPlaneReplaced, self.cause()).with_hint(advice)

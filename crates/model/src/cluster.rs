@@ -1,5 +1,5 @@
-//! A cluster: one service a user deploys. What is wanted is stored here; what was observed is
-//! computed from the nodes and never written over the wish.
+//! A cluster: one database service that a user deploys. The desired state is stored here. The observed state is computed from the nodes,
+//! and never overwrites the desired state.
 
 use crate::{
     AllowEntry, ClusterId, ClusterName, NodeId, ProjectId, StorageId, Time,
@@ -26,7 +26,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// Those that are chosen by name. A cluster is sharded by its number of shards.
+    /// The modes that a user can choose by name. A cluster becomes sharded by setting its number of shards.
     pub const ALL: [Mode; 3] = [Mode::Single, Mode::PrimaryReplica, Mode::MultiPrimary];
     pub fn as_str(self) -> &'static str {
         match self {
@@ -41,7 +41,7 @@ impl Mode {
         Mode::ALL.into_iter().chain([Mode::Sharded]).find(is_named)
     }
 
-    /// What people call it. Engines whose nodes vote have no primaries.
+    /// The name shown to users. If the engine's nodes elect a leader (`votes`), `multi-primary` is shown as `cluster`.
     pub fn label(self, votes: bool) -> &'static str {
         if votes && self == Mode::MultiPrimary { "cluster" } else { self.as_str() }
     }
@@ -66,7 +66,7 @@ pub enum ClusterStatus {
     Failed,
 }
 
-/// What the owner wants of the cluster, apart from what is seen of it.
+/// The desired state of a cluster, as opposed to its observed status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Wanted {
@@ -75,9 +75,8 @@ pub enum Wanted {
     Deleted,
 }
 
-/// The stored cluster. `primary` is the node that routes lead to; it changes in the same
-/// transaction that records a promotion. Where all nodes are primaries, it is the one that clients are sent to.
-/// In a sharded cluster it is the primary of the first shard.
+/// The stored cluster. `primary` is the node that the endpoints route to; it changes in the same transaction that records a promotion. In a
+/// multi-primary cluster it is the node that clients are sent to, and in a sharded cluster the primary of the first shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cluster {
     pub id: ClusterId,
@@ -87,17 +86,17 @@ pub struct Cluster {
     pub version: String,
     pub mode: Mode,
     pub wanted: Wanted,
-    /// Set when an operation gave the cluster a state of its own (creating, restoring, deleting,
-    /// failed); `None` leaves the status to observation.
+    /// A status set by an operation (creating, restoring, deleting, failed). With `None`, the status is derived from the observed nodes.
     pub phase: Option<ClusterStatus>,
-    /// The sentence that belongs to `phase`.
+    /// The message that explains `phase`.
     pub phase_reason: Option<String>,
     pub primary: Option<NodeId>,
+    /// Termination protection: the cluster cannot be deleted or stopped.
     pub protected: bool,
     pub auto_failover: bool,
     pub settings: BTreeMap<String, String>,
     pub allow_list: Vec<AllowEntry>,
-    /// Endpoint addresses, drawn once and kept for the cluster's life.
+    /// The address of the read-write endpoint. Endpoint addresses are allocated once and kept for the cluster's life.
     pub read_write: SocketAddress,
     pub read_only: Option<SocketAddress>,
     /// The number the next node gets; a number is never reused.
@@ -106,10 +105,10 @@ pub struct Cluster {
     pub generation: i64,
     pub created_at: Time,
     pub deleted_at: Option<Time>,
-    /// What it needs to be brought back, once it is deleted and its backups were kept.
+    /// The cluster's entry in the recycle bin, if it was deleted and its backups were kept.
     #[serde(default)]
     pub bin: Option<Bin>,
-    /// Where its log is kept, so that it can be restored to any moment.
+    /// The configuration of point-in-time recovery. `None` if it is off.
     #[serde(default)]
     pub log: Option<crate::log::Keeping>,
     #[serde(default)]
@@ -119,7 +118,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Only a copy can expire.
+    /// When the cluster is deleted automatically. Only a copy of another cluster can expire.
     pub fn expires_at(&self) -> Option<Time> {
         self.setup.copy.as_ref()?.expires_at
     }
@@ -129,6 +128,7 @@ impl Cluster {
         self.settings.contains_key(setting) && !self.setup.reasons.contains_key(setting)
     }
 
+    /// The cluster's settings, with the overrides for this node's size. A value that a user chose is never overridden.
     pub fn settings_of(&self, node: &NodeId) -> BTreeMap<String, String> {
         let mut settings = self.settings.clone();
         let own = self.setup.node_sizes.get(node).into_iter().flat_map(|size| &size.settings);
@@ -157,7 +157,7 @@ impl Cluster {
         self.setup.shards.iter().find(|shard| shard.nodes.contains(node))
     }
 
-    /// The primary that the node follows, or is.
+    /// The primary of the node's shard or cluster, which may be the node itself.
     pub fn primary_of(&self, node: &NodeId) -> Option<&NodeId> {
         self.shard_of(node).map(|shard| &shard.primary).or(self.primary.as_ref())
     }
@@ -167,13 +167,14 @@ impl Cluster {
         !self.is_multi_primary() && self.primary_of(node) == Some(node)
     }
 
-    /// Keeps `primary` in line with them.
+    /// Replaces the shards, and sets `primary` to the primary of the first one.
     pub fn set_shards(&mut self, shards: Vec<Shard>) {
         self.primary = shards.first().map(|shard| shard.primary.clone()).or(self.primary.take());
         self.setup.shards = shards;
     }
 
-    /// A shard goes with its last node.
+    /// Removes the node from its shard, and the shard if it is then empty. If the node was the primary, the shard's first node is recorded
+    /// as such.
     pub fn leave_shard(&mut self, node: &NodeId) {
         let mut shards = std::mem::take(&mut self.setup.shards);
         shards.iter_mut().for_each(|shard| shard.nodes.retain(|other| other != node));
@@ -192,36 +193,36 @@ impl Cluster {
     }
 }
 
-/// The last time that a replica took over by itself, or was to.
+/// The last automatic failover, completed or only started.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Failover {
     pub at: Time,
     /// The primary that was lost.
     pub from: NodeId,
-    /// What came of it, when it has taken over.
+    /// The result, as a sentence. `None` until a replica has taken over.
     pub outcome: Option<String>,
 }
 
-/// How its engine is set up, beside what was chosen.
+/// A cluster's further configuration and state, besides the engine settings in `Cluster::settings`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Setup {
     /// Whether settings that were not chosen use the server's own defaults. Clusters of earlier versions keep
     /// Mainstay's values until a user changes them.
     #[serde(default)]
     pub server_defaults: bool,
-    /// Settings that it did not start with and that were taken back, until others are set.
+    /// Settings that the engine failed to start with and that were rolled back. Kept until other settings are set.
     #[serde(default)]
     pub refused: Option<RefusedTuning>,
-    /// Why a setting has its value, where Mainstay chose it.
+    /// For each setting that Mainstay chose, the reason for its value.
     #[serde(default)]
     pub reasons: BTreeMap<String, String>,
-    /// How its first databases sort, where that was said when it was created.
+    /// The collation locale of the initial databases, if one was given when the cluster was created.
     #[serde(default)]
     pub locale: Option<String>,
-    /// The plan that was chosen for its nodes, as it was then. Without one they share the machine with all others.
+    /// The size plan of the nodes, as it was when it was chosen. Without one, the nodes share the machine with all other nodes.
     #[serde(default)]
     pub plan: Option<SizePlan>,
-    /// What an upgrade replaced, as long as it can be undone.
+    /// The version from before the last upgrade, as long as the upgrade can be undone.
     #[serde(default)]
     pub previous_version: Option<PreviousVersion>,
     /// An upgrade that was rehearsed and waits for its window.
@@ -241,7 +242,7 @@ pub struct Setup {
     /// While this is set, the resize sets the limits of the nodes itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_resizing: bool,
-    /// Where nodes are on several hosts. `None`: the safest that the engine has without waiting for a lost replica.
+    /// The replication mode if the nodes are on several hosts. `None`: the engine's safest mode that does not wait for a lost replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<crate::leader::Replication>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -252,10 +253,10 @@ pub struct Setup {
     /// Set for a copy of another cluster, such as one for tests.
     #[serde(default)]
     pub copy: Option<CopyOf>,
-    /// It runs without Mainstay, at `read_write`, and is only backed up.
+    /// Whether the cluster runs without Mainstay, at the address `read_write`, and is only backed up.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub attached: bool,
-    /// By the name of the node, where clients connect to every node themselves.
+    /// The endpoint of each node by node name, for engines whose clients connect to every node themselves.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_endpoints: BTreeMap<String, SocketAddress>,
     /// Empty unless the cluster is sharded.
@@ -264,7 +265,7 @@ pub struct Setup {
     /// When it became sharded, if it was created without shards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub converted_at: Option<Time>,
-    /// The storages of backups and of the WAL archive that name no others. Empty for clusters of earlier versions, which use `local`.
+    /// The default storages for backups and the WAL archive. Empty for clusters of earlier versions, which use `local`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub storages: Vec<StorageId>,
     /// The cluster of another installation that this one was recovered from. Its backups are listed with this cluster's own.
@@ -274,13 +275,13 @@ pub struct Setup {
     /// stay closed until a forced promotion or a restore has decided which data counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interrupted_by: Option<String>,
-    /// An operation that may have paused or refused clients was not completed or rolled back. The next start lets them in again.
+    /// Set if an operation that may have paused or refused clients was neither completed nor rolled back. The next start admits them again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_start_due: bool,
 }
 
 impl Setup {
-    /// For a cluster that gets new nodes and new addresses: without what belongs to the old ones, or was planned for them.
+    /// The setup for a cluster that gets new nodes and addresses. Drops everything that belongs to the old ones or was planned for them.
     pub fn for_new_nodes(self) -> Setup {
         let Setup { server_defaults, reasons, locale, plan, replication, require_tls, attached, maintenance_window, storages, .. } = self;
         Setup {
@@ -297,16 +298,17 @@ impl Setup {
         }
     }
 
-    /// `None` if the node shares the machine.
+    /// The node's size plan. `None` if the node shares the machine.
     pub fn size_of(&self, node: &NodeId) -> Option<&SizePlan> {
         self.node_sizes.get(node).map(|size| &size.plan).or(self.plan.as_ref()).filter(|plan| !plan.shared)
     }
 }
 
+/// The size of a node that differs from its cluster's plan.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeSize {
     pub plan: SizePlan,
-    /// What differs from the cluster's settings, unless a user chose those. `None` is the default.
+    /// Overrides of the cluster's settings, except those that a user chose. `None` resets a setting to its default.
     pub settings: BTreeMap<String, Option<String>>,
 }
 
@@ -314,27 +316,28 @@ pub struct NodeSize {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Maintenance {
     pub window: Window,
-    /// `None` is a restart.
+    /// The size to change to. `None` means a restart.
     pub size: Option<SizePlan>,
     pub requested_by: String,
-    /// Why it did not start in the last window.
+    /// Why the work did not start in the last window.
     pub problem: Option<String>,
 }
 
-/// What a cluster gets its data from, and how.
+/// The source and the options of a cluster that is a copy of another cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyOf {
     pub source: ClusterId,
     /// Whether the copy and its refreshes get the present data of the source, and not that of its newest backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub latest: bool,
-    /// Changes the restored data before anybody can connect.
+    /// A script that changes the restored data, for example to mask it, before any client can connect.
     pub script: Option<String>,
-    /// Databases that stay beside the cluster's own, although there is a script.
+    /// Databases that are kept besides the default one, although there is a script.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keep_databases: Vec<String>,
-    /// When the copy gets the newest data; `None`: only when somebody asks for it.
+    /// The schedule on which the copy is refreshed from its source. `None`: only on request.
     pub refresh: Option<Timing>,
+    /// When the next refresh is due.
     pub next_at: Option<Time>,
     /// Why the last refresh that was due did not start.
     #[serde(default)]
@@ -359,11 +362,11 @@ pub struct PlannedUpgrade {
     pub version: String,
     pub window: Window,
     pub requested_by: String,
-    /// How long clients will wait, as it was measured.
+    /// How long clients will be paused, as measured by the upgrade's rehearsal.
     pub pause_seconds: Option<f64>,
 }
 
-/// A version of the engine, with the settings that it knows.
+/// A version of the engine, with the cluster's settings for that version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
     pub version: String,
@@ -374,21 +377,22 @@ pub struct Release {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousVersion {
     pub release: Release,
-    /// The node whose data it is, and the name of their directory.
+    /// The node that holds this version's data.
     pub node: NodeId,
+    /// The name of the directory with that data.
     pub label: String,
-    /// When it was replaced. What was written since then is not in it.
+    /// When the version was replaced. Its data lacks all later writes.
     pub since: Time,
     /// When the previous version's data is deleted.
     pub until: Time,
 }
 
-/// A deleted cluster's place in the recycle bin.
+/// A deleted cluster's entry in the recycle bin.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bin {
-    /// When it goes for good with its backups; `None` keeps both until they are deleted.
+    /// When the cluster and its backups are deleted permanently. `None` keeps both until a user deletes them.
     pub until: Option<Time>,
-    /// How many nodes it had.
+    /// The number of nodes that the cluster had.
     pub nodes: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,

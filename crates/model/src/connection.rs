@@ -43,7 +43,7 @@ pub struct SessionClient {
     pub host: String,
 }
 
-/// What the gateway of one host knows about the clients of a cluster.
+/// One gateway's report about the client connections of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectionReport {
     /// Whether the gateway has a certificate to show to clients.
@@ -56,7 +56,7 @@ pub struct ConnectionReport {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenConnection {
-    /// `None` for the pooler's own connections to the primary. `tls` is then `None` too.
+    /// The client's address. `None` for the pooler's own connections to the primary; `tls` is then `None` too.
     pub client: Option<IpAddr>,
     pub tls: Option<bool>,
     pub endpoint: EndpointKind,
@@ -68,12 +68,13 @@ pub struct OpenConnection {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeLink {
-    /// The node is on the same host, and sees this address as that of its client.
+    /// The node is on the gateway's host, and sees this address as the client's address.
     Local(SocketAddr),
+    /// The node is on another host, and is reached through this tunnel.
     Tunnel(TunnelId),
 }
 
-/// Both ends of a tunnel derive the same one from its TLS session.
+/// Identifies a tunnel between two gateways. Both ends derive the same ID from their TLS session.
 pub type TunnelId = [u8; 16];
 
 /// The end of a tunnel on the host of its node.
@@ -81,11 +82,11 @@ pub type TunnelId = [u8; 16];
 pub struct TunnelEnd {
     pub id: TunnelId,
     pub node: SocketAddr,
-    /// The node sees this address as that of its client.
+    /// The address that the node sees as the client's address.
     pub from: SocketAddr,
 }
 
-/// The connections of one hour that differ only in their time.
+/// An entry of the connection log: all connections within one hour that differ only in their time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoggedConnections {
     pub attempt: ConnectionAttempt,
@@ -98,7 +99,7 @@ pub struct LoggedConnections {
 pub struct ConnectionAttempt {
     pub address: IpAddr,
     pub endpoint: EndpointKind,
-    /// `None` if the client was refused before it had said anything.
+    /// `None` if the client was refused before it had sent anything.
     pub tls: Option<bool>,
     pub outcome: ConnectionOutcome,
 }

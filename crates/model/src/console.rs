@@ -15,9 +15,9 @@ pub const SHOWN_ROWS: usize = 1_000;
 pub const SHOWN_BYTES: usize = 1 << 20;
 /// Characters of one value that are shown.
 pub const SHOWN_VALUE: usize = 8 << 10;
-/// Ended after so long without a line.
+/// A console is closed after this many seconds without input.
 pub const IDLE_SECONDS: u64 = 15 * 60;
-/// One statement is ended after so long.
+/// The timeout of one statement, in seconds.
 pub const STATEMENT_SECONDS: u64 = 10 * 60;
 
 /// Input language of a console: `sql` (statements that end with a semicolon) or `commands` (one command per line).
@@ -91,7 +91,7 @@ pub enum ConsoleSaid {
     Ended(ConsoleEnded),
 }
 
-/// Bytes as text, for fields of JSON.
+/// Serializes a byte field as a Base64 string.
 pub mod base64_text {
     use base64::{Engine, prelude::BASE64_STANDARD};
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
@@ -231,17 +231,17 @@ impl ConsoleSaid {
         ConsoleSaid::Notice { text: text.into() }
     }
 
-    /// Raw output of one row, for people.
+    /// A `Text` message from the raw output of one row. Invalid UTF-8 is replaced, and trailing line breaks are removed.
     pub fn text(bytes: &[u8]) -> Self {
         ConsoleSaid::Text { text: String::from_utf8_lossy(bytes).trim_end_matches('\n').into() }
     }
 
-    /// What is not asked of the engine, and what to do instead.
+    /// The error for a statement that is not sent to the engine. `message` says what to do instead.
     pub fn refused(message: impl Into<String>) -> Self {
         ConsoleSaid::Error(ConsoleError { message: message.into(), code: Some("refused".into()), ..ConsoleError::default() })
     }
 
-    /// Whether a statement has ended with it.
+    /// Whether this is the last message of a statement.
     pub fn ends_statement(&self) -> bool {
         matches!(self, ConsoleSaid::Done(_) | ConsoleSaid::Error(_))
     }
@@ -252,7 +252,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// Scripts and the page read these.
+    /// Scripts and the dashboard depend on this JSON.
     #[test]
     fn what_goes_over_the_wire_has_a_type() {
         let of = |said: &ConsoleSaid| serde_json::to_value(said).unwrap();

@@ -1,4 +1,4 @@
-//! What a backup has, as it is shown before anything of it is copied.
+//! The databases and tables of a backup, as they are listed before any of them is copied out.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -4,9 +4,9 @@
 
 use crate::{ClusterId, Error, Result, Secret};
 
-/// Recovery keys of projects have no underscore.
+/// Marks a control-plane key. Recovery keys of projects have no underscore, so they never match.
 const KEY_PREFIX: &str = "mscp_";
-/// It takes the place of the time in an ID, and is a time before any cluster existed.
+/// Marks a repository of Mainstay's own backups. It replaces the ID's timestamp with a time before any cluster existed.
 const REPOSITORY_PREFIX: &str = "cl_00ma1nstay";
 
 pub fn new_key(random: &Secret) -> Secret {
@@ -17,13 +17,15 @@ pub fn is_key(key: &Secret) -> bool {
     key.reveal().starts_with(KEY_PREFIX)
 }
 
+/// Generates the ID of a repository for Mainstay's own backups. It has the form of a cluster ID.
 pub fn new_repository() -> Result<ClusterId> {
     let random = ClusterId::new();
     let text = format!("{REPOSITORY_PREFIX}{}", &random.as_str()[REPOSITORY_PREFIX.len()..]);
     ClusterId::parse(&text).ok_or_else(|| Error::internal("the ID of the repository is not valid"))
 }
 
-/// Whoever can write to a storage can choose such a name, so it proves nothing about the content.
+/// Whether the ID marks a repository of Mainstay's own backups. Anyone who can write to a storage can choose such an ID, so it proves
+/// nothing about the content.
 pub fn is_repository(id: &ClusterId) -> bool {
     id.as_str().starts_with(REPOSITORY_PREFIX)
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 const MAX_LIFETIME_SECONDS: u64 = 3650 * 86_400;
 
-/// Returns the seconds of `2d` or `12 hours`, and `None` for `never`. A number needs its unit, as a wrong guess would delete data.
+/// Parses `2d` or `12 hours` into seconds, and `never` into `None`. A unit is required, because a wrong guess would delete data.
 pub fn parse_lifetime(text: &str) -> Result<Option<i64>> {
     if ["never", "off"].iter().any(|word| text.trim().eq_ignore_ascii_case(word)) {
         return Ok(None);
@@ -20,8 +20,8 @@ pub fn parse_lifetime(text: &str) -> Result<Option<i64>> {
     }
 }
 
-/// The limits of a token that only creates, reads and deletes masked copies of one cluster. A limit that this version does not know
-/// makes the token unreadable, and not wider.
+/// The limits of a token that only creates, reads and deletes masked copies of one cluster. A limit that this version does not know makes
+/// the token unreadable, so that the limit is never ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CopyScope {
@@ -30,29 +30,32 @@ pub struct CopyScope {
     pub source: ClusterId,
     /// The name that the source had when the token was created.
     pub source_name: String,
+    /// The masking script that runs on every copy.
     pub script: String,
     /// The names of the copies begin with this, so that the token can neither take nor discover other names.
     pub prefix: String,
-    /// With `None`, the token chooses the plan.
+    /// The size plan of the copies. With `None`, the token's holder chooses it.
     pub plan: Option<String>,
+    /// Whether the copies get the source's current data instead of its newest backup.
     pub latest: bool,
+    /// The default and maximum lifetime of a copy.
     pub lifetime_seconds: i64,
     pub max_copies: u32,
 }
 
 impl CopyScope {
-    /// A token that replaces one with the same name, source and script takes over its copies.
+    /// Whether the cluster is a copy of this token. A new token with the same name, source and script takes over the old one's copies.
     pub fn owns(&self, cluster: &Cluster) -> bool {
         let Some(copy) = &cluster.setup.copy else { return false };
         copy.token.as_ref() == Some(&self.token) && copy.source == self.source && copy.script.as_ref() == Some(&self.script)
     }
 
-    /// Returns what the token's operations have as `requested_by`. No other token has this, as names have no spaces.
+    /// The `requested_by` value of the token's operations. No other token has this value, because token names have no spaces.
     pub fn requester(&self) -> String {
         format!("token:{} for copies of {}", self.token, self.source_name)
     }
 
-    /// The sentence is the same for everything that is out of reach, whether it exists or not.
+    /// The error for anything outside the token's scope. It is the same whether or not the object exists.
     pub fn refusal(&self) -> Error {
         Error::forbidden(format!("this token can only create, read and delete its own masked copies of {}", self.source_name))
     }

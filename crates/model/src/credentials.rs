@@ -1,4 +1,4 @@
-//! What a client needs to log in, and the accounts Mainstay itself uses on a node.
+//! The credentials of clients, and the accounts that Mainstay itself uses on a node.
 
 use crate::{Secret, db_user::Account};
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,7 @@ pub struct Accounts {
     pub user: Credentials,
     pub admin: Secret,
     pub replication: Secret,
+    /// The further database users that Mainstay manages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<Account>,
 }
@@ -32,7 +33,7 @@ impl Accounts {
         self.users.iter().any(|account| account.logins().contains(&name))
     }
 
-    /// `None` removes the user of that name.
+    /// Adds or replaces the user with this name. `None` removes the user.
     pub fn set(&mut self, name: &str, account: Option<Account>) {
         self.users.retain(|other| other.user.name != name);
         self.users.extend(account);

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
 
-/// The most users of a cluster. Every request to a node carries all of them.
+/// The maximum number of managed users of a cluster. Every request to a node carries all of them.
 pub const MAX_USERS: usize = 200;
 /// The most databases, and the most key patterns, that one user is limited to.
 const MAX_SCOPES: usize = 50;
@@ -87,7 +87,7 @@ impl DbUser {
         }
     }
 
-    /// The rules that hold for every engine.
+    /// Validates the user by the rules that apply to every engine.
     pub fn check(&self) -> Result<()> {
         check_name("name", &self.name)?;
         for (field, scopes) in [("databases", &self.databases), ("keys", &self.keys)] {
@@ -107,8 +107,8 @@ impl DbUser {
         self.databases.iter().try_for_each(|name| check_name("databases", name))
     }
 
-    /// `None` keeps a limit as it is, and 0 removes it. A removed timeout stays as 0: engines then reset it in restored data too, but
-    /// keep a timeout that was only ever set with SQL.
+    /// Sets the limits: `None` keeps a limit, and 0 removes it. A removed timeout is stored as 0, so that engines reset it in restored data
+    /// too, but keep a timeout that was only ever set with SQL.
     pub fn with_limits(mut self, connection_limit: Option<u32>, statement_timeout_ms: Option<u32>) -> DbUser {
         self.connection_limit = connection_limit.or(self.connection_limit).filter(|limit| *limit > 0);
         let had_timeout = self.statement_timeout_ms.is_some();
@@ -134,13 +134,13 @@ impl DbUser {
         self.login.as_deref().unwrap_or(&self.name)
     }
 
-    /// Whether it may follow the changes of the data.
+    /// Whether the user has replication access.
     pub fn replicates(&self) -> bool {
         self.access == DbAccess::Replication
     }
 }
 
-/// For a user or a database. Names are parts of URLs, and PostgreSQL's access rules read a leading slash as a pattern.
+/// Validates the name of a user or database. Names are parts of URLs, and PostgreSQL's access rules read a leading slash as a pattern.
 pub fn check_name(field: &str, name: &str) -> Result<()> {
     let why = match name {
         "" => return Err(Error::invalid(field, "the name is empty")),
@@ -154,27 +154,29 @@ pub fn check_name(field: &str, name: &str) -> Result<()> {
     Err(Error::invalid(field, format!("\"{}\" is not a valid name: {why}", shown(name))))
 }
 
+/// A managed database user with its passwords.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     pub user: DbUser,
     pub password: Secret,
-    /// It works until the user's `old_password_until`.
+    /// The password from before the last rotation. It is valid until the user's `old_password_until`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_password: Option<Secret>,
-    /// For engines with one password a login: the user's other login, from its first overlap on. The old password belongs to the one
-    /// of the two logins that is not the current one.
+    /// The user's other login name, for engines that allow only one password per login. It is set from the first rotation with an overlap
+    /// on. The old password belongs to the login that is not the current one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_login: Option<String>,
 }
 
 impl Account {
-    /// The user has one login and one password, whatever it had in another cluster or at an earlier time.
+    /// An account with one login and one password. Drops any rotation state that `user` has from another cluster or an earlier time.
     pub fn new(user: DbUser, password: Secret) -> Account {
         let user = DbUser { login: None, old_password_until: None, ..user };
         Account { user, password, old_password: None, second_login: None }
     }
 
-    /// The password of now becomes the old one. With a `second_login`, the new password goes to the login that is not in use.
+    /// Rotates the password, and keeps the previous one valid until `until`. With a `second_login`, the new password goes to the login that
+    /// is not in use.
     pub fn with_overlap(self, password: Secret, until: Time, second_login: Option<String>) -> Account {
         let login = second_login.clone().filter(|_| self.user.login.is_none());
         let user = DbUser { login, old_password_until: Some(until), ..self.user };
@@ -192,7 +194,7 @@ impl Account {
         std::iter::once(self.user.name.as_str()).chain(self.second_login.as_deref()).collect()
     }
 
-    /// For engines with one password a login. `None` for a login that is not in use.
+    /// The password of this login, for engines that allow only one password per login. `None` for a login that is not in use.
     pub fn password_of(&self, login: &str) -> Option<&Secret> {
         if login == self.user.login_name() {
             return Some(&self.password);
@@ -200,12 +202,13 @@ impl Account {
         self.old_password.as_ref().filter(|_| self.logins().contains(&login))
     }
 
-    /// Whether it has more than access rights and one password.
+    /// Whether the account has limits, an old password or a second login.
     pub fn has_options(&self) -> bool {
         self.user.has_limits() || self.old_password.is_some() || self.second_login.is_some()
     }
 }
 
+/// Validates how long the old password stays valid after a rotation.
 pub fn check_overlap(seconds: u32) -> Result<()> {
     if (1..=MAX_OVERLAP_SECONDS).contains(&seconds) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! What takes space on a disk besides the databases themselves.
+//! The kinds of disk usage besides the databases themselves.
 
 use serde::{Deserialize, Serialize};
 

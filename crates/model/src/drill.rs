@@ -1,4 +1,4 @@
-//! What is remembered of each drill: how often backups really restored, and how long that took.
+//! The history of restore tests (drills): whether backups could be restored, and how long that took.
 
 use crate::{BackupId, ClusterId, DrillId, ProjectId, StorageId, Time, backup::Check};
 use serde::{Deserialize, Serialize};
@@ -15,23 +15,24 @@ pub enum DrillResult {
     NotDone,
 }
 
+/// The stored result of one restore test.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DrillRecord {
     pub id: DrillId,
     pub project: ProjectId,
     pub cluster: ClusterId,
     pub backup: BackupId,
-    /// Whose copy was restored, and its name then.
+    /// The storage whose copy was restored, and its name at that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<(StorageId, String)>,
-    /// Of the server that read the backup.
+    /// The version of the server that ran on the restored data.
     pub engine_version: String,
     pub at: Time,
     pub result: DrillResult,
-    /// From the first byte asked for to an engine that was checked.
+    /// The time from the start of the restore to the end of the checks. `None` unless the test passed.
     pub seconds: Option<f64>,
+    /// Why the test failed or could not run.
     pub reason: Option<String>,
-    /// What was looked at, and what was found.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<Check>,
 }

@@ -110,17 +110,17 @@ pub struct Parameter {
     pub description: String,
 }
 
-/// How an engine is set up: what was chosen, and what holds for the rest.
+/// The settings of an engine, and which defaults apply to the parameters that are not set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tuning {
     pub settings: BTreeMap<String, String>,
-    /// What was not chosen is the server's own default, not what Mainstay once wrote for it.
+    /// Whether parameters that are not set use the server's own defaults, instead of the values that Mainstay used to write.
     #[serde(default)]
     pub server_defaults: bool,
 }
 
 impl Tuning {
-    /// `name=value` of what differs from `other`, for people.
+    /// Lists the settings that differ from `other` as `name=value`, for display.
     pub fn changes_from(&self, other: &Tuning) -> String {
         let names: BTreeSet<&String> = self.settings.keys().chain(other.settings.keys()).collect();
         let differs = names.into_iter().filter(|name| self.settings.get(*name) != other.settings.get(*name));
@@ -129,12 +129,12 @@ impl Tuning {
     }
 }
 
-/// Settings that a node did not start with, so that it runs with those of before.
+/// Settings that a node failed to start with, and the previous settings that it runs with instead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusedTuning {
     pub refused: Tuning,
     pub runs_with: Tuning,
-    /// What the server said.
+    /// The error of the failed start.
     pub why: String,
 }
 
@@ -155,7 +155,7 @@ pub struct Extension {
     pub preload: bool,
 }
 
-/// The setting for what a server loads at its start. Users do not set it directly.
+/// The setting that lists the libraries that a server loads at startup. Users do not set it directly.
 pub const PRELOAD: &str = "shared_preload_libraries";
 
 /// A parameter value recommended for this machine.
@@ -262,7 +262,7 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// How many of it `text` says; none where a rest is left.
+    /// Parses a size or duration into a number of this unit. `None` if the text is invalid or not a whole number of this unit.
     pub fn count(self, text: &str) -> Option<i64> {
         let whole = |all: u64, one: u64| all.is_multiple_of(one).then(|| i64::try_from(all / one).ok()).flatten();
         match self {
@@ -274,7 +274,7 @@ impl Unit {
         }
     }
 
-    /// So many of it, with the unit.
+    /// Formats the number with this unit: `500ms`.
     pub fn write(self, count: u64) -> String {
         let unit = match self {
             Unit::Microseconds => "us",
@@ -286,7 +286,7 @@ impl Unit {
         format!("{count}{unit}")
     }
 
-    /// What it counts, and how else that may be said.
+    /// The unit's name and the other accepted form of a value, for messages.
     pub fn in_words(self) -> &'static str {
         match self {
             Unit::Microseconds => "microseconds, or a duration such as 10ms",

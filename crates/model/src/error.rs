@@ -1,25 +1,24 @@
-//! One error for the whole product: what to tell the caller, what to keep for the log.
+//! The one error type of the whole product, with a message for the caller and details for the log.
 //!
 //! A [`Kind`] is all that HTTP statuses and exit codes are derived from, each in one place.
 
 use crate::{ErrorCode, build::InstallOffer};
 use serde::{Deserialize, Serialize};
 
-/// What sort of thing went wrong. The list is short on purpose: a new kind needs an HTTP status
-/// in `api` and an exit code in the binary.
+/// The category of an error. The list is short on purpose: a new kind needs an HTTP status in `api` and an exit code in the binary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// Not readable at all: broken JSON, a cursor that is none of ours.
+    /// The input cannot be parsed: broken JSON, or a cursor that Mainstay did not issue.
     Malformed,
-    /// Readable, but a field is out of its range; `field` names it.
+    /// The input was parsed, but a field has an invalid value; `field` names it.
     Invalid,
     Unauthenticated,
     Forbidden,
     NotFound,
-    /// Something else holds the thing, or its state does not allow the act.
+    /// The object is locked or in use, or its state does not allow the action.
     Conflict,
-    /// What was confirmed is no longer what is (`If-Match`).
+    /// The object has changed since the caller read or confirmed it (`If-Match`).
     Stale,
     /// A precondition header is required and absent.
     PreconditionRequired,
@@ -28,12 +27,12 @@ pub enum Kind {
     /// Not reachable now; trying again later may work.
     Unavailable,
     NoSpace,
-    /// Stored or restored bytes are not what they must be.
+    /// Stored or restored data is corrupt, or fails a check.
     Integrity,
     TimedOut,
     /// A tool or an engine failed at its job; the message says which and why.
     Failed,
-    /// A bug of ours. The outside message carries no detail.
+    /// A bug in Mainstay. The message for the caller has no details.
     Internal,
 }
 
@@ -63,14 +62,14 @@ impl Kind {
     }
 }
 
-/// An error with an outside message (`message`, safe to show) and an inside one (`inside`, for
-/// the log only). `code` is what programs match on.
+/// An error. `message` is safe to show to users, and programs match on `code`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
     pub kind: Kind,
     pub code: ErrorCode,
     pub message: String,
+    /// Internal details, for the log only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inside: Option<String>,
     /// The request field at fault, for [`Kind::Invalid`].
@@ -82,17 +81,17 @@ pub struct Error {
     /// Seconds after which the same call may succeed, where that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after: Option<u64>,
-    /// What `field` may be, where a person has to choose.
+    /// The possible values of `field`, if a user has to choose one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub choices: Vec<String>,
-    /// What to install, after which the same call may succeed.
+    /// The builds to install, after which the same call may succeed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub install: Option<Box<InstallOffer>>,
 }
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// For results of "get this one": what does not exist is `None`, not an error.
+/// Turns the `NotFound` error of a lookup into `Ok(None)`.
 pub trait OptionalExtension<T> {
     fn optional(self) -> Result<Option<T>>;
 }
@@ -130,7 +129,7 @@ impl Error {
     pub fn not_found(noun: &str, name: &str) -> Self {
         Error::new(Kind::NotFound, ErrorCode::NotFound, format!("{noun} \"{}\" not found", shown(name)))
     }
-    /// The same for what has no name: `verb` lists the ids.
+    /// A not-found error for an object that has only an ID. `verb` is the CLI command that lists the IDs.
     pub fn no_such_id(noun: &str, id: &str, verb: &str) -> Self {
         Error::not_found(noun, id).with_hint(format!("`mainstay {verb}` shows the IDs"))
     }
@@ -175,16 +174,17 @@ impl Error {
         self.retry_after = Some(seconds);
         self
     }
+    /// Sets the internal details, which only the log shows.
     pub fn with_inside(mut self, inside: impl std::fmt::Display) -> Self {
         self.inside = Some(inside.to_string());
         self
     }
-    /// Puts what was being done in front of the outside message.
+    /// Prefixes the message with the action that failed.
     pub fn context(mut self, doing: impl std::fmt::Display) -> Self {
         self.message = format!("{doing}: {}", self.message);
         self
     }
-    /// Puts what helps behind the outside message.
+    /// Appends a hint to the message.
     pub fn with_hint(mut self, hint: impl std::fmt::Display) -> Self {
         self.message = format!("{}; {hint}", self.message);
         self
@@ -215,7 +215,7 @@ pub fn shown(text: &str) -> String {
     out
 }
 
-/// The name that was meant, where a slip of the finger or two leads to it.
+/// The name closest to `typed`, if at most two typos separate them (fewer for short input).
 pub fn nearest<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let slips = |name: &'a str| (strsim::damerau_levenshtein(typed, name), name);
     let most = (typed.chars().count() / 3).min(2);

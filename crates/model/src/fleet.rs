@@ -7,17 +7,17 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-/// A further name in every certificate whose key an engine holds. Mainstay itself trusts no server that has it.
+/// An extra name in every certificate whose private key an engine holds. Mainstay's own clients trust no server that presents it.
 pub const NODE_MARK: &str = "node.mainstay.invalid";
 /// The common name in the certificates of hosts, and in no others.
 pub const HOST_COMMON_NAME: &str = "Mainstay host";
 
-/// Where agents are called.
+/// The port on which agents accept calls.
 pub const AGENT_PORT: u16 = 8421;
-/// Where gateways take connections for the nodes of their host.
+/// The port on which a gateway accepts tunnels to the nodes of its host.
 pub const TUNNEL_PORT: u16 = 8424;
 
-/// Where a host answers whether clients should be sent to it, in plain HTTP.
+/// The port of a host's plain HTTP health check, which says whether clients should be sent to the host.
 pub const HEALTH_PORT: u16 = 8425;
 
 const MOST_LABELS: usize = 32;
@@ -28,25 +28,26 @@ pub struct Host {
     pub id: HostId,
     /// Empty for the first host until it is given a name; until then it has the name of its machine.
     pub name: String,
-    /// Where other hosts reach it. The first host has none until it is given one.
+    /// The address at which other hosts reach this host. The first host has none until it is given one.
     pub address: Option<IpAddr>,
     pub region: Option<String>,
-    /// Where it listens, if `address` is on none of its interfaces.
+    /// The address to listen on, if `address` is on none of the host's interfaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listen_address: Option<IpAddr>,
-    /// Where Mainstay's own SSH key signs in.
+    /// The SSH login at which the host accepts Mainstay's own key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ssh: Option<SshLogin>,
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// Whether it gets no new nodes.
+    /// A drained host gets no new nodes.
     pub drained: bool,
-    /// Whether it may become the first host.
+    /// Whether the host may take over the control plane, and so become the first host.
     #[serde(default)]
     pub standby: bool,
-    /// `None` for the first host: the one that the control plane runs on.
+    /// The identity of a host that joined. `None` for the first host, which runs the control plane.
     pub member: Option<Member>,
-    /// Former primaries that were replaced while this host did not answer, each with the generation of that promotion.
+    /// Former primaries that must still be fenced, because they were replaced while this host did not answer. Each has the generation of
+    /// that promotion.
     #[serde(default)]
     pub to_fence: Vec<(NodeId, i64)>,
     pub joined_at: Time,
@@ -57,12 +58,12 @@ pub struct SshLogin {
     pub user: String,
     pub host: String,
     pub port: u16,
-    /// Of its host key, such as `SHA256:…`.
+    /// The fingerprint of the SSH host key, such as `SHA256:…`.
     pub fingerprint: Option<String>,
 }
 
 impl SshLogin {
-    /// `[ssh://][USER@]HOST[:PORT]`. A fingerprint may be the whole line of `ssh-keygen -l`.
+    /// Parses `[ssh://][USER@]HOST[:PORT]`. `fingerprint` may be a whole output line of `ssh-keygen -l`.
     pub fn parse(text: &str, fingerprint: Option<&str>) -> Result<SshLogin> {
         let text = text.trim().trim_start_matches("ssh://").trim_start_matches("ssh ").trim_end_matches('/');
         let (user, rest) = text.split_once('@').unwrap_or(("root", text));
@@ -89,30 +90,31 @@ impl std::fmt::Display for SshLogin {
     }
 }
 
-/// What a standby keeps, to take over from the first host.
+/// The data that a standby host stores, so that it can take over the control plane from the first host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Standby {
     pub host: HostId,
     pub name: String,
     pub address: IpAddr,
-    /// How to open the store, the CA and the flags, as only the program that starts a control plane reads them.
+    /// The store's credentials, the CA and the flags. Only the program that starts a control plane parses this text.
     pub shared: Secret,
 }
 
-/// What a host that joined is known by.
+/// The identity of a host that joined the installation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Member {
-    /// Hexadecimal. The private key never leaves the host.
+    /// The host's public key, hexadecimal. The private key never leaves the host.
     pub public_key: String,
     pub certificate_until: Time,
 }
 
 impl Host {
-    /// As nodes name their host: the first one is `None`.
+    /// The host as `Node::host` refers to it: its ID, or `None` for the first host.
     pub fn key(&self) -> Option<HostId> {
         self.member.as_ref().map(|_| self.id.clone())
     }
 
+    /// The address that the host listens on.
     pub fn local_address(&self) -> Option<IpAddr> {
         self.listen_address.or(self.address)
     }
@@ -142,7 +144,7 @@ impl JoinToken {
         format!("msj_{}_{}", self.fingerprint, self.secret.reveal())
     }
 
-    /// As copied from a terminal or a mail, which may have broken the line.
+    /// Parses a token. Ignores whitespace and quotes, because a terminal or an e-mail may have wrapped the line.
     pub fn parse(text: &str) -> Result<JoinToken> {
         let text: String = text.chars().filter(|c| !c.is_whitespace() && !matches!(c, '"' | '\'' | '\u{feff}')).collect();
         match text.split('_').collect::<Vec<_>>()[..] {
@@ -154,15 +156,15 @@ impl JoinToken {
     }
 }
 
-/// A node has the same loopback address on every host that needs it. Where it does not run, the gateway listens there and
-/// carries connections to the gateway of its host.
+/// The tunnel configuration of one host's gateway. A node has the same loopback address on every host that needs it. On hosts where the
+/// node does not run, the gateway listens at that address and forwards connections to the gateway of the node's host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tunnels {
-    /// Where other gateways are listened for. `None` on a host that is alone.
+    /// The address at which the gateway accepts tunnels from other gateways. `None` if there is no other host.
     pub listen: Option<SocketAddr>,
     pub far: Vec<FarNode>,
     pub near: Vec<NearNode>,
-    /// For the agent, which turns them into entries of `far` and `near`.
+    /// Nodes with further ports. The agent turns these into entries of `far` and `near`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peers: Vec<Peer>,
     /// See [`SharedAddress::floating`].
@@ -170,12 +172,13 @@ pub struct Tunnels {
     pub floating: Option<IpAddr>,
 }
 
-/// How clients reach the endpoints without naming one host.
+/// A DNS name or floating IP address through which clients reach the endpoints without naming one host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedAddress {
     /// A DNS name.
     pub name: Option<String>,
-    /// Endpoints for other machines listen there too, on every host, whether or not it has the address now.
+    /// A floating IP address. Endpoints that are open to other machines listen on it too, on every host, whether or not the host has the
+    /// address now.
     pub floating: Option<IpAddr>,
 }
 
@@ -183,7 +186,7 @@ impl SharedAddress {
     pub fn new(name: Option<&str>, floating: Option<IpAddr>) -> Result<SharedAddress> {
         let name = name.map(|name| crate::host::parse("endpoint_name", name.trim())).transpose()?;
         let name = name.map(|name| name.trim_end_matches('.').to_ascii_lowercase());
-        // The roles of hosts are names below `invalid`.
+        // Names under `.invalid` are reserved for the roles of hosts.
         if let Some(name) = name.as_ref().filter(|name| name.rsplit('.').next() == Some("invalid")) {
             return Err(Error::invalid(
                 "endpoint_name",
@@ -193,12 +196,12 @@ impl SharedAddress {
         Ok(SharedAddress { name, floating: floating.map(|address| reachable("floating_address", address)).transpose()? })
     }
 
-    /// What certificates must be valid for. The first one is for URLs.
+    /// The names that certificates must be valid for. URLs use the first one.
     pub fn names(&self) -> Vec<String> {
         self.name.iter().cloned().chain(self.floating.map(|address| address.to_string())).collect()
     }
 
-    /// The endpoint as clients should name it.
+    /// The endpoint with the shared name or address as its host. Unchanged if there is none, or if the endpoint is on loopback.
     pub fn of(&self, endpoint: &SocketAddress) -> SocketAddress {
         let host = self.names().into_iter().next().filter(|_| !endpoint.is_local());
         SocketAddress { host: host.unwrap_or_else(|| endpoint.host.clone()), port: endpoint.port }
@@ -210,7 +213,7 @@ impl SharedAddress {
 pub struct Peer {
     pub engine: String,
     pub node: NodeId,
-    /// As in `far` or `near`.
+    /// The node's address, as in `Tunnels::far` or `Tunnels::near`.
     pub address: SocketAddr,
 }
 
@@ -219,8 +222,10 @@ pub struct Peer {
 pub struct FarNode {
     pub cluster: ClusterId,
     pub node: NodeId,
+    /// The node's loopback address, at which this host's gateway listens.
     pub address: SocketAddr,
     pub host: HostId,
+    /// The tunnel address of the gateway on the node's host.
     pub gateway: SocketAddr,
 }
 
@@ -234,7 +239,7 @@ pub struct NearNode {
 /// The addresses that a gateway cannot listen on, and why.
 pub type TunnelProblems = BTreeMap<SocketAddr, String>;
 
-/// The name of a host or region, or a label's key, in lower case.
+/// Validates the name of a host or region, or a label's key, and returns it in lower case.
 pub fn word(field: &str, text: &str) -> Result<String> {
     let word = text.trim().to_ascii_lowercase();
     let inner = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'.' || b == b'_';
@@ -246,6 +251,7 @@ pub fn word(field: &str, text: &str) -> Result<String> {
     Err(Error::invalid(field, why))
 }
 
+/// Validates and normalizes the labels of a host.
 pub fn labels(given: BTreeMap<String, String>) -> Result<BTreeMap<String, String>> {
     if given.len() > MOST_LABELS {
         return Err(Error::invalid("labels", format!("a host can have at most {MOST_LABELS} labels")));
@@ -257,7 +263,7 @@ pub fn labels(given: BTreeMap<String, String>) -> Result<BTreeMap<String, String
     given.into_iter().map(one).collect()
 }
 
-/// An error unless other machines could reach a host there.
+/// Returns the address in canonical form, or an error if other machines could not reach it (loopback, link-local, multicast).
 pub fn reachable(field: &str, address: IpAddr) -> Result<IpAddr> {
     let address = address.to_canonical();
     let is_local = match address {
@@ -270,7 +276,7 @@ pub fn reachable(field: &str, address: IpAddr) -> Result<IpAddr> {
     Ok(address)
 }
 
-/// Whether machines in other networks can connect to it.
+/// Whether the address is public: machines in other networks can connect to it.
 pub fn is_public(address: IpAddr) -> bool {
     let is_private = match address {
         // Also 100.64.0.0/10, which carriers and VPNs use.

@@ -23,7 +23,7 @@ pub struct DrainingGateway {
 }
 
 impl GatewayState {
-    /// What is left of earlier versions on this host, and what to do about it. `None` if nothing is left.
+    /// A message about the gateways of other versions that still run on this host, and how to end them. `None` if there are none.
     pub fn advice(&self, host: &str) -> Option<String> {
         let command = format!("`mainstay host replace-gateway {host}`");
         if let Some(why) = &self.outdated {

@@ -8,7 +8,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Most members of a group: each is a backup that runs beside the others and waits for them.
+/// The maximum number of clusters in a group. Their backups run concurrently and wait for each other.
 pub const MOST_MEMBERS: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ pub enum GroupBackupStatus {
     Failed,
 }
 
-/// One recovery point of all members. Its parts are backups like any other.
+/// One consistent recovery point of all members. Its parts are ordinary backups.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GroupBackup {
     pub id: GroupBackupId,
@@ -47,29 +47,28 @@ pub struct GroupBackup {
     pub created_at: Time,
     pub finished_at: Option<Time>,
     pub parts: Vec<Part>,
-    /// How often all members were begun anew, because they did not meet at one point.
+    /// How often the backups of all members were restarted, because they did not reach one consistent point.
     pub round: u32,
-    /// What each part is made with.
+    /// The days to keep each part.
     pub retention_days: Option<i64>,
-    /// The whole of it, where a schedule makes them.
+    /// The full retention rules of the parts, if a schedule made the group backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleId>,
-    /// Names or ids.
+    /// The names or IDs of the storages.
     pub storages: Vec<String>,
-    /// Days the copies in some of those are kept.
+    /// The days to keep the copies, for the storages that have their own retention.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copy_retention: BTreeMap<String, i64>,
-    /// All parts came to one point. What each of them is worth may still change: a copy is made good for, a
-    /// drill fails.
+    /// Whether all parts reached one consistent point. Their status may still change: a failed copy is retried, or a restore test fails.
     #[serde(default)]
     pub met: bool,
     pub error: Option<String>,
 }
 
 impl GroupBackup {
-    /// Its status as its parts are now, and what is wrong with it; `None` stands for a part that was deleted.
+    /// Computes the status and the error from the current state of the parts. In `parts`, `None` stands for a deleted backup.
     pub fn judged<'a>(&self, parts: impl IntoIterator<Item = Option<&'a Backup>>) -> (GroupBackupStatus, Option<String>) {
         let met = self.met || self.status == GroupBackupStatus::Completed;
         if self.status == GroupBackupStatus::Running || !met {
@@ -86,7 +85,7 @@ impl GroupBackup {
     }
 }
 
-/// What one part takes from the whole.
+/// The status to which this part degrades the group backup, and why. `None` if the part is complete.
 fn lack(part: Option<&Backup>) -> Option<(GroupBackupStatus, String)> {
     let Some(part) = part else { return Some((GroupBackupStatus::Failed, "it was deleted".into())) };
     let why = || part.error.clone().unwrap_or_else(|| "it is not complete".into());
@@ -98,11 +97,12 @@ fn lack(part: Option<&Backup>) -> Option<(GroupBackupStatus, String)> {
     }
 }
 
+/// One member's backup in a group backup.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Part {
     pub cluster: ClusterId,
     pub cluster_name: String,
     pub backup: BackupId,
-    /// What makes it.
+    /// The operation that makes the backup.
     pub operation: OperationId,
 }

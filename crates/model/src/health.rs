@@ -3,21 +3,21 @@
 use crate::{node_limit::NodeLimit, workload::PreparedTransaction};
 use serde::{Deserialize, Serialize};
 
-/// A server reports a damaged page for so long after it last read one.
+/// Damage is reported for this many seconds after the server last read a damaged page.
 pub const DAMAGE_SECONDS: u64 = 3600;
 /// Shorter transactions and waits are not reported.
 pub const SLOW_SECONDS: u64 = 30;
 
-/// A part of each probe. What was not checked yet, or could not be checked, is `None`.
+/// The health findings in each probe of a node. A value is `None` if it was not checked yet, or could not be checked.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Health {
     /// The limits that the probe itself measures.
     pub limits: Vec<NodeLimit>,
     pub report: Option<Box<HealthReport>>,
-    /// The sequence that is nearest to its end. Empty if there is none, and for a replica.
+    /// The sequence that is closest to exhaustion. Empty if there is none, and for a replica.
     pub sequences: Option<Vec<NodeLimit>>,
-    /// Why a replica has given up receiving changes. What it has received is still the primary's data.
+    /// Why a replica has stopped receiving changes. The data that it has received still matches the primary's.
     pub receive_error: Option<String>,
     /// Names of the replicas for which this primary no longer has the WAL that they need.
     pub lost_replicas: Vec<String>,
@@ -31,7 +31,7 @@ pub struct Health {
 #[serde(default)]
 pub struct HealthReport {
     pub limits: Vec<NodeLimit>,
-    /// Where the server has read a damaged page lately: `database shop`.
+    /// The place of a damaged page that the server read recently: `database shop`.
     pub damage: Option<String>,
     pub prepared: Vec<PreparedTransaction>,
     pub longest_transaction: Option<SlowSession>,
@@ -43,7 +43,7 @@ pub struct HealthReport {
 pub struct SlowSession {
     pub session: u64,
     pub seconds: u64,
-    /// What keeps the lock for which the session waits, also through other sessions that wait.
+    /// The holder of the lock that the session waits for, directly or through other waiting sessions.
     #[serde(default)]
     pub lock_holder: Option<LockHolder>,
 }
@@ -60,7 +60,7 @@ impl HealthReport {
         self.longest_transaction.is_some() || self.longest_lock_wait.is_some()
     }
 
-    /// `waits` has pairs of a session that waits and one that it waits for, which is 0 for a prepared transaction.
+    /// Sets `lock_holder` of the slow sessions. `waits` has pairs of a waiting session and its blocker, where 0 is a prepared transaction.
     pub fn add_lock_holders(&mut self, waits: &[(u64, u64)]) {
         let blocker_of = |session: &u64| waits.iter().find(|(waiting, _)| waiting == session).map(|(_, blocking)| *blocking);
         for slow in self.longest_transaction.iter_mut().chain(&mut self.longest_lock_wait) {

@@ -1,15 +1,15 @@
-//! Names and addresses of machines, as text that goes into a connection: one strict reading for all of them.
+//! The one strict parser for the host names and IP addresses that Mainstay connects to.
 //!
-//! The system's resolver takes `0x7f.1`, `2130706433` and `0177.0.0.1` for addresses. Here they are nothing, so that
-//! what is judged is what is connected to.
+//! The system's resolver accepts `0x7f.1`, `2130706433` and `0177.0.0.1` as addresses. They are refused here, so that the address that is
+//! checked is the one that is connected to.
 
 use crate::{Error, ErrorCode, Result, error::shown};
 use std::net::IpAddr;
 
-/// Longest name the DNS has.
+/// The maximum length of a DNS name.
 const LONGEST: usize = 253;
 
-/// A name, or an address with or without brackets, which it is given back without.
+/// Parses a host name or an IP address. An IPv6 address may be in brackets, and is returned without them.
 pub fn parse(field: &str, text: &str) -> Result<String> {
     let bad = || {
         let why = format!("\"{}\" is not a valid host; examples: db.example.com, 192.0.2.7, 2001:db8::7", shown(text));
@@ -27,13 +27,13 @@ pub fn parse(field: &str, text: &str) -> Result<String> {
     if is_name { Ok(bare.into()) } else { Err(bad()) }
 }
 
-/// Containers have underscores in their names.
+/// Whether the text is a DNS label. Underscores are allowed, because container names have them.
 fn is_label(label: &str) -> bool {
     let inner = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
     (1..=63).contains(&label.len()) && label.bytes().all(inner) && !label.starts_with('-') && !label.ends_with('-')
 }
 
-/// `host`, `host:port`, `[2001:db8::7]:port`.
+/// Parses `host`, `host:port` or `[2001:db8::7]:port`.
 pub fn with_port(field: &str, text: &str) -> Result<(String, Option<u16>)> {
     let is_bare = text.matches(':').count() != 1 && !text.contains("]:");
     let Some((host, port)) = text.rsplit_once(':').filter(|_| !is_bare) else { return Ok((parse(field, text)?, None)) };
@@ -43,8 +43,7 @@ pub fn with_port(field: &str, text: &str) -> Result<(String, Option<u16>)> {
     Ok((parse(field, host)?, Some(port)))
 }
 
-/// What stands between `scheme://` and the path of an URL, without a login. URLs are read by rules of their own, which
-/// make an address of every number.
+/// The host and port of a URL as they were written, without the login. A URL parser would turn every number into an IP address.
 pub fn of_url(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split(['/', '?', '#', '\\']).next().unwrap_or_default();

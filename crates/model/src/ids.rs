@@ -5,7 +5,7 @@ use crate::Time;
 use serde::{Deserialize, Serialize};
 
 const ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
-/// The length of an ID. Its bytes lie in place, because tasks copy, hash and compare the IDs of all nodes every second.
+/// The length of an ID. Its bytes are stored inline, because tasks copy, hash and compare the IDs of all nodes every second.
 const LENGTH: usize = 29;
 
 fn encode(prefix: &str, mut n: u128) -> [u8; LENGTH] {
@@ -18,7 +18,7 @@ fn encode(prefix: &str, mut n: u128) -> [u8; LENGTH] {
     out
 }
 
-/// When an id of this body was made, to the millisecond: it begins with that.
+/// The creation time, to the millisecond, that is encoded at the start of an ID's 26 characters.
 fn made_at(body: &str) -> Time {
     let place = |b: u8| ALPHABET.iter().position(|a| *a == b).unwrap_or_default() as u128;
     let number = body.bytes().fold(0u128, |n, b| (n << 5) | place(b));

@@ -1,4 +1,4 @@
-//! What a host's kernel enforces for a node: the firewall rules for its ports, and the limits of its plan.
+//! The restrictions that a host's kernel enforces for a node: the firewall rules for its ports, and the limits of its plan.
 
 use crate::{Time, amount};
 use serde::{Deserialize, Serialize};
@@ -10,10 +10,10 @@ pub struct KernelReport {
     /// Why the firewall rules of the node's cluster could not be set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub firewall_problem: Option<String>,
-    /// Why the limits could not be set, on a host that has limits.
+    /// Why the CPU and memory limits could not be set, on a host that supports them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limits_problem: Option<String>,
-    /// The latest ones, oldest first.
+    /// The latest out-of-memory kills, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub memory_kills: Vec<MemoryKill>,
 }
@@ -28,7 +28,7 @@ pub struct MemoryKill {
 }
 
 impl MemoryKill {
-    /// For a sentence about the node that goes on with "because".
+    /// The cause, worded to follow "because" in a sentence about the node.
     pub fn cause(&self) -> String {
         match self.limit_bytes {
             Some(bytes) => format!("it reached its plan's memory limit of {}", amount::write_size(bytes)),

@@ -1,5 +1,5 @@
-//! Who the primary is where a cluster's nodes are on several hosts: the value in etcd, and what the control plane tells the
-//! agents for it.
+//! Leader election for clusters with nodes on several hosts: the leader record in etcd, and the configuration that the control plane sends
+//! to the agents.
 
 use crate::{ClusterId, HostId, NodeId, Secret, node::Position};
 use serde::{Deserialize, Serialize};
@@ -29,52 +29,56 @@ pub enum Replication {
     Strict,
 }
 
+/// The state of the primary role. A failover goes through `Choosing`, `Given` (unless the node chose itself), `Held` and `Open`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// `node` has the role, and may be promoted.
+    /// `Key::node` holds the primary role, and its engine may be promoted. Clients are not routed to it yet.
     Held,
-    /// It takes writes: endpoints lead there.
+    /// `Key::node` accepts writes, and the endpoints route to it.
     Open,
-    /// It has given the role up, and no client reaches it.
+    /// `Key::node` has given up the primary role, and no client reaches it.
     Vacant,
-    /// `node` finds out who has the most data.
+    /// `Key::node` runs the election: it asks the other nodes for their positions, to find the one with the most data.
     Choosing,
-    /// That is `node`.
+    /// `Key::node` has won the election, and has yet to take the primary role.
     Given,
 }
 
-/// One for each cluster. It is only ever replaced if its revision is the one that was seen, so there is one order of events.
+/// A cluster's leader record in etcd. It is only replaced by compare-and-swap on its revision, so all changes have one order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Key {
-    /// Grows with each attempt to change the primary.
+    /// Increases with each attempt to change the primary.
     pub epoch: u64,
     pub phase: Phase,
+    /// The primary, or during a failover the node that `phase` describes.
     pub node: NodeId,
-    /// Who took the role last, and so has every acknowledged write.
+    /// The node that last took the primary role, and so has every acknowledged write.
     pub by: NodeId,
-    /// Who may take over.
+    /// The failover candidates: replicas that may take over without the control plane.
     pub heirs: BTreeSet<NodeId>,
     /// Whether at least one heir has each acknowledged write.
     pub confirmed: bool,
     pub replication: Replication,
-    /// The control plane decides the roles, and no agent takes over.
+    /// Automatic failover is paused: the control plane decides the roles, and no agent takes over.
     pub paused: bool,
-    /// Where the primary stood at its last renewal.
+    /// The primary's log position when it last renewed its lease.
     pub position: Option<Position>,
-    /// Primaries that were replaced since the control plane last decided, oldest first.
+    /// Primaries that were replaced since the control plane last set the roles, oldest first.
     pub replaced: Vec<Replaced>,
-    /// Of the takeover that is under way or began this epoch. For people only.
+    /// The timings of the failover that is under way or that began this epoch. For display only.
     #[serde(default)]
     pub timeline: Option<Timeline>,
 }
 
-/// How long the parts of a takeover took, as far as they have ended.
+/// The durations of the steps of a failover. A step that has not ended is `None`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Timeline {
-    /// From the old primary's last sign of life.
+    /// The time from the old primary's last lease renewal to the start of the election.
     pub noticed_ms: u64,
+    /// The duration of the election.
     pub chosen_ms: Option<u64>,
+    /// The time from taking the primary role to accepting writes.
     pub promoted_ms: Option<u64>,
 }
 
@@ -88,15 +92,16 @@ impl Timeline {
     }
 }
 
+/// A former primary that a failover replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Replaced {
     pub node: NodeId,
-    /// How much more it had at its last renewal than its successor. `None` where no acknowledged write can be missing.
+    /// How far it was ahead of its successor at its last lease renewal. `None` if no acknowledged write can be missing.
     pub lost_bytes: Option<u64>,
 }
 
 impl Key {
-    /// The first value after the control plane has decided.
+    /// The initial record after the control plane has made `node` the primary.
     pub fn led_by(node: &NodeId, epoch: u64, replication: Replication) -> Key {
         let (node, by, heirs) = (node.clone(), node.clone(), BTreeSet::new());
         Key {
@@ -114,7 +119,7 @@ impl Key {
         }
     }
 
-    /// Whether `by` has the role now.
+    /// Whether `by` holds the primary role now, and failover is not paused.
     pub fn is_led(&self) -> bool {
         !self.paused && matches!(self.phase, Phase::Held | Phase::Open)
     }
@@ -125,19 +130,19 @@ impl Key {
     }
 }
 
-/// A key as etcd had it.
+/// A leader record with its revision in etcd.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Versioned {
     pub revision: i64,
     pub key: Key,
 }
 
-/// The nodes of a cluster that have data. No secrets.
+/// The nodes of a cluster that have data, as the agents need them for failover. Contains no secrets.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Members {
     pub cluster: ClusterId,
     pub nodes: BTreeMap<NodeId, MemberNode>,
-    /// The mode that the primary keeps while there is no key, or it is paused.
+    /// The replication mode that the primary uses while the leader record is missing or paused.
     #[serde(default)]
     pub replication: Replication,
     /// Nodes whose host is shutting down. The primary stops waiting for them, and they do not take over.
@@ -156,22 +161,22 @@ pub struct MemberNode {
 /// The hosts of the installation, and its etcd.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coordination {
-    /// Grows each time etcd begins anew, empty. Nothing of an earlier life counts.
+    /// Increases each time etcd is set up again without its data. All state from a lower value is ignored.
     pub life: i64,
-    /// Three hosts, or none.
+    /// The hosts that run Mainstay's own etcd: three, or none.
     pub etcd: Vec<HostId>,
-    /// In their place: the members of the user's own etcd, each a host and a port.
+    /// The members of the user's own etcd, each a host and a port. They are used instead of `etcd`.
     #[serde(default)]
     pub external: Vec<String>,
     pub hosts: BTreeMap<HostId, IpAddr>,
-    /// Where the host that is told this listens, if that is not its address in `hosts`.
+    /// The address that the receiving host listens on, if that is not its address in `hosts`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listen: Option<IpAddr>,
     /// The address of the first host, which changes when a standby takes over.
     #[serde(default)]
     pub first: Option<IpAddr>,
-    /// Replaces [`DEFAULT_LEASE_MS`]. It changes only with a new life: a host that went by a shorter lease than the primary's
-    /// would take over too early.
+    /// Overrides [`DEFAULT_LEASE_MS`]. It changes only together with `life`: a host that assumed a shorter lease than the primary's would
+    /// take over too early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_ms: Option<u64>,
     /// The public keys of hosts that were removed. etcd refuses their certificates.
@@ -179,7 +184,7 @@ pub struct Coordination {
     pub removed: BTreeSet<String>,
 }
 
-/// How long clients reach a primary after its last confirmed renewal.
+/// The default lease of a primary: how long clients reach it after its last confirmed renewal.
 pub const DEFAULT_LEASE_MS: u64 = 4500;
 pub const LONGEST_LEASE_MS: u64 = 60_000;
 
@@ -188,7 +193,7 @@ impl Coordination {
         self.lease_ms.unwrap_or(DEFAULT_LEASE_MS)
     }
 
-    /// The IDs of their hosts, or their addresses.
+    /// The members of etcd: the IDs of their hosts, or the addresses of external members.
     pub fn members(&self) -> Vec<String> {
         self.etcd.iter().map(ToString::to_string).chain(self.external.iter().cloned()).collect()
     }
@@ -198,7 +203,7 @@ impl Coordination {
     }
 }
 
-/// For the user's own etcd, in PEM format.
+/// The TLS credentials for the user's own etcd, in PEM format.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct EtcdLogin {
     pub ca: String,
@@ -206,19 +211,20 @@ pub struct EtcdLogin {
     pub client: Option<(String, Secret)>,
 }
 
-/// Where etcd is called, and where its members call each other.
+/// The port of etcd for clients. Its members call each other on `ETCD_PEER_PORT`.
 pub const ETCD_PORT: u16 = 8422;
 pub const ETCD_PEER_PORT: u16 = 8423;
 
-/// What a node says once it was cut off from the old primary.
+/// A node's reply in an election, sent after it has cut itself off from the old primary.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Sealed {
-    /// It is the old primary, and no client reaches it.
+    /// The node is the old primary itself, and no client reaches it.
     Primary,
+    /// The node is a replica, and has the data up to this position.
     Replica(Position),
 }
 
-/// The gateway lets connections through to this node until then, in milliseconds since the machine started.
+/// A lease as the gateway enforces it: connections to the node at `address` pass only until `until`, in milliseconds since boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gate {
     pub address: SocketAddr,

@@ -9,13 +9,14 @@ pub struct LeftBehind {
     pub storage: StorageId,
     pub cluster: ClusterId,
     pub cluster_name: String,
-    /// `None` is all that the storage holds of the cluster.
+    /// `None` means the cluster's whole repository in the storage.
     pub snapshot: Option<String>,
-    /// What it was called in the catalogue: a backup, or a part of a log.
+    /// The ID that the snapshot had in the catalogue: of a backup, or of a part of the WAL archive.
     pub backup: Option<BackupId>,
     pub data_bytes: u64,
+    /// When the storage refused the deletion.
     pub at: Time,
-    /// When it was last tried to remove it.
+    /// When the deletion was last attempted.
     pub tried_at: Time,
     pub why: String,
 }

@@ -1,4 +1,4 @@
-//! The nouns of Mainstay: plain data, no I/O, no async, time always an argument.
+//! Mainstay's data types: plain data, no I/O, no async, and the current time is always an argument.
 //!
 //! Everything here is serialisable, and what a user can see keeps the field names of the REST
 //! contract. Words mean what `docs/reference/glossary.md` says they mean.

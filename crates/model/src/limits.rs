@@ -1,15 +1,15 @@
-//! How much of a storage backups may take.
+//! Limits on the load that backups put on a storage.
 
 use crate::{Error, Result};
 use serde::{Deserialize, Serialize};
 
-/// What is absent is not limited.
+/// The limits of one storage. `None` means unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// Bytes a second to and from the storage together.
+    /// Bytes per second, for uploads and downloads together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<u64>,
-    /// Backups and copies written to it at a time.
+    /// The number of backups and copies that may be written to the storage at the same time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parallel: Option<u32>,
     /// How often in a month scrubs and automatic restore tests together may read a cluster's data.
@@ -17,7 +17,7 @@ pub struct Limits {
     pub read_budget: Option<u32>,
 }
 
-/// Below the first a single request of a storage would take longer than servers wait for one.
+/// Below this minimum, a single request to a storage would take longer than servers wait for it.
 const BANDWIDTH: std::ops::RangeInclusive<u64> = 100_000..=1_000_000_000_000;
 const PARALLEL: std::ops::RangeInclusive<u32> = 1..=1000;
 
@@ -28,7 +28,7 @@ pub fn default_read_budget(is_offsite: bool) -> Option<u32> {
     is_offsite.then_some(1)
 }
 
-/// What takes a limit away.
+/// The command-line value that removes a limit.
 pub const NONE: &str = "none";
 
 impl Limits {

@@ -1,12 +1,12 @@
-//! How text is sorted, as it is said when a cluster is created.
+//! The collation locale that is given when a cluster is created.
 
 use crate::{Error, Result, error::shown};
 
-/// By the bytes of the text, the same everywhere and for ever.
+/// The locale that sorts by byte value. Its order is the same on every host and never changes.
 pub const BYTES: &str = "C";
 
-/// A language as browsers and ICU name it: `de`, `de-AT`, `und` for the order that suits all languages. The
-/// form of the C library, `de_AT.UTF-8`, means the same.
+/// Parses a language tag as browsers and ICU use it: `de`, `de-AT`, or `und` for the language-neutral order. The C library's form,
+/// `de_AT.UTF-8`, is accepted too.
 pub fn parse(text: &str) -> Result<String> {
     if ["C", "POSIX", "C.UTF-8"].contains(&text) {
         return Ok(BYTES.into());

@@ -1,126 +1,134 @@
-//! The log of a cluster, kept as it is written, so that a restore can stop at any moment.
+//! A cluster's WAL archive (or that of its binary log or append-only file), for point-in-time recovery.
 //!
-//! What is kept lies in parts, one snapshot each, in every storage of the archive. Parts of one
-//! [`Line`] belong to one history of the data: a promotion goes on with it, while a restore, or log
-//! that was lost at its source, begins a new one. Within a line parts follow each other by their
-//! place in the log, and where one does not begin where the one before it ended there is a gap.
+//! The archive consists of parts, one snapshot each, in each of its storages. The parts of one WAL chain ([`Line`]) belong to one history
+//! of the data. A promotion continues the chain; a restore, or WAL that was lost at its source, begins a new one. Within a chain, parts are
+//! ordered by WAL position, and there is a gap if a part does not begin where the previous one ended. Before it is stored, WAL waits in the
+//! spool, a buffer on the primary's host.
 
 use crate::{BackupId, ClusterId, StorageId, Time, backup::CopyLock};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What the owner wants: the log of this cluster is kept.
+/// A cluster's configuration of point-in-time recovery.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Keeping {
     pub storages: Vec<StorageId>,
-    /// How far back any moment can be restored to, at least.
+    /// The minimum recovery window, in days.
     pub keep_days: i64,
 }
 
-/// One history of the data, from the moment its log began to be kept.
+/// A WAL chain: one history of the data, from the moment at which its archiving began.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
     pub id: String,
     pub started_at: Time,
 }
 
-/// How keeping stands.
+/// The state of a cluster's WAL archiving.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Archive {
-    /// `None` until the next look begins a new one.
+    /// The current WAL chain. `None` until the next archiving attempt begins a new one.
     pub line: Option<Line>,
-    /// Where its spool is. `None` is the first host.
+    /// The host that has the spool. `None` is the first host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<crate::HostId>,
-    /// The primary whose log was last taken over.
+    /// The primary whose WAL was last received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<crate::NodeId>,
-    /// Why the spool has to begin anew with the log of the primary, until that is done.
+    /// Why the spool must be rebuilt from the current primary's WAL. Cleared when that is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resuming: Option<String>,
-    /// The end of the part that was stored last.
+    /// The position at the end of the part that was stored last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored: Option<crate::node::Position>,
-    /// What the host of the primary has of the log, and the moment up to which that is all of it.
+    /// How far the spool has received the WAL.
     pub reached: Option<Reached>,
-    /// Why the last look did not get so far.
+    /// The error of the last attempt to receive WAL into the spool.
     pub trouble: Option<Trouble>,
+    /// The archiving state of each storage.
     pub places: BTreeMap<StorageId, Place>,
-    /// When a backup for a window to begin with was asked for last.
+    /// When a base backup was last requested.
     pub base_asked_at: Option<Time>,
-    /// Why lines ended, newest last.
+    /// When and why earlier WAL chains ended, newest last.
     #[serde(default)]
     pub breaks: Vec<Break>,
 }
 
+/// A WAL position (`bytes`), and the time up to which the WAL before that position has every write (`at`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reached {
     pub bytes: u64,
     pub at: Time,
 }
 
+/// An ongoing archiving failure: when it began, and its latest error message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
     pub since: Time,
     pub sentence: String,
 }
 
+/// The end of a WAL chain: when it ended, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Break {
     pub at: Time,
     pub sentence: String,
 }
 
-/// One storage of the archive.
+/// The archiving state of one storage.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Place {
-    /// The part that is being stored, so that a lost reply is recognised.
+    /// The part that is being stored. It is recorded first, so that the part is recognised if the agent's reply is lost.
     pub pending: Option<BackupId>,
-    /// Snapshots whose log a newer part has as well.
+    /// Parts that wait for deletion, because a newer part has their WAL too.
     #[serde(default)]
     pub garbage: Vec<Outdated>,
     pub trouble: Option<Trouble>,
 }
 
-/// A part that is to be removed.
+/// A superseded part that is to be deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outdated {
     pub part: BackupId,
     pub snapshot: String,
 }
 
-/// A stretch of the log in one storage: one snapshot, read back before it counts.
+/// A range of WAL in one storage, stored as one snapshot. It counts as archived only after it was read back.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Part {
     pub id: BackupId,
     pub cluster: ClusterId,
     pub storage: StorageId,
     pub snapshot: String,
+    /// The ID of the WAL chain.
     pub line: String,
     pub line_started_at: Time,
-    /// The history at its end, as positions name it.
+    /// The `Position::history` at the end of the part.
     pub history: String,
+    /// The WAL position at which the part begins, as in `Position::bytes`.
     pub from: u64,
+    /// The WAL position at which the part ends.
     pub to: u64,
-    /// Everything acknowledged until then is in this part or the ones before it.
+    /// Every write acknowledged until this time is in this part or in earlier ones.
     pub until: Time,
     pub stored_at: Time,
-    /// The names of its first and last piece.
+    /// The name of the part's first WAL file; `last` is that of its last one.
     pub first: String,
     pub last: String,
+    /// The number of WAL files.
     pub pieces: u64,
-    /// Bytes it takes when it is fetched.
+    /// The size of the part when it is fetched, in bytes.
     pub bytes: u64,
-    /// How it is locked, where its storage can.
+    /// The object lock, if the storage supports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<CopyLock>,
-    /// What is wrong with it. A damaged part is a gap.
+    /// The damage that was found in the part. A damaged part counts as a gap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage: Option<String>,
 }
 
 impl Part {
-    /// Whether its storage keeps it from being removed.
+    /// Whether an object lock prevents the part's deletion.
     pub fn is_locked(&self, now: Time) -> bool {
         self.lock.as_ref().and_then(|l| l.until).is_some_and(|t| t > now)
     }

@@ -8,19 +8,22 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MaintenanceWindow {
     pub window: Window,
+    /// Whether patch releases and replaced packages are applied in the window.
     pub auto_upgrade: bool,
+    /// Whether the nodes restart once a week, even if no update waits.
     pub weekly_restart: bool,
-    /// The windows that end up to this instant were handled, or were before these values were set.
+    /// Windows that end by this time are not used any more: they were handled, or ended before this configuration was set.
     pub done_until: Time,
 }
 
-/// It outlives the window, so that work under way is followed to its end if the window is turned off.
+/// The current and the last maintenance of a cluster. It is stored apart from the window, so that work under way is still tracked if the
+/// window is turned off.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MaintenanceLog {
     pub run: Option<MaintenanceRun>,
     pub last: Option<LastMaintenance>,
-    /// When the last window began in which the nodes restarted.
+    /// The start of the last window in which the nodes restarted.
     pub restarted_in: Option<Time>,
     pub bad_build: Option<BadBuild>,
 }
@@ -30,9 +33,9 @@ pub struct MaintenanceLog {
 pub struct MaintenanceRun {
     pub begins: Time,
     pub ends: Time,
-    /// The version of the cluster before.
+    /// The cluster's version before the work.
     pub from: String,
-    /// The version that it gets. `None` is a restart.
+    /// The target version. `None` means a restart.
     pub to: Option<String>,
     /// The work in words, such as `the update from version 18.4 to 18.6`.
     pub what: String,
@@ -63,11 +66,11 @@ pub struct LastMaintenance {
     pub at: Time,
     pub result: MaintenanceResult,
     pub sentence: String,
-    /// Set if work was left undone: an alert is open while the cluster has this version.
+    /// Set if work was left undone: an alert stays active while the cluster has this version.
     pub alert_for: Option<String>,
 }
 
-/// A version with which a node did not start. It is not tried again while the cluster has the version `from`.
+/// A version (`to`) with which a node failed to start. It is not tried again while the cluster has the version `from`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BadBuild {
     pub from: String,
@@ -75,10 +78,11 @@ pub struct BadBuild {
     pub why: String,
 }
 
-/// An update by restarts that is under way, and that returns to `from` if it fails.
+/// A rolling update that is under way. If it fails, the cluster is rolled back to `from`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RollingUpdate {
     pub from: Release,
+    /// The primary when the update began.
     pub primary: Option<NodeId>,
     /// The nodes that were started with the new version.
     pub started: BTreeSet<NodeId>,

@@ -1,16 +1,17 @@
-//! What nodes used over a longer time, as it is stored: averages and maxima instead of single measurements.
+//! The stored history of node metrics: averages and maxima instead of single samples.
 
 use crate::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What all nodes used in one stretch of time.
+/// The metrics of all nodes for one time interval.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Bucket {
-    /// When it begins, in seconds since 1970.
+    /// The start of the interval, in seconds since 1970.
     pub at: i64,
+    /// The length of the interval.
     pub seconds: i64,
-    /// A node of which nothing was measured is not in it.
+    /// Nodes without any sample in the interval are omitted.
     pub nodes: BTreeMap<NodeId, Usage>,
 }
 

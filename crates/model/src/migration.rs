@@ -1,4 +1,4 @@
-//! Bringing data in from a database that runs elsewhere.
+//! Migration of data from an external database into a cluster.
 
 use crate::Time;
 use serde::{Deserialize, Serialize};
@@ -56,7 +56,7 @@ impl MigrationCheck {
     }
 }
 
-/// Everything that keeps a migration from starting, in one sentence; `None` if nothing does.
+/// The failed checks that block a migration, with their fixes, in one sentence. `None` if there are none.
 pub fn obstacles(checks: &[MigrationCheck]) -> Option<String> {
     let stops = checks.iter().filter(|check| check.result == CheckResult::Stop);
     let told = stops.map(|check| match &check.fix {
@@ -77,7 +77,7 @@ pub struct Cutover {
     pub failed_at: Option<Time>,
 }
 
-/// How the progress of a migration begins after a cutover that failed. Released programs read it.
+/// The start of a migration's progress message after a failed cutover. Released programs read this text, so it must not change.
 pub fn cutover_failed(at: Time, why: &str) -> String {
     format!("the cutover at {at} failed: {why}")
 }

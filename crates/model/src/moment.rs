@@ -58,7 +58,7 @@ pub fn parse(text: &str, now: Time, here: Option<&TimeZone>) -> Result<Zoned> {
     Ok(found)
 }
 
-/// The one moment at which clocks in the zone show this.
+/// Converts a local time to an instant. Fails if a clock change makes the time ambiguous or skips it.
 fn at(zone: &TimeZone, shown: DateTime) -> Result<Zoned> {
     let found = zone.to_ambiguous_zoned(shown);
     let text = shown.strftime("%Y-%m-%d %H:%M:%S");
@@ -78,7 +78,7 @@ fn offset(offset: Offset) -> String {
     format!("{}{:02}:{:02}", if minutes < 0 { '-' } else { '+' }, minutes.abs() / 60, minutes.abs() % 60)
 }
 
-/// With the zone's name, as [`parse`] takes it: `2026-11-30 14:05:00 Europe/Berlin`.
+/// Formats the time with its zone's name, in a form that [`parse`] accepts: `2026-11-30 14:05:00 Europe/Berlin`.
 pub fn write(at: &Zoned) -> String {
     let zone = at.time_zone().iana_name().map_or_else(|| offset(at.offset()), String::from);
     format!("{} {zone}", at.strftime("%Y-%m-%d %H:%M:%S"))
@@ -95,10 +95,10 @@ enum Day {
     Unnamed,
     Today,
     Yesterday,
-    /// The last one.
+    /// The most recent such day.
     Weekday(Weekday),
     Date(Date),
-    /// `12/10/2026`: a day or a month first.
+    /// A date such as `12/10/2026`, in which either the day or the month could come first.
     Swappable,
 }
 
@@ -147,7 +147,7 @@ impl Day {
         let date = |year, month: i16, day: i16| Date::new(year, month as i8, day as i8).ok().map(Day::Date);
         match numbers[..] {
             [..] if parts[0].len() == 4 => word.parse().ok().map(Day::Date),
-            // No year has so many months.
+            // A number above 12 can only be the day.
             [day @ 13..=31, month, year] if parts[2].len() == 4 => date(year, month.min(13), day),
             [month, day @ 13..=31, year] if parts[2].len() == 4 => date(year, month.min(13), day),
             [_, _, _] => Some(Day::Swappable),
@@ -157,11 +157,11 @@ impl Day {
 }
 
 impl Typed {
-    /// Day, time and zone, the zone last.
+    /// Parses a day, a time and a zone. The zone must come last.
     fn read(text: &str) -> Option<Typed> {
         let text = text.replace(',', " ");
         let mut words: Vec<&str> = match text.split_at_checked(10) {
-            // As RFC 3339 puts them together.
+            // RFC 3339 joins the date and the time with a `T`.
             Some((date, time)) if time.starts_with(['T', 't']) && date.parse::<Date>().is_ok() => [date, &time[1..]].into(),
             _ => vec![],
         };
@@ -199,13 +199,13 @@ fn time_position(words: &[&str]) -> Option<usize> {
     })
 }
 
-/// `Z`, `+01:00`, `+01`, `UTC`, `Europe/Berlin`.
+/// Parses a time zone: `Z`, `+01:00`, `+01`, `UTC`, `Europe/Berlin`.
 fn zone(word: &str) -> Option<TimeZone> {
     if word.eq_ignore_ascii_case("z") {
         return Some(TimeZone::UTC);
     }
     if word.starts_with(['+', '-']) {
-        // Any moment will do: what is read is its offset.
+        // The date is arbitrary: only the offset is used.
         return format!("2000-01-01T00:00{word}").parse::<Timestamp>().ok().map(|at| {
             let seconds = 946_684_800 - at.as_second();
             TimeZone::fixed(Offset::from_seconds(seconds as i32).unwrap_or(Offset::UTC))
@@ -232,7 +232,7 @@ mod tests {
     #[test]
     fn moments_as_people_write_them() {
         for (text, at) in [
-            // As tables, the preview of a schedule, messages and the page print them.
+            // The formats of tables, schedule previews, messages and the dashboard.
             ("2026-12-18 15:34:40", "2026-12-18 15:34:40 Europe/Vienna"),
             ("Fri 2026-12-18 15:34 +01:00", "2026-12-18 15:34:00 +01:00"),
             ("2026-12-18T14:34:40.123456Z", "2026-12-18 14:34:40 UTC"),

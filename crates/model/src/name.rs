@@ -1,10 +1,10 @@
-//! Names people choose. A name that parsed is safe as a file name, a label and an SQL identifier
-//! after `-` became `_`; the check is here and nowhere else.
+//! Names that users choose. A parsed name is safe as a file name, as a label, and as an SQL identifier once `-` is replaced by `_`. This is
+//! the only place that validates them.
 
 use crate::{Error, ErrorCode, Result, error::shown};
 use serde::{Deserialize, Serialize};
 
-/// What every name looks like.
+/// The regular expression that every name matches.
 pub const PATTERN: &str = "^[a-z][a-z0-9-]{0,38}[a-z0-9]$";
 
 fn check(field: &str, s: &str) -> Result<()> {

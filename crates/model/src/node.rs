@@ -36,7 +36,7 @@ pub enum NodeStatus {
     Unknown,
 }
 
-/// The stored node. Its role is that of the cluster's `primary` field, its status is observed.
+/// The stored node. Its role follows from the cluster's `primary` field, and its status comes from probes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Node {
     pub id: NodeId,
@@ -48,29 +48,29 @@ pub struct Node {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostId>,
     pub address: SocketAddress,
-    /// Set by an operation while the node is not yet, or no longer, a serving one.
+    /// A status set by an operation while the node does not serve yet, or no longer does.
     pub phase: Option<NodeStatus>,
     pub created_at: Time,
 }
 
 impl Node {
-    /// Another node took over its role, and it may have writes that no other node has. It does not run again until its
-    /// data was replaced.
+    /// Whether the node is fenced: another node took over its role, and it may have writes that no other node has. It does not run again
+    /// until its data is replaced.
     pub fn is_fenced(&self) -> bool {
         self.phase == Some(NodeStatus::Fenced)
     }
 }
 
-/// A place in an engine's history. `history` tells histories apart (system identifier and
-/// timeline, replication id); positions of different histories do not compare.
+/// A position in an engine's replication log. `history` identifies the log (system identifier and timeline, or replication ID). Positions
+/// of different histories cannot be compared.
 #[derive(Debug, Clone, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Position {
     pub history: String,
-    /// As the engine writes it: an LSN, an offset.
+    /// The position in the engine's notation, such as an LSN or an offset.
     pub text: String,
-    /// The same as a number, so that lag can be computed. A transaction counts as 1024.
+    /// The position as a number, so that lag can be computed. A transaction counts as 1024.
     pub bytes: u64,
-    /// What the engine counts. Absent for bytes.
+    /// The unit in which the engine counts. Absent for bytes.
     #[serde(default, skip_serializing_if = "PositionUnit::is_bytes")]
     pub unit: PositionUnit,
 }
@@ -85,7 +85,7 @@ pub enum PositionUnit {
     Changes,
 }
 
-/// What a transaction adds to [`Position::bytes`], so that limits in bytes apply to every engine.
+/// The amount that one transaction adds to [`Position::bytes`], so that limits in bytes apply to every engine.
 pub const TRANSACTION_BYTES: u64 = 1024;
 
 impl PositionUnit {
@@ -93,12 +93,12 @@ impl PositionUnit {
         *self == PositionUnit::Bytes
     }
 
-    /// A difference of two positions in this unit.
+    /// Converts a difference of two `Position::bytes` values to this unit.
     pub fn count(self, bytes: u64) -> u64 {
         if self == PositionUnit::Transactions { bytes.div_ceil(TRANSACTION_BYTES) } else { bytes }
     }
 
-    /// The same for people: `64 transactions`.
+    /// Formats such a difference with its unit: `64 transactions`.
     pub fn amount(self, bytes: u64) -> String {
         match self {
             PositionUnit::Bytes => format!("{bytes} bytes"),
@@ -108,7 +108,7 @@ impl PositionUnit {
     }
 }
 
-/// Positions that earlier versions stored have no unit.
+/// Ignores `unit`, because positions that earlier versions stored have none.
 impl PartialEq for Position {
     fn eq(&self, other: &Position) -> bool {
         (&self.history, &self.text, self.bytes) == (&other.history, &other.text, other.bytes)
@@ -130,25 +130,25 @@ impl Position {
     }
 }
 
-/// That an engine ended without having been asked to.
+/// An unrequested exit of an engine process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Crash {
     pub at: Time,
-    /// How it ended.
+    /// How the process ended.
     pub detail: String,
-    /// Whether it ended while Mainstay was not running. `at` is then only when that was noticed.
+    /// Whether the process ended while Mainstay was not running. `at` is then only the time at which that was noticed.
     #[serde(default)]
     pub is_noticed_late: bool,
 }
 
-/// What a probe saw. Everything that could not be read is `None`, never a good-looking default.
+/// The result of probing a node. A value that could not be read is `None`, never a default that looks healthy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Observed {
     pub at: Time,
     pub state: EngineState,
     pub role: Option<NodeRole>,
     pub position: Option<Position>,
-    /// A replica's link to its upstream.
+    /// Whether a replica is connected to its upstream.
     pub link_up: Option<bool>,
     /// Why a replica has stopped applying the changes that it receives. Its data may differ from the primary's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -156,61 +156,61 @@ pub struct Observed {
     pub lag_bytes: Option<u64>,
     pub lag_seconds: Option<f64>,
     pub connections: Option<u64>,
-    /// Replicas the primary sees connected, or the other primaries, by node name.
+    /// The names of the replicas that are connected to this primary, or of the other primaries in a multi-primary cluster.
     pub replicas: Vec<String>,
     /// Whether the primary acknowledges a write only when a replica has it. `None` for engines that cannot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for_replica: Option<bool>,
-    /// Its host does not know the node: its data was lost, or is still to be restored.
+    /// The host has no record of the node: its data was lost, or is still to be restored.
     #[serde(default)]
     pub missing: bool,
-    /// Its host knows the node, but has never had its complete data, as after a first restore that failed.
+    /// The host knows the node, but has never had its complete data, as after a first restore that failed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_blank: bool,
-    /// It had its complete data, but that is gone now, or a part without which it must not start.
+    /// The node once had complete data, but the data is gone now, or a part of it without which the node must not start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_data_lost: bool,
-    /// It answers, but too late for a probe. Its state is unknown then.
+    /// The node answers, but too late for a probe. `state` is then `Unknown`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub slow: bool,
-    /// One sentence where something is not as it should be.
+    /// One sentence that describes the problem, if there is one.
     pub detail: Option<String>,
-    /// Why it answers but refuses writes, and what to do.
+    /// Why the node answers but refuses writes, and what to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
     #[serde(default, skip_serializing_if = "Health::is_empty")]
     pub health: Health,
-    /// What is wrong although the node runs, and what the steps after a start may mend. The cluster is degraded meanwhile.
+    /// A problem of a running node that repeating the steps after a start may fix. The cluster is degraded meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
-    /// Collations that sort by other rules on its host than its indexes were built with. `None` if that is not known.
+    /// Collations whose rules on the host differ from those that the node's indexes were built with. `None` if that is not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed_collations: Option<Vec<String>>,
-    /// Settings that take effect at its next start.
+    /// Settings that take effect at the node's next start.
     #[serde(default)]
     pub waiting: Vec<WaitingSetting>,
-    /// Settings that it did not start with.
+    /// Settings that the node failed to start with.
     #[serde(default)]
     pub refused: Option<RefusedTuning>,
-    /// How often its process has ended by itself so far.
+    /// The number of crashes of the node's process so far.
     #[serde(default)]
     pub crashes: Option<u32>,
-    /// The last one, whatever came after it.
+    /// The last crash, even if the node has been restarted since.
     #[serde(default)]
     pub crash: Option<Crash>,
-    /// The last time that failover killed it, since its agent started.
+    /// The last time that failover killed the node's process, since its agent started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kill: Option<Crash>,
-    /// `None` until its agent has checked, and from an agent of an older version.
+    /// The state of the node's firewall rules and resource limits. `None` until its agent has checked, and from an older agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kernel: Option<Box<KernelReport>>,
-    /// Of a primary that is not started because replicas have more than its files: those with the most.
+    /// For a primary that is not started because replicas are ahead of its data files: the replicas that are furthest ahead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held_back_for: Vec<NodeId>,
-    /// Whether this replica has writes that its primary lacks. The control plane finds that out.
+    /// Whether this replica has writes that its primary lacks. Set by the control plane.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_ahead: bool,
-    /// Of a node of a sharded cluster that is ready.
+    /// The node's shard state, if its cluster is sharded and the node is ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<Box<ShardState>>,
 }
@@ -220,26 +220,27 @@ impl Observed {
         self.position.as_ref().map(|position| position.unit).unwrap_or_default()
     }
 
-    /// Whether it serves clients, if only slowly.
+    /// Whether the node serves clients, even if slowly.
     pub fn serves(&self) -> bool {
         self.state == EngineState::Ready || self.slow
     }
 
-    /// Whether its host has confirmed that it has no data of the node.
+    /// Whether the host has confirmed that it has no data of the node.
     pub fn has_no_data(&self) -> bool {
         self.missing || self.is_blank
     }
 
-    /// Whether it cannot start before it gets data, although its directory may have remains.
+    /// Whether the node needs data before it can start. Its directory may still have remains of old data.
     pub fn lacks_data(&self) -> bool {
         self.has_no_data() || self.is_data_lost
     }
 
+    /// Whether this primary is not started because replicas are ahead of it.
     pub fn is_held_back(&self) -> bool {
         !self.held_back_for.is_empty()
     }
 
-    /// Why it refuses all writes, and what to do.
+    /// Why the node refuses all writes, and what to do.
     pub fn write_refusal(&self) -> Option<String> {
         let reached = self.health.all_limits().find(|limit| limit.refuses() && limit.effect == LimitEffect::RefusesWrites);
         self.blocked.clone().or_else(|| reached.map(NodeLimit::reason))
@@ -283,14 +284,14 @@ impl Observed {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EngineState {
-    /// Answers and does its work.
+    /// The engine answers and serves clients.
     Ready,
     /// Runs, but does not serve yet: recovering, loading, seeding.
     Starting,
     /// No process.
     Stopped,
-    /// The process ended by itself and was not brought back.
+    /// The process exited unexpectedly and was not restarted.
     Crashed,
-    /// Not known. Never shown as good.
+    /// The state could not be determined. It is never shown as healthy.
     Unknown,
 }

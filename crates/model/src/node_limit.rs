@@ -1,4 +1,4 @@
-//! What a database server can use up: connections, memory, transaction IDs, the values of a sequence, its disk.
+//! The resources that a database server can exhaust: connections, memory, transaction IDs, the values of a sequence, its disk.
 
 use crate::amount;
 use serde::{Deserialize, Serialize};
@@ -50,10 +50,10 @@ pub struct NodeLimit {
     pub days_to_full: Option<f64>,
 }
 
-/// A sequence or an auto-increment column that does not start again at its end.
+/// A sequence or auto-increment column that does not cycle.
 #[derive(Debug, Clone, Copy)]
 pub struct Sequence {
-    /// The last value that it gave out.
+    /// The last value that was generated.
     pub last: i128,
     pub step: i128,
     pub min: i128,
@@ -75,7 +75,7 @@ impl LimitName {
 }
 
 impl LimitEffect {
-    /// Follows the name of a node.
+    /// The effect, worded to follow the name of a node.
     pub fn in_words(self) -> &'static str {
         match self {
             LimitEffect::RefusesConnections => "refuses new connections",
@@ -85,7 +85,7 @@ impl LimitEffect {
         }
     }
 
-    /// Follows "it will".
+    /// The effect, worded to follow "it will".
     pub fn in_future_words(self) -> &'static str {
         match self {
             LimitEffect::RefusesConnections => "refuse new connections",
@@ -110,7 +110,7 @@ impl NodeLimit {
         self.used >= self.max && self.effect != LimitEffect::Evicts
     }
 
-    /// What is limited, without a number that changes by itself: `its 40 connections`.
+    /// Names the limited resource for a message, without numbers that change over time: `its 40 connections`.
     pub fn subject(&self) -> String {
         match self.name {
             LimitName::Connections => format!("its {} connections", self.max),
@@ -130,7 +130,7 @@ impl NodeLimit {
 }
 
 impl Sequence {
-    /// How many of its values are behind it, and how many it has. All are used when the next step does not fit.
+    /// Returns the number of used values and of all values. All count as used if the next step would pass the end.
     pub fn usage(&self) -> (u64, u64) {
         let all = (self.max - self.min + 1).max(1);
         let passed = if self.step > 0 { self.last - self.min + 1 } else { self.max - self.last + 1 };
@@ -139,7 +139,7 @@ impl Sequence {
         (saturated(used), saturated(all))
     }
 
-    /// `object` names it: `the sequence orders_id_seq`.
+    /// The sequence's usage as a limit. `object` names the sequence: `the sequence orders_id_seq`.
     pub fn limit(&self, object: String, advice: &str) -> NodeLimit {
         let (used, all) = self.usage();
         NodeLimit { object: Some(object), ..NodeLimit::new(LimitName::Sequence, used, all, LimitEffect::RefusesInserts, advice.into()) }

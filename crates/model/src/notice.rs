@@ -1,10 +1,10 @@
-//! A notice: something that happened and that people want to be told of, and who wants to hear what.
+//! Notifications (notices) about events, and the choice of events that a notification channel (notifier) receives.
 
 use crate::{Error, NoticeId, ProjectId, Result, Time, error::shown};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// What a notice is about. Each is a switch of every notifier.
+/// The type of event that a notification reports. Each notification channel chooses the types that it receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NoticeKind {
@@ -13,7 +13,7 @@ pub enum NoticeKind {
     BackupOverdue,
     BackupSucceeded,
     DrillFailed,
-    /// A restore, or its undoing, has ended, one way or the other.
+    /// A restore or its undo has ended, successfully or not.
     RestoreDone,
     PromotionDone,
     ResyncDone,
@@ -25,12 +25,12 @@ pub enum NoticeKind {
     StorageUnwell,
     /// Sent every minute while Mainstay runs, to channels that have only this event.
     Heartbeat,
-    /// Asked for with the test button; always sent.
+    /// A test notification that a user requested. Every channel receives it.
     Test,
 }
 
 impl NoticeKind {
-    /// All that can be switched.
+    /// The kinds that a channel can choose in any combination: all but `Heartbeat` and `Test`.
     pub const SWITCHES: [NoticeKind; 14] = [
         NoticeKind::BackupFailed,
         NoticeKind::BackupPartial,
@@ -70,12 +70,12 @@ impl NoticeKind {
     }
 }
 
-/// Which notices a notifier passes on. `all` includes kinds that are yet to come.
+/// The notifications that a channel receives. `all` includes kinds that later versions add.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Events {
     All,
-    /// What needs somebody's attention, and the end of that.
+    /// Notifications that need attention, and those that an alert was cleared.
     #[default]
     Problems,
     Only(BTreeSet<NoticeKind>),
@@ -126,7 +126,7 @@ impl Events {
         self.wants(notice.kind) && !(*self == Events::Problems && is_routine)
     }
 
-    /// Whether any notice of this kind may be wanted.
+    /// Whether notifications of this kind can be included. `includes` decides for a single notification.
     pub fn wants(&self, kind: NoticeKind) -> bool {
         match self {
             Events::All | Events::Problems => kind != NoticeKind::Heartbeat,
@@ -135,25 +135,25 @@ impl Events {
     }
 }
 
-/// One thing to tell. Its id stays the same however often it is sent, and to whomever.
+/// One notification. Its ID is the same for every delivery attempt and every channel.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Notice {
     pub id: NoticeId,
     pub project: ProjectId,
     pub kind: NoticeKind,
     pub at: Time,
-    /// The cluster's name, where it is about one.
+    /// The cluster's name, if the notification is about a cluster.
     pub cluster: Option<String>,
-    /// What it is about: `backup`, `restore`, `cluster`, `storage`, ... and its id.
+    /// The type of the object that the notification is about, such as `backup`, `restore`, `cluster` or `storage`. `object` is its ID.
     pub object_kind: String,
     pub object: String,
     /// Whether the notification needs no action.
     pub good: bool,
     /// One line.
     pub title: String,
-    /// A few sentences. Plain text, whatever names and messages are in it.
+    /// A few sentences. Always plain text, whatever the names and messages in it contain.
     pub text: String,
-    /// The page of the dashboard that shows it. Set when it is sent.
+    /// The URL of the related dashboard page. Set when the notification is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
 }

@@ -28,14 +28,16 @@ macro_rules! results {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RebuildMethod {
+    /// All data was copied.
     #[default]
     Copy,
-    /// Only what differed was copied.
+    /// Only the data that differed was copied.
     Rewind,
-    /// Its own data had not diverged.
+    /// The node's data had not diverged, so it only resumed replication.
     Follow,
 }
 
+/// The result of rebuilding a node from its primary.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rebuild {
@@ -61,6 +63,7 @@ pub struct NodeRebuilt {
 }
 
 results! {
+    /// The `Of…` results only name the object that the operation acted on.
     OfCluster { cluster: ClusterId }
     OfNode { cluster: ClusterId, node: NodeId }
     OfBackup { backup: BackupId }
@@ -68,18 +71,21 @@ results! {
     OfHost { host: HostId }
     Configured { cluster: ClusterId; restart_needed: bool }
     Resized { cluster: ClusterId; restarted: bool }
+    /// `indexes` is the number of rebuilt indexes.
     Reindexed { cluster: ClusterId; indexes: u64 }
     Resynced { cluster: ClusterId; nodes: Vec<NodeId>, rebuilt: Vec<NodeRebuilt> }
     NodeMoved { cluster: ClusterId; node: Option<NodeId> }
-    /// The machines are as in `ClusterDeleted`.
+    /// `destroyed_machines` and `kept_machines` are as in `ClusterDeleted`.
     NodeRemoved { cluster: ClusterId, node: NodeId; destroyed_machines: Vec<String>, kept_machines: Vec<String> }
+    /// `backup` is the base backup for point-in-time recovery.
     PitrSet { cluster: ClusterId; backup: Option<BackupId> }
     ExtensionSet { cluster: ClusterId, extension: String; restart_needed: bool }
+    /// `created` is `false` if the database was deleted. `backup` is the safety backup from before the deletion.
     DatabaseSet { cluster: ClusterId, database: String; created: bool, backup: Option<BackupId> }
     DbUserSet { cluster: ClusterId, user: String, change: DbUserChange; restart_needed: bool }
-    /// What only a planned promotion reports. `connections` is a sentence about `sessions`.
+    /// The fields that only a planned promotion reports. `connections` is a sentence about `sessions`.
     PlannedPromotion { ; lost_slots: Option<String>, sessions: Option<MovedSessions>, connections: Option<String> }
-    /// What only a forced promotion reports.
+    /// The fields that only a forced promotion reports.
     ForcedPromotion { lost: Loss; fenced: Vec<NodeId> }
     /// `slots_moved` is absent if the cluster was converted to shards.
     Resharded {
@@ -89,10 +95,13 @@ results! {
         safety_backup: Option<BackupId>
     }
     MinorUpgrade { cluster: ClusterId, version: String }
+    /// `away_seconds` is the downtime. `backup` is the first backup of the new version.
     MajorUpgrade { cluster: ClusterId, version: String; away_seconds: Option<f64>, warnings: Vec<String>, backup: Option<BackupId> }
+    /// `pause_seconds` is the expected downtime. `broken` describes what works only with the old version.
     UpgradeRehearsal { cluster: ClusterId, version: String; pause_seconds: Option<f64>, warnings: Vec<String>, broken: Vec<String> }
     UpgradeUndone { cluster: ClusterId, version: String; warnings: Vec<String>, backup: Option<BackupId> }
     Migrated { cluster: ClusterId, #[serde(flatten)] summary: MigrationSummary }
+    /// `paused_seconds` is how long writes were stopped. `to_allow_writes` is what a user runs at the source to allow writes there again.
     MigrationSummary {
         ;
         tables: Option<u64>,
@@ -110,13 +119,16 @@ results! {
         #[serde(skip_serializing_if = "Vec::is_empty")] destroyed_machines: Vec<String>,
         #[serde(skip_serializing_if = "Vec::is_empty")] kept_machines: Vec<String>
     }
+    /// A cluster was deleted permanently from the recycle bin. In every result, `stays` is as in `ClusterDeleted`.
     ClusterPurged { cluster: ClusterId; stays: BTreeMap<StorageId, String> }
+    /// `address` is the read-write endpoint now, and `address_before` the one before the deletion.
     ClusterUndeleted { restore: RestoreId, cluster: ClusterId; address: Option<String>, address_before: String }
     BackupDeleted { backup: BackupId; stays: BTreeMap<StorageId, String> }
     BackupsExpired { ; backups: Vec<BackupId>, copies: Vec<(BackupId, StorageId)>, stays: BTreeMap<StorageId, String> }
     RestoreTested { backup: BackupId; seconds: Option<f64> }
+    /// A table or some keys were copied from a backup into a running cluster.
     Extracted { backup: BackupId; copied: Option<Copied>, restored: Option<RestoredFiles> }
-    /// `emptied` is a sentence about the tables that are empty now.
+    /// `away_seconds` is the downtime. `emptied` is a sentence about the tables that are empty now.
     RestoredInPlace {
         restore: RestoreId, cluster: ClusterId;
         away_seconds: Option<f64>,
@@ -134,15 +146,20 @@ results! {
         #[serde(skip_serializing_if = "Option::is_none")] delta: Option<DeltaBytes>,
         #[serde(skip_serializing_if = "Vec::is_empty")] passed_over: Vec<SkippedBackup>
     }
+    /// `doubt` says why the backup was skipped.
     SkippedBackup { backup: BackupId, doubt: String }
     RestoreUndone { restore: RestoreId, cluster: ClusterId }
     GroupRestored { group_backup: GroupBackupId; restores: Vec<RestoreId> }
+    /// `lost` lists the backups and WAL parts that could not be repaired.
     StorageRepaired { storage: StorageId, #[serde(flatten)] summary: StorageRepair; lost: Vec<BackupId> }
     /// `damaged_files` includes missing packs. `repaired` lists the backups whose copies are good again.
     StorageRepair { ; damaged_files: Vec<String>, repaired: Vec<BackupId>, repaired_wal_parts: usize }
+    /// `storage` replaces the storage `before`. `clusters` is the number of clusters that continue in new repositories.
     StorageRekeyed { storage: StorageId, before: StorageId; clusters: u64 }
+    /// Objects in a versioned bucket were brought back to their state at `as_of`.
     StorageUndeleted { storage: StorageId, as_of: Time; objects: u64 }
     RecoveryKeysSet { project: ProjectId; repositories: u64 }
+    /// `builds` are the IDs of the builds. `repaired` is the number of their files that were repaired.
     EngineInstalled { ; builds: Vec<String>, repaired: u64 }
     EngineRemoved { build: String }
     /// `builds` are the IDs of the new builds, and `removed` those of old ones. `summary` has a sentence for each build that was checked.
@@ -154,10 +171,13 @@ results! {
 pub struct Promoted {
     pub cluster: ClusterId,
     pub node: NodeId,
+    /// How long clients could not write.
     pub gap_seconds: Option<f64>,
+    /// The backup of the new primary.
     pub backup: Option<BackupId>,
     /// A sentence about the tables that are empty now.
     pub emptied: Option<String>,
+    /// Why the new primary has no backup: it has tables that cannot be backed up.
     pub backup_refused: Option<String>,
     #[serde(flatten)]
     pub planned: Option<PlannedPromotion>,
@@ -172,7 +192,7 @@ pub struct Copied {
     pub name: String,
     #[serde(default)]
     pub rows: u64,
-    /// What does not fit into the cluster, such as a reference to a table that it lacks; a sentence each.
+    /// One sentence for each thing that could not be copied, such as a reference to a table that the cluster lacks.
     #[serde(default)]
     pub left_out: Vec<String>,
 }
@@ -181,7 +201,7 @@ pub struct Copied {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "method")]
 pub enum RestoredFiles {
-    /// Only its own files and the catalogues were restored. They have this size.
+    /// Only its own files and the system catalogues were restored. `bytes` is their size.
     Partial { bytes: u64 },
     /// All files were restored.
     Full { reason: String },
@@ -193,16 +213,16 @@ impl RestoredFiles {
     }
 }
 
-/// What a forced promotion may lose.
+/// The data that a forced promotion may lose.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Loss {
-    /// How many bytes the primary had, when it was last seen, that the node does not have now.
+    /// How far the promoted node is behind the primary's last seen position, as a difference of `Position::bytes`.
     pub bytes: Option<u64>,
-    /// How long ago that was. Later writes are unknown.
+    /// Seconds since the primary was last seen. Later writes are unknown.
     pub seconds: Option<f64>,
-    /// The primary's position then.
+    /// The primary's last seen position.
     pub primary: Option<String>,
-    /// The node's position now.
+    /// The current position of the promoted node.
     pub node: Option<String>,
     /// Whether the node got the primary's remaining log. Then `bytes` is the exact loss.
     #[serde(default)]
@@ -215,12 +235,12 @@ pub struct Loss {
 }
 
 impl Loss {
-    /// After the primary's remaining log was copied, except the last `unreadable` bytes.
+    /// The loss after the primary's remaining log was copied, except its last `unreadable` bytes.
     pub fn with_log(self, unreadable: u64) -> Loss {
         Loss { bytes: Some(self.bytes.unwrap_or(0).max(unreadable)), log_taken: true, ..self }
     }
 
-    /// The sentence after the promotion.
+    /// The sentence that reports the loss after the promotion.
     pub fn outcome(&self) -> String {
         let last = self.seconds.map_or("after Mainstay last saw it".into(), |s| format!("in its last {:.0} seconds", s.max(1.0)));
         match (self.bytes, self.log_taken) {
@@ -257,6 +277,7 @@ impl Loss {
     }
 }
 
+/// The message about a replica that has stopped applying changes because of `error`.
 pub fn stopped_applying(error: &str) -> String {
     format!("it has stopped applying changes ({error}), so its data may differ from the primary's")
 }
@@ -265,8 +286,11 @@ pub fn stopped_applying(error: &str) -> String {
 #[serde(rename_all = "snake_case")]
 pub enum DbUserChange {
     Create,
+    /// Changes the user's rights or limits.
     Set,
+    /// Replaces the password.
     Rotate,
+    /// Revokes the old password that a rotation left valid.
     EndOverlap,
     Disable,
     Enable,

@@ -22,12 +22,13 @@ pub struct Pooling {
     pub route: PooledRoute,
 }
 
+/// The addresses of a pooled endpoint. Connections go from the client to the gateway, to the pooler, and back through the gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PooledRoute {
-    /// Where the gateway takes clients.
+    /// The address at which the gateway accepts clients.
     pub listen: SocketAddress,
-    /// Where it sends them. On loopback, as the next one is.
+    /// The pooler's loopback address, to which the gateway forwards clients.
     pub pooler: SocketAddress,
-    /// Where it takes the pooler's connections, which it treats like those to the read-write endpoint.
+    /// The loopback address at which the gateway accepts the pooler's connections. It treats them like those to the read-write endpoint.
     pub back: SocketAddress,
 }

@@ -1,9 +1,9 @@
-//! A project: what holds clusters and storages; every other object belongs to exactly one.
+//! A project contains clusters and storages. Every other object belongs to exactly one project.
 
 use crate::{Name, ProjectId, Time};
 use serde::{Deserialize, Serialize};
 
-/// The project that exists from the start and is meant where none is named.
+/// The name of the project that exists from the start, and is used if none is named.
 pub const DEFAULT: &str = "default";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
 pub const DEFAULT_MAX_MACHINES: u32 = 10;
-/// A month, where a provider names only the price of an hour.
+/// Converts an hourly price to a monthly one, for providers that publish only the former.
 pub const HOURS_PER_MONTH: f64 = 730.0;
 
 /// An account at a provider. Its token or secret key is kept with the secrets.
@@ -13,12 +13,13 @@ pub const HOURS_PER_MONTH: f64 = 730.0;
 pub struct Account {
     pub id: ProviderId,
     pub name: String,
-    /// A driver's name.
+    /// The name of the provider's driver.
     pub kind: String,
-    /// In place of the provider's own URL.
+    /// Overrides the URL of the provider's API.
     pub endpoint: Option<String>,
+    /// The ID of the access key. `None` for a provider that takes a token.
     pub access_key: Option<String>,
-    /// In place of the newest Debian.
+    /// The operating system image of new machines. `None` means the newest Debian.
     pub image: Option<String>,
     /// Public keys with which people sign in to new machines.
     pub ssh_keys: Vec<String>,
@@ -49,7 +50,7 @@ pub struct Price {
 }
 
 impl Price {
-    /// For so many machines. `None` is a price that the provider does not tell.
+    /// Formats the total price of `machines` machines. `None` means that the provider gives no price.
     pub fn in_words(price: Option<&Price>, machines: usize) -> String {
         let Some(Price { per_hour, per_month, currency, includes_vat }) = price else { return "an unknown amount".into() };
         let (hour, month, vat) = (per_hour * machines as f64, per_month * machines as f64, if *includes_vat { "with" } else { "without" });
@@ -77,7 +78,7 @@ pub struct MachinePlan {
 }
 
 impl MachinePlan {
-    /// Of a node that has the machine for itself.
+    /// The size plan of a node that has the whole machine for itself.
     pub fn node_size(&self) -> SizePlan {
         let MachinePlan { name, cpus, memory_bytes, storage_bytes, .. } = self.clone();
         let (price_per_hour, price_per_month, unavailable) = (None, None, None);
@@ -95,39 +96,39 @@ impl MachinePlan {
     }
 }
 
-/// Is stored before the provider is asked for the machine, and until the provider says that it is gone.
+/// A rented machine. The record is stored before the machine is ordered, and kept until the provider confirms that it is gone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Machine {
     pub id: MachineId,
     pub provider: ProviderId,
     pub name: String,
     pub region: String,
-    /// As it was when the machine was ordered.
+    /// The plan as it was when the machine was ordered.
     pub plan: MachinePlan,
-    /// The ID that it joins with.
+    /// The host ID with which the machine joins the installation.
     pub host: HostId,
-    /// When it was last asked for. `None`: never, or the provider has refused.
+    /// When the machine was last ordered. `None` if it never was, or if the provider refused the order.
     pub requested_at: Option<Time>,
-    /// The provider's ID for it.
+    /// The provider's ID of the machine.
     pub remote_id: Option<String>,
-    /// Set once the provider has shown it with an address.
+    /// Set once the provider has reported the machine's address.
     pub address: Option<IpAddr>,
     /// The spread group or the zone that it was ordered in.
     #[serde(default)]
     pub placement: Option<String>,
-    /// The provider's IDs for creating and starting it.
+    /// The IDs of the provider's actions that create and start the machine.
     #[serde(default)]
     pub actions: Vec<String>,
-    /// Whether the provider has said that one of these failed.
+    /// Whether the provider has reported that one of the `actions` failed.
     #[serde(default)]
     pub has_failed_to_start: bool,
-    /// Whether it has become a host.
+    /// Whether the machine has joined as a host.
     pub is_set_up: bool,
     pub created_at: Time,
 }
 
 impl Machine {
-    /// Whether the provider's machine with this label and ID is this one. A copy has the same labels.
+    /// Whether the provider's machine with this label and ID is this one. The ID decides once it is known, as a clone has the same labels.
     pub fn is(&self, label: Option<&MachineId>, remote_id: &str) -> bool {
         self.remote_id.as_ref().map_or(label == Some(&self.id), |own| own == remote_id)
     }

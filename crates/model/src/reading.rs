@@ -1,9 +1,9 @@
-//! When data that was stored long ago was last read again, and what came of it.
+//! The results of scrubs, which read stored backup data again to find damage.
 
 use crate::{BackupId, ClusterId, ProjectId, StorageId, Time};
 use serde::{Deserialize, Serialize};
 
-/// The newest try to read all that a storage holds of a cluster's newest good backup.
+/// The latest attempt to read all data of a cluster's newest good backup from one storage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Reading {
     pub project: ProjectId,
@@ -13,9 +13,9 @@ pub struct Reading {
     pub storage_name: String,
     pub backup: BackupId,
     pub at: Time,
-    /// When everything was last read and good.
+    /// When all data was last read without an error.
     pub good_at: Option<Time>,
-    /// What was wrong, unless all was good.
+    /// The error of the latest attempt. `None` if it succeeded.
     pub error: Option<String>,
     /// Whether `error` is damage that was found and recorded. Otherwise the data could not be read.
     #[serde(default)]

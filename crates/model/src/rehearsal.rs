@@ -162,7 +162,7 @@ impl RehearsedCluster {
     }
 }
 
-/// Text from a database or a storage must not add lines or markup to the report.
+/// Escapes text from a database or a storage, so that it cannot add lines or markup to the report.
 fn cell(text: &str) -> String {
     text.replace(|c: char| c.is_control(), " ").replace('<', "&lt;").replace('|', "\\|")
 }

@@ -76,7 +76,7 @@ pub struct Remedy {
 }
 
 impl Remedy {
-    /// Whether it loses more than a remedy that announced this loss.
+    /// Whether this remedy loses more writes than the loss that `loss` and `loses_after` announced.
     pub fn loses_more_than(&self, loss: RemedyLoss, loses_after: Option<Time>) -> bool {
         match (self.loss, loss) {
             (RemedyLoss::None, _) | (_, RemedyLoss::Unknown) => false,
@@ -85,12 +85,11 @@ impl Remedy {
         }
     }
 
-    /// Whether both do the same for the same reason.
+    /// Whether both remedies have the same action, target and reason.
     pub fn repeats(&self, other: &Remedy) -> bool {
         (self.action, &self.target, &self.reason) == (other.action, &other.target, &other.reason)
     }
 
-    /// The loss for people.
     pub fn loss_in_words(&self) -> String {
         match (self.loss, self.loses_after) {
             (RemedyLoss::None, _) => "loses nothing".into(),
@@ -99,7 +98,7 @@ impl Remedy {
         }
     }
 
-    /// The remedy as the end of a message.
+    /// The remedy with its command and its loss, worded to end a message.
     pub fn advice(&self) -> String {
         let mut letters = self.title.chars();
         let title: String = letters.next().into_iter().flat_map(char::to_lowercase).chain(letters).collect();
@@ -111,13 +110,13 @@ impl Remedy {
     }
 }
 
-/// The first remedies as the end of a message, or `None` if there is none.
+/// The first three remedies, worded to end a message. `None` if there are none.
 pub fn advice(remedies: &[Remedy]) -> Option<String> {
     let choices: Vec<String> = remedies.iter().take(3).map(Remedy::advice).collect();
     (!choices.is_empty()).then(|| format!("what to do: {}", choices.join(", or ")))
 }
 
-/// Stored texts are read late, so they end with this sentence instead of a remedy.
+/// A pointer to `cluster repair`. Stored messages end with it instead of a remedy, which could be outdated when they are read.
 pub fn hint(cluster: &str) -> String {
     format!("`mainstay cluster repair {cluster}` shows what to do")
 }

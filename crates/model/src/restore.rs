@@ -1,4 +1,4 @@
-//! A restore: one act of bringing a backup back.
+//! The record of a restore from a backup.
 
 use crate::{BackupId, ClusterId, RestoreId, Time};
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,7 @@ pub enum RestoreStatus {
     Undone,
 }
 
-/// The stored restore. `previous_label` names the directory the old data stands aside in.
+/// The stored restore. The `previous_` fields describe the replaced data, which is kept so that the restore can be undone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Restore {
     pub id: RestoreId,
@@ -31,18 +31,21 @@ pub struct Restore {
     pub status: RestoreStatus,
     pub started_at: Time,
     pub finished_at: Option<Time>,
+    /// The name of the directory in which `previous_node` keeps the replaced data.
     pub previous_label: Option<String>,
     pub previous_node: Option<crate::NodeId>,
-    /// Where nodes vote, the previous data is that of all nodes: these keep theirs under the same label.
+    /// For engines with a quorum, the replaced data is that of all nodes: these nodes keep theirs under `previous_label` too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub previous_voters: Vec<crate::NodeId>,
-    /// After a delta restore, this backup has the previous data in place of a directory.
+    /// After a delta restore, this backup holds the replaced data instead of a directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_backup: Option<BackupId>,
+    /// Until when the replaced data is kept.
     pub previous_until: Option<Time>,
+    /// The backup of the target that was made before its data was replaced.
     pub safety_backup: Option<BackupId>,
     pub error: Option<String>,
-    /// The moment the log was replayed to.
+    /// The target time of a point-in-time recovery.
     #[serde(default)]
     pub until: Option<Time>,
     /// Counts that differ from those of the backup, which a user has accepted.

@@ -1,4 +1,4 @@
-//! How long backups are kept. What the rules mean together is decided in one place, by a pure planner.
+//! Retention rules for backups. One pure planner in the control plane evaluates them.
 
 use crate::backup::ReadFrom;
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,7 @@ pub struct Retention {
     pub max_bytes: Option<u64>,
 }
 
-/// Failures stay so long to be looked into where no rule names them.
+/// The days to keep a failed backup for investigation, if no rule applies to it.
 pub const FAILED_DAYS: i64 = 7;
 
 /// Grandfather-father-son rotation: keeps the latest backup of each hour, day, week, month and year. Each field sets the number of periods
@@ -48,18 +48,18 @@ impl Retention {
     }
 }
 
-/// What holds for all backups of one cluster, apart from its schedules.
+/// The settings for all backups of one cluster, independent of its schedules.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BackupPolicy {
     /// Keeps this many of the latest complete manual backups, instead of seven days. Backups with their own retention
     /// are not affected.
     pub manual_keep_last: Option<u32>,
-    /// At most one backup by hand in an hour.
+    /// Whether manual backups are limited to one per hour.
     pub manual_limit: bool,
-    /// So many of the newest good ones stay, whatever else is said.
+    /// The number of the newest good backups that retention never deletes.
     pub min_keep: u32,
-    /// Where they are taken from.
+    /// The node that backups are read from.
     pub from: ReadFrom,
 }
 

@@ -1,12 +1,11 @@
-//! What the gateway is told: for each cluster where to listen, whom to let in, where to lead.
+//! The gateway's configuration for each cluster: where to listen, which clients to admit, and where to route them.
 
 use crate::{AllowEntry, ClusterId, Secret, allow_list::allows, cluster::SocketAddress, pooling::PooledRoute};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr};
 
-/// Everything the gateway knows of one cluster. Applied as a whole: never a moment in which the
-/// allow-list is half the old and half the new one. A lower `generation` than the applied one is
-/// refused; an equal one with equal content is done already.
+/// The gateway's whole configuration for one cluster. It is applied atomically, so the allow-list is never partly old and partly new. A
+/// lower `generation` than the applied one is refused; an equal one with equal content changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRoute {
     pub cluster: ClusterId,
@@ -16,20 +15,19 @@ pub struct ClusterRoute {
     pub read_only: Option<Route>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pooled: Option<PooledRoute>,
-    /// One for each node, where clients connect to every node themselves.
+    /// One route for each node, for engines whose clients connect to every node themselves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<Route>,
-    /// New connections to `read_write` go to the first of its targets that takes them, not to each in turn.
+    /// New connections to `read_write` go to the first target that accepts them, instead of round-robin.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_order: bool,
     /// How long a new connection waits for a target before it is closed.
     pub hold_ms: u64,
-    /// A client whose first message is its length, as four bytes, and then this number speaks of another
-    /// connection (it ends a query there). Only one of several targets knows that one: all are told.
+    /// The protocol's code for a cancel request, which follows the four-byte length in a client's first message. Only one of several
+    /// targets has the connection whose query is to be cancelled, so the request is sent to all of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub told_to_all: Option<u32>,
-    /// What a client outside the allow-list is told before its connection closes, in the engine's protocol. Empty where
-    /// it is told nothing.
+    /// The error, in the engine's protocol, that a client outside the allow-list gets before it is disconnected. Empty to send nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusal: Vec<u8>,
     /// Clients that use plain text are refused, and their open sessions are closed.
@@ -38,21 +36,21 @@ pub struct ClusterRoute {
     /// As `refusal`, for a client that has begun in plain text although TLS is required.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub plain_text_refusal: Vec<u8>,
-    /// The engine, if sessions of `read_write` are followed so that they can move to another node.
+    /// The engine's name, if the gateway tracks the protocol of `read_write` sessions so that they can move to another node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<String>,
 }
 
-/// By user name: what a login is checked against.
+/// Password verifiers by user name. The gateway needs them to repeat the logins of sessions that it moves.
 pub type Verifiers = BTreeMap<String, Secret>;
 
-/// What became of the open sessions in a planned promotion.
+/// Counts the open sessions that a planned promotion moved to the new primary, or closed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedSessions {
     pub kept: u64,
-    /// By what kept them from moving.
+    /// The number of closed sessions, by the reason why they could not move.
     pub closed: BTreeMap<String, u64>,
-    /// Those that had not reached the new primary when they were counted.
+    /// Sessions that had not reached the new primary yet when they were counted.
     pub under_way: u64,
 }
 
@@ -70,8 +68,8 @@ impl MovedSessions {
     }
 }
 
-/// How clients of an engine come to speak TLS, where the endpoint answers them in the engine's place. A client that
-/// begins with a TLS record needs no entry in `requests`.
+/// How an engine's clients negotiate TLS, for endpoints that answer them on the engine's behalf. A client that begins with a TLS record
+/// needs no entry in `requests`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientTls {
     #[serde(default)]
@@ -79,7 +77,7 @@ pub struct ClientTls {
     /// Protocols that clients name in the handshake (ALPN) and expect to be confirmed.
     #[serde(default)]
     pub protocols: Vec<String>,
-    /// For a server that greets first, and speaks TLS itself.
+    /// Set for engines whose server sends the first message and terminates TLS itself.
     #[serde(default)]
     pub flag: Option<TlsFlag>,
 }
@@ -101,6 +99,7 @@ pub struct EncryptionRequest {
     pub accepted: bool,
 }
 
+/// One endpoint: the address that the gateway listens on, and what it does with connections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     pub listen: SocketAddress,
@@ -110,8 +109,7 @@ pub struct Route {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
-    /// New connections go to these in turn (those that refuse are passed over). Sessions whose
-    /// backend is none of these are closed.
+    /// New connections go to these nodes round-robin, skipping those that refuse. Sessions to any other node are closed.
     To(Vec<SocketAddress>),
     /// New connections are accepted and wait, for at most `hold_ms`. Open sessions stay.
     Hold,
@@ -128,23 +126,25 @@ impl Target {
     }
 }
 
-/// What the gateway says of one cluster.
+/// The gateway's status report for one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteStatus {
     pub generation: i64,
     pub read_write_sessions: u64,
     pub read_only_sessions: u64,
+    /// The number of connections that wait for a target.
     pub waiting: u64,
+    /// The number of connections that were not accepted so far.
     pub refused: u64,
-    /// Set where the listener could not be opened: who holds the address.
+    /// Set if a listener could not be opened. Says who holds the address.
     pub problem: Option<String>,
-    /// New connections to `read_write` wait until they are told where to go.
+    /// Whether new connections to `read_write` wait until the route gets a target.
     #[serde(default)]
     pub held: bool,
-    /// Where clients of this cluster are listened for.
+    /// The addresses at which the gateway listens for this cluster's clients.
     #[serde(default)]
     pub listens: Vec<SocketAddress>,
-    /// How many sessions are open from where; absent where that is not known, or there are too many places.
+    /// The number of open sessions by client address. `None` if it is unknown, or if there are too many addresses.
     #[serde(default)]
     pub peers: Option<BTreeMap<IpAddr, u64>>,
     /// Whether clients may speak TLS. A gateway of an older version does not say, and does not offer it.
@@ -153,7 +153,7 @@ pub struct RouteStatus {
     /// Whether plain text is refused. A gateway of an older version does not say, and does not refuse it.
     #[serde(default)]
     pub require_tls: bool,
-    /// By the address of each node that clients are sent to.
+    /// The traffic of each node that clients are sent to, by the node's address.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub traffic: BTreeMap<String, Traffic>,
 }
@@ -174,6 +174,7 @@ impl ClusterRoute {
         })
     }
 
+    /// All addresses at which the gateway listens for this cluster.
     pub fn listens(&self) -> Vec<SocketAddress> {
         let pooled = self.pooled.iter().flat_map(|pooled| [&pooled.listen, &pooled.back]);
         std::iter::once(&self.read_write)
@@ -187,7 +188,7 @@ impl ClusterRoute {
 }
 
 impl RouteStatus {
-    /// How many open sessions this list would end.
+    /// The number of open sessions that this allow-list would close. `None` if the client addresses are not known.
     pub fn cut_by(&self, list: &[AllowEntry]) -> Option<u64> {
         let peers = self.peers.as_ref()?;
         Some(peers.iter().filter(|(peer, _)| !allows(list, **peer)).map(|(_, sessions)| sessions).sum())

@@ -1,4 +1,4 @@
-//! Which rows of a table are wanted, and in which order. The texts look like SQL, but no part of them reaches an engine unquoted.
+//! The filter and sort order for browsing a table. Their syntax looks like SQL, but no part of it reaches an engine unquoted.
 
 use crate::{Error, Result, error::shown};
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ pub struct RowCondition {
 #[serde(rename_all = "snake_case")]
 pub enum RowPredicate {
     Compare(RowOperator, String),
-    /// The value, as text, has this part in upper or lower case.
+    /// The value, as text, contains this substring, ignoring case.
     Contains(String),
     IsNull,
     IsNotNull,

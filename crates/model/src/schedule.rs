@@ -1,4 +1,4 @@
-//! A schedule: when a cluster, or a group of them, is backed up by itself, where to, and how long that is kept.
+//! A backup schedule: when a cluster or a group is backed up automatically, to which storages, and how long the backups are kept.
 
 pub use crate::timing::{TimeOfDay, Timing, Weekday, Window};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What a schedule backs up: one cluster, or all members of a group at one point.
+/// The subject of a schedule's backups: one cluster, or all members of a group at one consistent point.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Owner {
@@ -17,7 +17,7 @@ pub enum Owner {
 }
 
 impl Owner {
-    /// Its id, whatever it is: ids of different kinds never look alike.
+    /// The ID of the cluster or group. IDs of different kinds never collide.
     pub fn id(&self) -> &str {
         match self {
             Owner::Cluster { cluster, .. } => cluster.as_str(),
@@ -99,15 +99,15 @@ pub struct Schedule {
     pub retention: Retention,
     /// Never empty.
     pub storages: Vec<StorageId>,
-    /// Days the copies in some of them are kept, where that is shorter than the backups are. In one of them at
-    /// least they stay as long.
+    /// The days to keep the copies in some storages, if shorter than the backups' retention. At least one storage keeps its copies as long
+    /// as the backups.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copy_retention: BTreeMap<StorageId, i64>,
     #[serde(default)]
     pub overlap: Overlap,
-    /// Every run up to this instant was made, or written down as missed or skipped.
+    /// Every run up to this time was started, or recorded as missed or skipped.
     pub done_until: Time,
-    /// When to look at it again; `None` while it is paused.
+    /// When the scheduler next evaluates the schedule. `None` while it is paused.
     pub next_at: Option<Time>,
     /// Why a run that is due has not begun yet.
     #[serde(default)]
@@ -128,16 +128,16 @@ pub enum RunStatus {
     Skipped,
 }
 
-/// One time at which a schedule was due, and what came of it.
+/// One due run of a schedule, and its outcome.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ScheduleRun {
     pub schedule: ScheduleId,
-    /// The instant the schedule names, in UTC; with the schedule's id it is the run's identity.
+    /// The scheduled time, in UTC. Together with the schedule's ID it identifies the run.
     pub nominal: Time,
     pub status: RunStatus,
     pub reason: Option<String>,
     pub backup: Option<BackupId>,
-    /// What a group's schedule began: its parts are backups of the members.
+    /// The group backup that the run started, if the schedule belongs to a group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_backup: Option<GroupBackupId>,
     pub recorded_at: Time,

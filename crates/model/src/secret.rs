@@ -1,11 +1,11 @@
-//! Secrets: never printed, wiped when dropped is left to the owner of the process memory, and
-//! generated from an alphabet without characters people confuse.
+//! Secrets are never printed, and are generated from an alphabet without characters that are easy to confuse. Their memory is not wiped
+//! when they are dropped.
 
 use crate::{Error, Result, text};
 use serde::{Deserialize, Serialize};
 
-/// A secret text. `Debug` and `Display` show dots; serialising shows it, because the sealed
-/// columns and the agent's contract must carry it: never serialise one into a log or a reply.
+/// A secret text. `Debug` shows dots. Serialising reveals it, because the encrypted columns and the calls to agents must carry it: never
+/// serialise one into a log or a reply.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);
@@ -38,12 +38,13 @@ impl Secret {
 
 /// Encrypts secrets, so that they cannot be read from the disk without the key.
 pub trait Seal: Send + Sync {
-    /// For one place, named by `owner` and `kind`: elsewhere it does not open.
+    /// Encrypts `plain`, bound to `owner` and `kind`: it can only be decrypted with the same two values.
     fn seal(&self, owner: &str, kind: &str, plain: &[u8]) -> Result<String>;
+    /// Decrypts the result of `seal`.
     fn open(&self, owner: &str, kind: &str, sealed: &str) -> Result<Vec<u8>>;
 }
 
-/// The key in the text of a recovery key's file, or of a recovery kit. A spreadsheet may have put it into quotes.
+/// Extracts the recovery key from the text of a key file or a recovery kit. Removes quotes, which a spreadsheet may have added.
 pub fn recovery_key(text: &str) -> Result<Secret> {
     let kit: Option<serde_json::Value> = text.trim_start().starts_with('{').then(|| serde_json::from_str(text).ok()).flatten();
     let text = kit.as_ref().and_then(|kit| kit["key"].as_str()).unwrap_or(text);

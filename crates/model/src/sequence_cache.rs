@@ -3,9 +3,9 @@
 use crate::node_limit::NodeLimit;
 use std::collections::HashMap;
 
-/// About so many sequences are read in turn in each round, for the changes that no counter of activity shows.
+/// About this many sequences are read in rotation in each round, to catch changes that no activity counter shows.
 const READ_IN_TURN: usize = 50;
-/// A sequence that is this full is read in each round, so that its alert ends soon after the cure.
+/// A sequence that is this full is read in every round, so that its alert clears soon after a fix.
 const ALWAYS_READ_PERCENT: f64 = 75.0;
 
 /// In each round, a driver asks [`Self::is_due`] about every sequence, records those that are, and calls [`Self::finish_round`].
@@ -25,7 +25,8 @@ struct Entry {
 }
 
 impl SequenceCache {
-    /// `activity` is a number that is cheap to get and changes when the sequence is used. It is `None` for one that was not used lately.
+    /// Marks the sequence as still existing, and returns whether it must be read in this round. `activity` is a number that is cheap to get
+    /// and changes when the sequence is used. It is `None` for a sequence that was not used lately.
     pub fn is_due(&mut self, key: &str, activity: Option<u64>) -> bool {
         let turns = self.entries.len().div_ceil(READ_IN_TURN);
         let Some(entry) = self.entries.get_mut(key) else { return true };
@@ -35,7 +36,8 @@ impl SequenceCache {
         was_used || is_near_end || entry.turn % turns == self.round % turns
     }
 
-    /// `activity` is what the next round finds unless a client uses the sequence. One that has given out no value has no `limit`.
+    /// Stores a sequence's reading. `activity` is the value that the next round will see unless a client uses the sequence. `limit` is
+    /// `None` for a sequence that has generated no value.
     pub fn record(&mut self, key: String, activity: Option<u64>, limit: Option<NodeLimit>) {
         let turn = match self.entries.get(&key) {
             Some(entry) => entry.turn,

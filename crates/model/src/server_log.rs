@@ -1,4 +1,4 @@
-//! The logs that a node's server writes for people.
+//! The text logs of a node's server, as opposed to its WAL.
 
 use crate::Time;
 use serde::{Deserialize, Serialize};
@@ -28,26 +28,26 @@ pub struct LogEntry {
     pub text: String,
 }
 
-/// Which entries are wanted.
+/// A filter for log entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogFilter {
-    /// A text that they contain, in any case.
+    /// A text that the entries must contain, ignoring case.
     pub grep: Option<String>,
     pub since: Option<Time>,
     pub until: Option<Time>,
-    /// This or a higher one.
+    /// The minimum severity.
     pub severity: LogSeverity,
     pub only_slow: bool,
-    /// Queries and their values are removed first, so they are not searched either.
+    /// Whether queries and their values are removed from the entries. That happens first, so they are not searched either.
     pub hides_queries: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundEntries {
-    /// The newest that match, oldest first.
+    /// The newest matching entries, oldest first.
     pub entries: Vec<LogEntry>,
-    /// How many match in all.
+    /// The total number of matching entries.
     pub matches: u64,
-    /// Where the logs end now.
+    /// A cursor for the current end of the logs.
     pub cursor: String,
 }

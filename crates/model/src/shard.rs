@@ -17,13 +17,13 @@ impl HashSlots {
         HashSlots(vec![0..=SLOT_COUNT - 1])
     }
 
-    /// All slots, in so many parts of the same size.
+    /// Splits all slots evenly into `parts` ranges.
     pub fn even(parts: usize) -> Vec<HashSlots> {
         let border = |n: usize| (usize::from(SLOT_COUNT) * n / parts) as u16;
         (0..parts).map(|n| HashSlots(vec![border(n)..=border(n + 1) - 1])).collect()
     }
 
-    /// In ascending order, and none touches the next.
+    /// The ranges in ascending order. They neither overlap nor adjoin.
     pub fn ranges(&self) -> &[RangeInclusive<u16>] {
         &self.0
     }
@@ -117,35 +117,35 @@ impl TryFrom<String> for HashSlots {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shard {
     pub number: u32,
-    /// As last seen.
+    /// The shard's primary as last observed.
     pub primary: NodeId,
     pub nodes: Vec<NodeId>,
 }
 
-/// What a probe saw of a node's part in a sharded cluster.
+/// The state of a node in a sharded cluster, as a probe saw it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardState {
-    /// Of a replica: those that it believes its primary to have.
+    /// The node's hash slots. For a replica: the slots that it believes its primary to have.
     pub slots: HashSlots,
-    /// Those that are being moved to it or from it.
+    /// The slots that are being migrated to or from the node.
     pub open: HashSlots,
-    /// Of two claims to a slot, the one with the higher epoch counts.
+    /// The node's configuration epoch. If two nodes claim a slot, the higher epoch wins.
     pub epoch: u64,
     pub keys: u64,
     pub memory_bytes: u64,
     pub memory_limit_bytes: Option<u64>,
-    /// Whether it serves keys. It does not while it reaches no majority of the primaries.
+    /// Whether the node serves keys. It does not while it cannot reach a majority of the primaries.
     pub is_up: bool,
-    /// The same on nodes that agree on the nodes, their roles and their slots.
+    /// The node's view of the topology. It is equal on nodes that agree on the nodes, their roles and their slots.
     pub view: String,
-    /// Whether it remembers nodes that were removed or rebuilt.
+    /// Whether the node still lists nodes that were removed or rebuilt.
     pub knows_former_nodes: bool,
-    /// Whether it has settings that are meant only for the time of a move of slots.
+    /// Whether the node has settings that are meant to apply only while slots are migrated.
     #[serde(default)]
     pub has_move_settings: bool,
 }
 
-/// One shard's part of a backup.
+/// The backup metadata of one shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ShardFacts {
     pub number: u32,
@@ -163,7 +163,7 @@ impl ShardFacts {
     }
 }
 
-/// The answer of a cluster to a question that each shard has answered for itself: numbers are added, other answers are listed.
+/// Combines the results that each shard gave to one query: numbers are added, equal texts are given once, and others are listed.
 pub fn total(answers: &[String]) -> String {
     match answers.iter().map(|answer| answer.trim().parse::<u64>()).collect::<Result<Vec<_>, _>>() {
         Ok(numbers) => numbers.into_iter().fold(0, u64::saturating_add).to_string(),

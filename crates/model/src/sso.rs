@@ -4,27 +4,28 @@ use crate::{Error, ProjectId, Result, Role, Time, UserId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// How long the provider's last confirmation of an account counts.
+/// How long an account stays valid after the identity provider last confirmed it.
 pub const CONFIRMATION_HOURS: i64 = 12;
 const RETURN_ADDRESS_MAX: usize = 2000;
 
-/// The client secret is stored apart from it.
+/// The OpenID Connect configuration. The client secret is stored separately.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SsoSettings {
-    /// What the button on the sign-in page calls the provider.
+    /// The provider's name on the button of the sign-in page.
     pub name: String,
     pub issuer: String,
     pub client_id: String,
-    /// Without `openid`, which is always requested.
+    /// The scopes to request besides `openid`, which is always requested.
     pub scopes: Vec<String>,
     pub groups_claim: String,
     /// Certificates in PEM format that are trusted in addition to those of the system.
     pub ca: Option<String>,
-    /// Whether passwords are refused.
+    /// Whether single sign-on is required, so that passwords are refused.
     pub required: bool,
     pub mappings: Vec<GroupMapping>,
 }
 
+/// Grants a right to the members of a group at the identity provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupMapping {
     pub group: String,
@@ -44,16 +45,16 @@ pub struct LinkedAccount {
     pub user: UserId,
     pub issuer: String,
     pub subject: String,
-    /// As the provider last named them.
+    /// The person's groups, as the provider last reported them.
     pub groups: Vec<String>,
     pub signed_in_at: Time,
-    /// When the provider last confirmed the person. `None` since it refused to.
+    /// When the provider last confirmed the person. `None` after it has refused to.
     pub confirmed_at: Option<Time>,
     /// Why the last check did not confirm the person.
     pub problem: Option<String>,
 }
 
-/// What a user may do.
+/// A user's rights in the installation and in each project.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UserRights {
     pub administrator: bool,
@@ -61,7 +62,7 @@ pub struct UserRights {
 }
 
 impl GroupGrant {
-    /// `None` for the whole installation.
+    /// The project that the grant applies to. `None` means the whole installation.
     pub fn project(&self) -> Option<&ProjectId> {
         match self {
             GroupGrant::Administrator => None,
@@ -71,7 +72,7 @@ impl GroupGrant {
 }
 
 impl GroupMapping {
-    /// Some providers name a group by its path. `dba` is also `/dba` then, but not `/sales/dba`, which other people may manage.
+    /// Some providers name a group by its path. So `dba` also matches `/dba`, but not `/sales/dba`, which other people may manage.
     fn matches(&self, group: &str) -> bool {
         group == self.group || group.strip_prefix('/') == Some(self.group.as_str())
     }
@@ -106,12 +107,13 @@ impl LinkedAccount {
 }
 
 impl UserRights {
-    /// The higher of two roles in a project counts.
+    /// Grants a role in a project. If the user has a role there already, the higher one stays.
     pub fn grant(&mut self, project: ProjectId, role: Role) {
         let held = self.roles.entry(project).or_insert(role);
         *held = role.max(*held);
     }
 
+    /// Whether the user is an administrator, or has at least the role `needed` in the project.
     pub fn covers(&self, project: &ProjectId, needed: Role) -> bool {
         self.administrator || self.roles.get(project).is_some_and(|role| role.covers(needed))
     }

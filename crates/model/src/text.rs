@@ -1,14 +1,14 @@
-//! Text files as editors, Windows and spreadsheets save them: with a byte-order mark, in UTF-16, with line ends of
-//! any kind. A key or a password that is read wrongly fails where it is needed most, so what is not surely text is refused.
+//! Helpers for text. Files are decoded as editors, Windows and spreadsheets save them: with a byte-order mark, in UTF-16, with any line
+//! ends. A misread key or password fails when it is needed most, so input that is not certainly text is refused.
 
 use crate::{Error, Result, Time};
 use std::fmt::Display;
 
 const MARK: char = '\u{feff}';
 
-/// The text, with `\n` as its line ends.
+/// Decodes a UTF-8 or UTF-16 file, and converts its line ends to `\n`.
 pub fn read(bytes: &[u8]) -> Result<String> {
-    // Some programs end a file as C ends a string.
+    // Some programs end a file with a NUL byte.
     let is_ended_so = |rest: &&[u8]| rest.ends_with(b"\n") && rest.len() > 1 && rest.is_ascii() && !rest.contains(&0);
     let bytes = bytes.strip_suffix(b"\0").filter(is_ended_so).unwrap_or(bytes);
     let text = match bytes {
@@ -21,7 +21,7 @@ pub fn read(bytes: &[u8]) -> Result<String> {
         return Err(unreadable("it contains zero bytes"));
     }
     let text = text.strip_prefix(MARK).unwrap_or(&text).replace("\r\n", "\n");
-    // Alone it ends lines only where nothing else does.
+    // A lone `\r` counts as a line end only if the text has no `\n`.
     Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
 }
 
@@ -38,7 +38,8 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String> {
     }
 }
 
-/// Without a mark the zeros of Latin letters and line ends tell which byte comes first, where most characters are such.
+/// Decodes UTF-16 without a byte-order mark. The zero bytes of Latin letters and line ends show the byte order, if most characters are of
+/// that kind.
 fn unmarked_utf16(bytes: &[u8]) -> Result<String> {
     let zeros = |odd: usize| bytes.iter().skip(odd).step_by(2).filter(|b| **b == 0).count();
     match (zeros(0), zeros(1)) {
@@ -48,8 +49,7 @@ fn unmarked_utf16(bytes: &[u8]) -> Result<String> {
     }
 }
 
-/// What a file with a password, a secret or a key in one line holds, without the blank lines around it. Spaces in the
-/// line stay: they may belong to a password.
+/// Returns the only non-blank line of a file with a password, secret or key. Spaces in the line are kept, as they may belong to a password.
 pub fn one_line(text: &str) -> Result<&str> {
     let mut lines = text.lines().filter(|line| !line.trim().is_empty());
     match (lines.next(), lines.count()) {
@@ -59,7 +59,7 @@ pub fn one_line(text: &str) -> Result<&str> {
     }
 }
 
-/// `1 gap`, `2 gaps`, `0 copies`.
+/// Formats a number with its noun in the singular or plural: `1 gap`, `2 gaps`, `0 copies`.
 pub fn count<N: Display + PartialEq + From<u8>>(n: N, noun: &str) -> String {
     if n == N::from(1) {
         return format!("{n} {noun}");
@@ -70,7 +70,7 @@ pub fn count<N: Display + PartialEq + From<u8>>(n: N, noun: &str) -> String {
     }
 }
 
-/// What an operation of this kind does, in words.
+/// The display name of an operation of this kind.
 pub fn operation_title(kind: &str) -> String {
     match kind {
         "add_node_on_machine" => "add node".into(),
@@ -101,7 +101,7 @@ pub fn operation_title(kind: &str) -> String {
     }
 }
 
-/// A sentence with its UTC times as `shown` writes them.
+/// Reformats every RFC 3339 time in `text` that ends with `Z`, using `shown`.
 pub fn with_times(text: &str, shown: impl Fn(Time) -> String) -> String {
     let end = |c: char| c.is_whitespace() || matches!(c, '(' | ')' | ',' | ';');
     let told = |piece: &str| {
@@ -112,7 +112,7 @@ pub fn with_times(text: &str, shown: impl Fn(Time) -> String) -> String {
     text.split_inclusive(end).map(told).collect()
 }
 
-/// The items of a list as people write one: with commas, semicolons, spaces or line ends between.
+/// Splits a list at commas, semicolons, spaces and line ends.
 pub fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| c.is_whitespace() || matches!(c, ',' | ';' | MARK)).filter(|item| !item.is_empty())
 }

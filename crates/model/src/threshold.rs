@@ -1,4 +1,4 @@
-//! From where on people are told. Each can be set by project and by cluster; a cluster's value wins.
+//! Alert thresholds. Each can be set for a project and for a cluster; the cluster's value wins.
 
 use crate::{Error, Result, amount, error::shown};
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ pub enum Threshold {
     CertificateDays,
 }
 
-/// What is known of a threshold.
+/// The definition of a threshold: its name, default, allowed range and description.
 pub struct Row {
     pub threshold: Threshold,
     pub name: &'static str,
@@ -50,7 +50,7 @@ const fn row(threshold: Threshold, name: &'static str, default: u64, (least, mos
     Row { threshold, name, default, least, most, meaning }
 }
 
-/// THE LIST, in the order people read it.
+/// All thresholds, in display order.
 pub const ALL: [Row; 12] = [
     row(Threshold::DiskPercent, "disk_percent", 80, (1, 100), "Disk usage for the first alert, in percent"),
     row(Threshold::DiskCriticalPercent, "disk_critical_percent", 95, (1, 100), "Disk usage for the second alert, in percent"),
@@ -72,8 +72,9 @@ pub const ALL: [Row; 12] = [
 pub struct Thresholds(BTreeMap<Threshold, u64>);
 
 impl Threshold {
+    /// The threshold's definition.
     pub fn row(self) -> &'static Row {
-        // The list has each: a test says so.
+        // A test checks that `ALL` has every threshold.
         ALL.iter().find(|row| row.threshold == self).unwrap_or(&ALL[0])
     }
 
@@ -90,7 +91,7 @@ impl Thresholds {
         self.0.get(&threshold).copied()
     }
 
-    /// `None` goes back to what holds without it.
+    /// Sets a threshold by name, after checking its range. `None` unsets it, so that the inherited value or the default applies.
     pub fn set(&mut self, name: &str, value: Option<u64>) -> Result<()> {
         let row = Threshold::parse(name)?;
         match value {
@@ -107,13 +108,13 @@ impl Thresholds {
         self.0.is_empty()
     }
 
-    /// The values that hold: these, then those of `outer`, then the defaults.
+    /// The effective values of all thresholds: those of `self`, else those of `outer`, else the defaults.
     pub fn over(&self, outer: &Thresholds) -> Thresholds {
         let value = |row: &Row| (row.threshold, self.get(row.threshold).or(outer.get(row.threshold)).unwrap_or(row.default));
         Thresholds(ALL.iter().map(value).collect())
     }
 
-    /// The value that holds where nothing was set.
+    /// The value that was set, or else the default.
     pub fn value(&self, threshold: Threshold) -> u64 {
         self.get(threshold).unwrap_or(threshold.row().default)
     }

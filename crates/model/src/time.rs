@@ -18,7 +18,7 @@ impl Time {
     pub fn plus_days(self, days: i64) -> Self {
         self.plus_seconds(days.saturating_mul(86_400))
     }
-    /// Seconds from `earlier` to this instant; negative when it lies before.
+    /// Seconds from `earlier` to this instant; negative if this instant comes first.
     pub fn seconds_since(self, earlier: Time) -> f64 {
         (self.0 - earlier.0) as f64 / 1e6
     }
@@ -28,12 +28,13 @@ impl Time {
 }
 
 impl Time {
-    /// For people whose time zone is not known: `2026-12-23 16:50:22 UTC`.
+    /// Formats the time for a reader whose time zone is unknown: `2026-12-23 16:50:22 UTC`.
     pub fn in_utc(self) -> String {
         jiff::Timestamp::from_microsecond(self.0).map_or_else(|_| self.to_string(), |t| t.strftime("%Y-%m-%d %H:%M:%S UTC").to_string())
     }
 
-    /// For a command in a sentence. Clients show the usual form in local time, without its fraction.
+    /// Formats the time for a command that a message suggests. It ends with `+00:00`, because clients rewrite times that end with `Z` to
+    /// local time and drop their fraction.
     pub fn for_flag(self) -> String {
         self.to_string().replace('Z', "+00:00")
     }

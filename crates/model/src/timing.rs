@@ -1,12 +1,12 @@
-//! When a schedule runs: days of the week and times of day in a time zone, as a clock on the wall shows them.
+//! When a schedule runs: days of the week and local times of day in a time zone.
 //!
-//! What they are in UTC, and what happens where the wall's clock is turned, is decided in one place, by a pure planner.
+//! One pure planner in the control plane converts them to UTC, and handles changes of daylight saving time.
 
 use crate::{Error, Result, error::shown, text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// What stands for all days, or for every hour.
+/// The keyword for every day, or for every hour.
 const EVERY: &str = "every";
 
 /// Day of the week.
@@ -34,14 +34,14 @@ impl Weekday {
         Weekday::ALL[date.weekday().to_monday_zero_offset().rem_euclid(7) as usize]
     }
 
-    /// Three letters of its name or more: `mon`, `Thurs`, `friday`.
+    /// Parses the first three or more letters of a day's name: `mon`, `Thurs`, `friday`.
     pub fn parse(text: &str) -> Option<Weekday> {
         let text = text.to_lowercase();
         Weekday::ALL.into_iter().find(|day| text.len() >= 3 && Weekday::NAMES[*day as usize].starts_with(&text))
     }
 }
 
-/// Days of the week: `every`, `mon-fri`, `monday, wed`.
+/// Parses days of the week: `every`, `mon-fri`, `monday, wed`.
 pub fn days(text: &str) -> Result<BTreeSet<Weekday>> {
     let bad =
         |word: &str| Error::invalid("days", format!("\"{}\" is not a valid day; examples: mon,wed, mon-fri, weekdays, every", shown(word)));
@@ -100,7 +100,7 @@ fn is_one_of(text: &str, words: &[&str]) -> bool {
     words.iter().any(|word| text.trim().eq_ignore_ascii_case(word))
 }
 
-/// Times of day: `every` for every hour, `3, 15`, `03:30 15:45`, `9-17` for every hour between.
+/// Parses times of day: `every` for every hour, `3, 15`, `03:30 15:45`, or `9-17` for every hour in that range.
 pub fn times(text: &str) -> Result<BTreeSet<TimeOfDay>> {
     let text = &ranges(text);
     if is_one_of(text, &[EVERY, "hourly"]) {
@@ -121,7 +121,7 @@ pub fn times(text: &str) -> Result<BTreeSet<TimeOfDay>> {
     if times.is_empty() { Err(TimeOfDay::bad(text)) } else { Ok(times) }
 }
 
-/// To the minute: `03:30`.
+/// A time of day, to the minute: `03:30`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct TimeOfDay {
@@ -134,7 +134,7 @@ impl TimeOfDay {
         (hour < 24).then_some(TimeOfDay { hour, minute: 0 })
     }
 
-    /// `03:30`, `3:30pm`, `noon`, or an hour: `3`, `3am`.
+    /// Parses `03:30`, `3:30pm`, `noon`, or an hour: `3`, `3am`.
     pub fn parse(text: &str) -> Result<TimeOfDay> {
         let found = match text.to_ascii_lowercase().as_str() {
             "midnight" => clock("0"),
@@ -149,7 +149,7 @@ impl TimeOfDay {
         Error::invalid("times", format!("\"{}\" is not a valid time of day; examples: 03:30, 3,15, 9-17, every (every hour)", shown(text)))
     }
 
-    /// Where it is a whole one.
+    /// The hour, if the time is on the hour. Otherwise `None`.
     pub fn hour(self) -> Option<u8> {
         (self.minute == 0).then_some(self.hour)
     }
@@ -159,7 +159,7 @@ impl TimeOfDay {
     }
 }
 
-/// What a clock with 12 or 24 hours shows: `16:52`, `4:52pm`, `4 PM`.
+/// Parses a time in 12-hour or 24-hour format: `16:52`, `4:52pm`, `4 PM`.
 pub(crate) fn clock(text: &str) -> Option<jiff::civil::Time> {
     let text = text.to_ascii_lowercase();
     let (digits, later) = match (text.strip_suffix("am"), text.strip_suffix("pm")) {
@@ -171,7 +171,7 @@ pub(crate) fn clock(text: &str) -> Option<jiff::civil::Time> {
     jiff::civil::Time::new(time.hour() % 12 + later, time.minute(), time.second(), 0).ok()
 }
 
-/// `3`, `3:05`, `14:05:30`, `14:05:30.25`.
+/// Parses a time in 24-hour format: `3`, `3:05`, `14:05:30`, `14:05:30.25`.
 fn clock_24(text: &str) -> Option<jiff::civil::Time> {
     if (1..=2).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_digit()) {
         return jiff::civil::Time::new(text.parse().ok()?, 0, 0, 0).ok();
@@ -200,14 +200,13 @@ impl From<TimeOfDay> for String {
     }
 }
 
-/// Days and times on the wall. All seven days are every day, all 24 hours every hour; there is one day and one time
-/// at least.
+/// Days of the week and local times of day, at least one of each. Every day is stored as all 7 days, and every hour as all 24 hours.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timing {
     pub days: BTreeSet<Weekday>,
-    /// The whole hours.
+    /// The times that are on the hour.
     pub hours: BTreeSet<u8>,
-    /// The times between them.
+    /// The times that are not on the hour.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub between: BTreeSet<TimeOfDay>,
     /// The zone's name in the IANA database.
@@ -233,7 +232,7 @@ impl Timing {
         Ok(Timing { days, hours, between, time_zone: time_zone.into() })
     }
 
-    /// `daily`, `weekly`, or days with times: `mon-fri 04:30`.
+    /// Parses `daily`, `weekly`, or days with times: `mon-fri 04:30`.
     pub fn parse(text: &str, time_zone: &str) -> Result<Timing> {
         const NIGHT: &str = "04:00";
         let text = ranges(text.trim());
@@ -245,7 +244,7 @@ impl Timing {
         Timing::at(days(on)?, times(at)?, time_zone)
     }
 
-    /// All of them, earliest first.
+    /// All times of day, earliest first.
     pub fn times(&self) -> BTreeSet<TimeOfDay> {
         self.hours.iter().copied().filter_map(TimeOfDay::of_hour).chain(self.between.iter().copied()).collect()
     }
@@ -274,7 +273,7 @@ impl std::fmt::Display for Timing {
     }
 }
 
-/// When work may interrupt clients: `sun 03:00-05:00`, or without a day every night.
+/// A recurring window in which work may interrupt clients: `sun 03:00-05:00`. Without a day, it recurs daily.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Window {
     pub begins: Timing,
@@ -303,7 +302,7 @@ impl Window {
     }
 }
 
-/// As [`Window::parse`] reads it: `sat,sun 22:00-04:00`.
+/// Formats the window in a form that [`Window::parse`] accepts: `sat,sun 22:00-04:00`.
 impl std::fmt::Display for Window {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let days: Vec<_> = self.begins.days.iter().map(|day| day.as_str()).collect();

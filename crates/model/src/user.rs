@@ -6,30 +6,30 @@ use serde_json::{Map, Value};
 use std::net::IpAddr;
 
 pub const PASSWORD_MIN: usize = 12;
-/// Longer ones only cost time.
+/// The maximum length of a password, in characters. Longer passwords would only cost time.
 pub const PASSWORD_MAX: usize = 1024;
 const NAME_MAX: usize = 64;
 const EMAIL_MAX: usize = 254;
-/// Bytes of a person's preferences as JSON.
+/// The maximum size of a user's preferences as JSON, in bytes.
 const PREFERENCES_MAX: usize = 8 * 1024;
 
-/// The password is not part of it: see the store.
+/// A person who signs in to Mainstay. The store keeps the password separately.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     pub id: UserId,
     pub name: String,
     pub email: String,
-    /// Of the whole installation: sees and may do everything.
+    /// An administrator of the whole installation, who may see and do everything.
     pub administrator: bool,
     pub created_at: Time,
     #[serde(default)]
     pub disabled_at: Option<Time>,
     #[serde(default)]
     pub last_seen_at: Option<Time>,
-    /// What the dashboard keeps for the person; Mainstay itself reads nothing of it.
+    /// The user's dashboard preferences. The server does not interpret them.
     #[serde(default)]
     pub preferences: Map<String, Value>,
-    /// Addresses that the person has signed in from, the newest first: who guesses elsewhere does not lock these out.
+    /// The addresses that the user has signed in from, newest first. Failed sign-ins from other addresses do not lock these out.
     #[serde(default)]
     pub signed_in_from: Vec<IpAddr>,
 }
@@ -51,9 +51,9 @@ pub struct Session {
     pub created_at: Time,
     pub last_seen_at: Time,
     pub expires_at: Time,
-    /// Address it was begun from.
+    /// The client address at sign-in.
     pub from: String,
-    /// How the browser calls itself.
+    /// The browser's `User-Agent`.
     pub agent: String,
 }
 
@@ -70,7 +70,7 @@ pub enum LinkKind {
     Password,
 }
 
-/// Used once, and then gone.
+/// A single-use link, which is deleted when it is used.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
     pub id: LinkId,
@@ -95,6 +95,7 @@ pub fn name(text: &str) -> Result<String> {
     }
 }
 
+/// Validates an e-mail address, and returns it trimmed.
 pub fn email(text: &str) -> Result<String> {
     let text = text.trim();
     let parts = text.split_once('@').filter(|(user, host)| !user.is_empty() && host.len() >= 3 && !host.contains('@'));
@@ -102,7 +103,7 @@ pub fn email(text: &str) -> Result<String> {
     if fits { Ok(text.into()) } else { Err(Error::invalid("email", format!("\"{}\" is not a valid e-mail address", shown(text)))) }
 }
 
-/// Never quoted back.
+/// Validates the length of a password. The error never contains the password.
 pub fn password(text: &str) -> Result<()> {
     let length = text.chars().count();
     if (PASSWORD_MIN..=PASSWORD_MAX).contains(&length) {
@@ -111,6 +112,7 @@ pub fn password(text: &str) -> Result<()> {
     Err(Error::invalid("password", format!("the password must be {PASSWORD_MIN} to {PASSWORD_MAX} characters")))
 }
 
+/// Validates the size of a user's preferences.
 pub fn preferences(map: Map<String, Value>) -> Result<Map<String, Value>> {
     let bytes = serde_json::to_vec(&map).map_err(Error::internal)?.len();
     if bytes > PREFERENCES_MAX {
@@ -119,12 +121,12 @@ pub fn preferences(map: Map<String, Value>) -> Result<Map<String, Value>> {
     Ok(map)
 }
 
-/// How a name or an address is compared.
+/// Normalizes a user name or e-mail address for comparison.
 pub fn key(text: &str) -> String {
     text.trim().to_lowercase()
 }
 
-/// Nothing that steers a terminal or turns the direction of a line.
+/// Whether the text has no control characters, zero-width characters or changes of text direction.
 fn is_plain(text: &str) -> bool {
     !text.chars().any(|c| c.is_control() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'))
 }

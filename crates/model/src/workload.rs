@@ -1,10 +1,10 @@
-//! What a database server is doing: its sessions, its queries, and what takes its space.
+//! A database server's workload: its sessions, its queries, and its largest tables or keys.
 
 use crate::connection::SessionClient;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Longer queries are cut.
+/// Queries are truncated to this many characters.
 pub const QUERY_CHARS: usize = 2_000;
 /// The most sessions of one node that are listed. Idle ones are left out first.
 pub const MAX_SESSIONS: usize = 500;
@@ -134,25 +134,27 @@ impl LargeItem {
 }
 
 impl Largest {
+    /// Sorts the items by size, largest first, and keeps the first `LARGEST`.
     pub fn keep_largest(&mut self) {
         self.items.sort_by_key(|item| std::cmp::Reverse(item.size_bytes));
         self.items.truncate(LARGEST);
     }
 }
 
-/// What a server did lately. `None` is unknown.
+/// A server's recent activity. `None` means unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Rates {
     pub operations_per_second: Option<f64>,
     pub cache_hit_percent: Option<f64>,
     pub evictions_per_second: Option<f64>,
+    /// The size of all databases, without the server's logs.
     pub data_bytes: Option<u64>,
-    /// Since the node's agent started. These never decrease, even if the server's own do.
+    /// Totals since the node's agent started. They never decrease, even if the server's own counters do.
     #[serde(default)]
     pub counters: Option<Counters>,
 }
 
-/// Totals of a server. They decrease when it restarts, or when a database is dropped. `None` is not counted by its engine.
+/// A server's cumulative counters. They decrease when it restarts, or when a database is dropped. `None`: the engine does not count it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counters {
@@ -170,7 +172,7 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Adds what has grown between two readings. A total that decreased adds nothing.
+    /// Adds the increase from `before` to `now` to these counters. A counter that decreased adds nothing.
     pub fn plus_growth(self, before: Counters, now: Counters) -> Counters {
         let add = |field: fn(&Counters) -> Option<u64>| -> Option<u64> {
             let reading = field(&now)?;
