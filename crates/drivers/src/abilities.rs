@@ -1,4 +1,4 @@
-//! Smaller things that only some engines can do.
+//! Small optional capabilities of engines.
 
 use crate::{
     Result,
@@ -11,97 +11,94 @@ use async_trait::async_trait;
 use mainstay_model::{ClusterName, ErrorCode, Secret, backup::Facts, credentials::Credentials, engine::Extension};
 use std::{sync::Arc, time::Duration};
 
-/// What can be added to an engine, in a database of a running primary: the cluster's own, unless `database` names another.
+/// Manages extensions on a running primary. A `database` of `None` is the cluster's own database.
 #[async_trait]
 pub trait Extensions: Send + Sync {
-    /// Those that are safe for the cluster's owner, whether this machine has them or not.
+    /// Lists the extensions that are safe for the cluster's owner, including those that this host has not installed.
     async fn list(&self, node: &Node, database: Option<&str>) -> Result<Vec<Extension>>;
-    /// Makes it be there. One that is there already is left alone.
+    /// Creates the extension unless it exists.
     async fn create(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()>;
-    /// Makes it not be there.
+    /// Drops the extension if it exists.
     async fn remove(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()>;
 }
 
-/// An engine whose nodes speak TLS with clients themselves: the server greets first, so the endpoint cannot answer in its place.
+/// For engines whose nodes terminate TLS themselves: the server sends the first message, so the endpoint cannot do the handshake.
 #[async_trait]
 pub trait Certificates: Send + Sync {
-    /// `pem` is a chain and its key, which no backup may contain. The node shows it to new clients from now on, also after a
-    /// restart, and open sessions stay. After an error, call it with another certificate: the same one may count as loaded.
+    /// Installs `pem`, a certificate chain and its private key, which no backup may contain. New connections get it, also after a restart,
+    /// and open sessions stay. After an error, retry with another certificate: the same one may count as loaded.
     async fn install(&self, node: &Node, pem: &Secret) -> Result<()>;
 }
 
-/// AssertionQueries of a user's own about the data of a running node, served or isolated.
+/// Runs a user's read-only queries (assertions) on a running node, served or isolated.
 #[async_trait]
 pub trait AssertionQueries: Send + Sync {
-    /// What a question is here, for people: `one SELECT, with or without WITH`.
+    /// Describes the accepted query syntax for users: `one SELECT, with or without WITH`.
     fn form(&self) -> &'static str;
 
-    /// The answer as text: rows one a line, columns apart by a tab, nothing for what is null; at most
-    /// [`ANSWER_BYTES`]. Asked as the cluster's user, with what that user may see, and in a way that
-    /// changes nothing. The engine itself gives up after `within`, whatever becomes of us. That what is asked
-    /// about is not in the data is an error of the code [`NOT_THERE`], that the data is damaged one of the kind
-    /// `Integrity`. Every other error says nothing about the data.
+    /// Runs the query read-only, as the cluster's user. Returns one row per line with tab-separated columns and null as empty text, at most
+    /// [`ANSWER_BYTES`]. The server itself enforces the timeout `within`, even if the agent dies. A missing table or key is an error with
+    /// the code [`NOT_THERE`], and damaged data one of the kind `Integrity`. Other errors say nothing about the data.
     async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String>;
 
-    /// Whether a backup with these facts is meant to have what the question is about.
+    /// Whether this backup is expected to contain the data that the query reads.
     fn applies_to(&self, _question: &str, _backup: &Facts) -> bool {
         true
     }
 }
 
-/// What a question is about is not there: no such table, say, or a value of another kind.
+/// The error code for a query whose data does not exist, such as a missing table or a value of another type.
 pub const NOT_THERE: ErrorCode = ErrorCode::NotThere;
 
-/// A longer answer is refused: assertions are about a value, not about all the data.
+/// The size limit of a query's result. Larger results are refused: an assertion checks a value, not all the data.
 pub const ANSWER_BYTES: usize = 64 << 10;
 
-/// Captures that read only what changed since an earlier one. The result is a backup like any other:
-/// nothing but the storage's own pieces is shared with the earlier one.
+/// Incremental backups, which read only what changed since a base backup. The result is still a full, independent backup: it shares only
+/// the storage's deduplicated chunks with the base.
 #[async_trait]
 pub trait Incremental: Send + Sync {
-    /// Files of the earlier snapshot whose content the engine needs, as they were captured.
+    /// The paths of the base backup's files whose content the engine needs, such as its manifest.
     fn lists(&self) -> &'static [&'static str];
 
-    /// [`Backups::capture`](crate::engine::Backups::capture) (with a gate, [`Consistency::capture_at`]), where `known` may be built on.
-    /// The engine looks for itself whether it may: whatever does not fit costs a full read.
+    /// Like [`Backups::capture`](crate::engine::Backups::capture) (or with a gate, [`Consistency::capture_at`]), with `known` as the base.
+    /// The engine checks whether it can use the base, and otherwise reads in full.
     async fn capture_on(&self, node: &Node, known: Arc<Known>, gate: Option<Arc<dyn Gate>>, progress: &Progress)
     -> Result<Box<dyn Source>>;
 }
 
-/// What a member of a group can do beside being captured: have its point decided together with others'.
+/// A write barrier, which lets the clusters of a group be backed up at one consistent point.
 #[async_trait]
 pub trait Consistency: Send + Sync {
-    /// Whether a hold waits for transactions under way. Those that do are held first, so that a
-    /// client in the middle of one can still finish it with the others.
+    /// Whether `hold` waits for open transactions. Such engines are held first, so that a client in the middle of a transaction can still
+    /// finish its work on the group's other clusters.
     fn waits_for_transactions(&self) -> bool;
 
-    /// From when this returns until the hold is released or dropped, or `at_most` is over, the running
-    /// primary `node` acknowledges no write; writers wait and get no error. The engine itself ends the
-    /// hold when its time is over or the session that asked for it is gone: nobody else may be alive.
+    /// Blocks writes: the running primary `node` acknowledges none until the hold is released or dropped, or `at_most` has passed. Writers
+    /// wait and get no error. The server itself ends the hold on timeout or when the holding session closes, as the agent may have died.
     async fn hold(&self, node: &Node, at_most: Duration) -> Result<Box<dyn Held>>;
 
-    /// [`Backups::capture`](crate::engine::Backups::capture), with its point decided between `gate.pass()` and `gate.passed()`.
+    /// Like [`Backups::capture`](crate::engine::Backups::capture), but fixes the backup's point between `gate.pass()` and `gate.passed()`.
     async fn capture_at(&self, node: &Node, gate: Arc<dyn Gate>, progress: &Progress) -> Result<Box<dyn Source>>;
 }
 
-/// A hold on writes. One that is dropped ends by itself, at the latest when its time is over.
+/// An active hold on writes. If it is dropped, it ends by itself, at the latest at its timeout.
 #[async_trait]
 pub trait Held: Send {
-    /// An error unless no write was acknowledged since the hold began.
+    /// Fails if a write may have been acknowledged since the hold began.
     async fn confirm(&mut self) -> Result<()>;
-    /// Writers go on.
+    /// Ends the hold, so that writes continue.
     async fn release(self: Box<Self>) -> Result<()>;
 }
 
-/// The accounts of a cluster.
+/// Manages the database accounts of a cluster.
 #[async_trait]
 pub trait AccountKeeper: Send + Sync {
-    /// The user and database a new cluster of that name gets.
+    /// Returns the user and database names for a new cluster with this name.
     fn credentials_for(&self, cluster: &ClusterName, password: Secret) -> Credentials;
-    /// Makes the plan's accounts exist with these passwords and privileges, on a running primary
-    /// (and on replicas for engines that do not replicate accounts). Existing sessions stay.
+    /// Creates or updates the plan's accounts, with their passwords and privileges, on a running primary (and on replicas, for engines that
+    /// do not replicate accounts). Open sessions stay.
     async fn ensure(&self, node: &Node) -> Result<()>;
-    /// Ends the sessions of all clients of the running node, and refuses new ones until [`Self::ensure`] or the next
-    /// start. Mainstay and the cluster's other nodes are no clients.
+    /// Ends all client sessions of the running node, and refuses new ones until [`Self::ensure`] or the next start. Mainstay and the
+    /// cluster's other nodes can still connect.
     async fn refuse_clients(&self, node: &Node) -> Result<()>;
 }

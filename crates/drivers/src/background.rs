@@ -1,5 +1,5 @@
-//! Work that nobody waits for. It leaves one processor to the databases, and shares the others with them as an equal. With a higher nice
-//! value, a backup of a busy machine takes many times as long, just when it matters most.
+//! CPU scheduling of background work. It leaves one CPU to the databases, and shares the others with them at equal priority. With a higher
+//! nice value, a backup of a busy machine takes many times as long, just when it matters most.
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,8 +12,8 @@ pub fn use_normal_priority() {
     LOW_PRIORITY.store(false, Ordering::Relaxed);
 }
 
-/// The calling thread, and every thread and process it starts from now on, leaves one processor to the others where there
-/// are several. It is for threads that do nothing else. Where the system refuses, work goes on as it is.
+/// Removes one CPU, if there are several, from the affinity of the calling thread and of all threads and processes that it starts later.
+/// Call it only on threads that do nothing but background work. Failures are ignored.
 pub fn leave_a_processor() {
     if !LOW_PRIORITY.load(Ordering::Relaxed) {
         return;
@@ -27,7 +27,7 @@ pub fn leave_a_processor() {
     }
 }
 
-/// The processor that [`leave_a_processor`] left to the others.
+/// The CPU that [`leave_a_processor`] excluded.
 pub struct SpareProcessor(CpuSet);
 
 impl SpareProcessor {
@@ -38,8 +38,8 @@ impl SpareProcessor {
         (spare.count() > 0).then_some(SpareProcessor(spare))
     }
 
-    /// Moves the calling thread there, to run only while nothing else wants to. On a busy machine it stands still for seconds, so no
-    /// other thread may wait for it. `false` if the system refuses.
+    /// Moves the calling thread to this CPU with idle priority (`SCHED_IDLE`). On a busy machine the thread stalls for seconds, so no other
+    /// thread may wait for it. Returns `false` if the system refuses.
     pub fn use_while_idle(&self) -> bool {
         let idle = ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Idle);
         set_thread_priority_and_policy(thread_native_id(), ThreadPriority::Min, idle).is_ok() && sched_setaffinity(None, &self.0).is_ok()

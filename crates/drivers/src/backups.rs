@@ -1,4 +1,4 @@
-//! How an engine's data gets into a backup, and back.
+//! The engine's part of backup and restore.
 
 use crate::{
     Result,
@@ -15,29 +15,31 @@ use std::{
     sync::Arc,
 };
 
-/// Capture and restore. Capture happens next to a running engine without stopping it.
+/// Captures (reads for a backup) and restores an engine's data. A capture does not stop the server.
 #[async_trait]
 pub trait Backups: Send + Sync {
-    /// A source that reads the running `node` at one consistent point. Entries come in path order.
-    /// Late entries (WAL, label) may wait until earlier ones have been read to their end.
-    /// Dropping the source releases everything it holds on the engine.
+    /// Starts a backup: returns a source that reads the running `node` at one consistent point. Entries come in path order. Late entries
+    /// (WAL, backup label) may block until earlier ones were read to their end. Dropping the source releases everything that it holds on
+    /// the server.
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>>;
 
-    /// What people must know before they rely on a backup, where one does not have all data. Whole sentences.
+    /// A caveat for users, in whole sentences, if backups do not contain all data.
     fn note(&self) -> Option<&'static str> {
         None
     }
 
-    /// What becomes of data in a cluster with these names and settings, where that is known before any of it moves.
-    /// An error where they cannot be restored there.
+    /// Checks, before any data moves, that the backup can be restored to a cluster with these names and settings. Returns warnings about
+    /// the effect on the data.
     fn check_restore_target(&self, _facts: &Facts, _target: &Target<'_>) -> Result<Vec<String>> {
         Ok(vec![])
     }
 
+    /// `None` if a stopped node cannot be backed up.
     fn while_stopped(&self) -> Option<&dyn StoppedBackups> {
         None
     }
 
+    /// `Some` if a replica on another host than its primary must be initialized from a capture.
     fn seeds(&self, _plan: &NodePlan) -> Option<&dyn Seeds> {
         None
     }
@@ -47,7 +49,7 @@ pub trait Backups: Send + Sync {
         None
     }
 
-    /// Refuses what [`Self::prepare`] would refuse because of the node's programs, before any file is overwritten.
+    /// Fails if [`Self::prepare`] would refuse the backup because of the node's binaries. Called before any file is overwritten.
     async fn check_compatible(&self, _node: &Node, _facts: &Facts) -> Result<()> {
         Ok(())
     }
@@ -56,73 +58,71 @@ pub trait Backups: Send + Sync {
         None
     }
 
-    /// For an engine that can do part of [`Self::prepare`] and [`Self::settle`] while the files are written.
+    /// Returns hooks for one restore, if the engine can do part of [`Self::prepare`] and [`Self::settle`] while the files are written.
     fn begin_restore(&self, _node: &Node) -> Option<Arc<dyn Restore>> {
         None
     }
 
-    /// Turns `paths.data`, into which a snapshot's entries were written as they were captured,
-    /// into a directory that the isolated instance can start from, and checks it against the file
-    /// list in the snapshot where there is one. `node.exposure` is `Isolated`.
+    /// Turns the snapshot's files in `paths.data` into a data directory that the isolated instance can start from, and checks them against
+    /// the snapshot's file list, if it has one. `node.exposure` is `Isolated`.
     async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>>;
 
-    /// With the isolated instance running and ready: ends recovery, sets `accounts`' passwords,
-    /// renames database and role from `facts.names` to those of the plan, runs the engine's own
-    /// integrity checks and compares counts, where `facts` has any. Errors mean the check could not be done; a check that
-    /// was done and failed is in the list with `ok: false`.
+    /// Finishes a restore on the running isolated instance: ends recovery, sets the accounts' passwords, renames database and role from
+    /// `facts.names` to the plan's, runs the engine's integrity checks and compares the counts in `facts`, if any. An error means that a
+    /// check could not run; a check that ran and failed is in the list with `ok: false`.
     async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>>;
 
-    /// In a throw-away instance only, after [`Self::check`]: whatever more the engine's own tools can say
-    /// of the data. They may write into it; it is thrown away. A tool that is not installed is an absent
-    /// check, not an error. `facts` as in [`Self::check`].
+    /// Runs the further checks of a restore test with the engine's own tools, after [`Self::check`] and with the same `facts`. Only for a
+    /// throw-away instance, as the tools may write to it. A tool that is not installed gives a `Check::absent`, not an error.
     async fn prove(&self, _node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
         Ok(vec![])
     }
 
-    /// Whether the server says with this line of its log that its data is damaged, or that it broke down.
+    /// Whether this line of the server log reports damaged data or a crash.
     fn is_alarm(&self, _line: &str) -> bool {
         false
     }
 
-    /// After the isolated instance stopped cleanly: removes what must not be there for a normal
-    /// start (recovery settings, isolated configuration), so that a normal start is a primary.
+    /// Removes recovery settings and the isolated configuration, so that the next normal start is as a primary. Called after the isolated
+    /// instance has stopped cleanly.
     async fn settle(&self, node: &Node) -> Result<()>;
 
-    /// Where, inside the snapshot, the file lies that is downloaded alone; `None` downloads a tar
-    /// of `restored_layout` paths.
+    /// The path in the snapshot of the one file that `backup download` delivers. With `None`, it delivers a tar archive laid out by
+    /// `restored_path`.
     fn download_file(&self) -> Option<&'static str> {
         None
     }
 
-    /// Where a captured path belongs in the data directory of a plain copy made without Mainstay;
-    /// `None` leaves it out. `late/backup_label` -> `backup_label`.
+    /// Maps a path in the snapshot to its path in a plain data directory that works without Mainstay: `late/backup_label` becomes
+    /// `backup_label`. `None` leaves the file out.
     fn restored_path(&self, captured: &Path) -> Option<PathBuf>;
 
-    /// Commands for a person with `restic` alone, after `restic restore … --target DIR` ran.
+    /// The commands that finish a restore without Mainstay, after `restic restore … --target DIR`.
     fn manual_steps(&self, version: &str) -> Vec<String>;
 }
 
-/// One restore into `paths.data`. It sees the files while they are written, and so need not read them again.
+/// Hooks for one restore into `paths.data`. They see the files while they are written, and so need not read them again.
 #[async_trait]
 pub trait Restore: Send + Sync {
-    /// Gets the bytes of the file `path` in `paths.data` in place of `out`.
+    /// Wraps `out`, the sink of the file `path` in `paths.data`. The file's bytes are written to the returned sink.
     fn file(&self, path: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>>;
 
-    /// In place of [`Backups::prepare`].
+    /// Called instead of [`Backups::prepare`].
     async fn prepare(&self, facts: &Facts) -> Result<Vec<Check>>;
 
-    /// In place of [`Backups::settle`].
+    /// Called instead of [`Backups::settle`].
     async fn settle(&self) -> Result<()>;
 }
 
-/// For engines whose own way to copy a primary works only on its host. A replica elsewhere begins with a capture.
+/// Initializes a replica from a capture of its primary, for engines whose own way to copy a primary works only on the same host.
 #[async_trait]
 pub trait Seeds: Send + Sync {
-    /// After [`Backups::prepare`] of a capture of `upstream` in `paths.data`: what is left of [`Replicas::join`](crate::engine::Replicas::join).
+    /// Does the rest of [`Replicas::join`](crate::engine::Replicas::join), after [`Backups::prepare`] ran on a capture of `upstream` in
+    /// `paths.data`.
     async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()>;
 }
 
-/// For data that can be read consistently only while no server has it open.
+/// Cold backups, for data that can be read consistently only while no server has it open.
 #[async_trait]
 pub trait StoppedBackups: Send + Sync {
     /// [`Backups::capture`] of a node that a user has stopped. The source fails if the node starts meanwhile.

@@ -1,11 +1,11 @@
-//! A source on another host cuts its files itself, and leaves out the chunks that the repository has.
+//! Source-side deduplication: a source on another host splits its files into chunks, and omits those that the repository has.
 //!
-//! The reader of such a file yields a [`ChunkHead`] for each chunk, followed by the content unless that is left out.
+//! The reader of such a file yields a [`ChunkHead`] for each chunk, followed by the content unless that is omitted.
 
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read};
 
-/// How a repository cuts files. Chunks that are cut otherwise would not be found in it.
+/// A repository's chunker parameters, with sizes in bytes. Chunks made with other parameters would not match the stored ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkRule {
     pub min: usize,
@@ -18,12 +18,12 @@ pub struct ChunkRule {
 /// The SHA-256 of a chunk's content.
 pub type ChunkId = [u8; 32];
 
-/// The chunks that one new snapshot may use without their content.
+/// The stored chunks that one new snapshot may reference without sending their content.
 pub trait ChunkIndex: Send + Sync {
     fn has(&self, id: &ChunkId) -> bool;
 }
 
-/// What a source claims about a chunk. The storage checks all of it.
+/// The header of a chunk, as the source sends it. The storage verifies all of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChunkHead {
     pub id: ChunkId,
@@ -36,7 +36,7 @@ impl ChunkHead {
         [&[u8::from(self.has_content)][..], &self.size.to_be_bytes(), &self.id].concat()
     }
 
-    /// Returns `None` at the end of the reader. An end within a head is an error.
+    /// Returns `None` at the end of the reader. A truncated header is an error.
     pub fn read(reader: &mut impl Read) -> io::Result<Option<ChunkHead>> {
         let mut flag = vec![];
         if reader.by_ref().take(1).read_to_end(&mut flag)? == 0 {

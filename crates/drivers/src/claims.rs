@@ -1,4 +1,5 @@
-//! The claims of control planes in the storages. A machine without other hosts learns only there that it was replaced.
+//! Fencing of replaced control planes: each writes its claim to the storages, and the highest claim leads. A machine without other hosts
+//! can learn only from a storage that it was replaced.
 
 use crate::{Result, storage::StorageSpec};
 use async_trait::async_trait;
@@ -7,18 +8,18 @@ use std::time::Duration;
 
 #[async_trait]
 pub trait StorageClaims: Send + Sync {
-    /// From now on a storage is used only if it has no higher claim than `own`. Only claims that were signed with `key` count.
+    /// From now on, refuses storages that hold a higher claim than `own`. Only claims that were signed with `key` count.
     fn enforce(&self, own: Claim, key: [u8; 32]);
 
-    /// The highest claim in the storage. Nothing is written.
+    /// Reads the highest claim in the storage. Writes nothing.
     async fn highest(&self, spec: &StorageSpec) -> Result<Option<Claim>>;
 
-    /// Checks the storage, unless that was done within `max_age`, and writes the own claim if the storage lacks it.
+    /// Checks the storage's claims, unless that was done within `max_age`, and writes this control plane's claim if it is missing.
     async fn refresh(&self, spec: &StorageSpec, max_age: Duration) -> Result<()>;
 
-    /// From now on no storage is used.
+    /// Refuses every storage from now on, because this control plane was replaced.
     fn refuse_all(&self, replaced: Replaced);
 
-    /// Why no storage is used, if that is so.
+    /// Why all storages are refused; `None` if they are not.
     fn replaced(&self) -> Option<Replaced>;
 }

@@ -1,9 +1,8 @@
-//! The console of an engine: a person's own statements on a running node, as the cluster's user.
+//! The interactive console: runs a user's statements on a running node, as the cluster's user.
 //!
-//! A statement goes over the engine's protocol and nowhere else: no program is started, and nothing is
-//! asked with rights that the user's own clients lack. What the engine lets that user do is what a console
-//! can do; beyond it an engine refuses what would take the node out of Mainstay's hands, and names the
-//! verb that does it instead. That is a courtesy and no border: the border is the user's rights.
+//! Statements go only over the engine's wire protocol: no program is started, and nothing runs with rights that the user's own clients
+//! lack. The console allows whatever the server allows that user, except statements that would take the node out of Mainstay's control; for
+//! those it names the Mainstay command to use. That is a convenience: the security boundary is the user's rights.
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
@@ -14,44 +13,45 @@ use std::sync::Arc;
 pub trait Console: Send + Sync {
     fn language(&self) -> Language;
 
-    /// Logs in as the cluster's user. One connection for as long as the conversation lives: a transaction
-    /// spans statements, and what is dropped takes its open one along.
+    /// Opens a session as the cluster's user. It keeps one connection, so a transaction can span statements. Dropping the session aborts
+    /// its open transaction.
     async fn open(&self, node: &Node) -> Result<Box<dyn Conversation>>;
 }
 
+/// One console session.
 #[async_trait]
 pub trait Conversation: Send {
     fn opened(&self) -> ConsoleOpened;
 
     fn prompt(&self) -> ConsolePrompt;
 
-    /// Takes one more line: the statements that are whole now, in their order. An error is about the line
-    /// alone; what was unfinished before is forgotten with it.
+    /// Adds a line of input, and returns the statements that are now complete, in order. An error concerns only this line, and discards the
+    /// unfinished statement; the session stays usable.
     fn take(&mut self, line: &str) -> Result<Vec<String>>;
 
-    /// Forgets what is unfinished.
+    /// Discards the unfinished statement.
     fn clear(&mut self);
 
-    /// Whether a statement deletes data at once and for good, so that it is asked about first.
+    /// Whether the statement deletes data immediately and permanently, so that the user must confirm it.
     fn deletes(&self, _statement: &str) -> bool {
         false
     }
 
-    /// Runs one statement and says what comes of it, with one `Done` or `Error` at the end. How much is
-    /// shown in all is the listener's to bound; one message, however large the engine makes it, is bounded
-    /// here. What is left out is named in `cut`. An error means that the conversation is over.
+    /// Runs one statement and sends its output to `to`, ending with one `Done` or `Error`. The listener limits the total output; this
+    /// method limits each message, and reports what it omitted in `cut`. An `Err` means that the session is over.
     async fn run(&mut self, statement: &str, to: &mut dyn Listener) -> Result<()>;
 
-    /// Waits for what the engine says by itself between statements, for ever where it says nothing. An
-    /// error is the end of the connection. May be dropped at any moment.
+    /// Waits for a message that the server sends unasked between statements, possibly forever. An error means that the connection has
+    /// ended. The future may be dropped at any time.
     async fn idle(&mut self) -> Result<ConsoleSaid>;
 
     fn interrupter(&self) -> Arc<dyn Interrupter>;
 }
 
+/// Receives the output of a console statement.
 #[async_trait]
 pub trait Listener: Send {
-    /// An error where nobody listens any more.
+    /// Delivers one message. Fails if the reader is gone.
     async fn say(&mut self, said: ConsoleSaid) -> Result<()>;
 
     /// Raw output, such as that of `COPY … TO STDOUT`: one row, or a part of a very large one.
@@ -65,9 +65,9 @@ pub trait Listener: Send {
     }
 }
 
-/// Ends the statement that runs, while it runs, by a way of its own into the engine.
+/// Cancels the running statement, through a separate connection to the server.
 #[async_trait]
 pub trait Interrupter: Send + Sync {
-    /// Asked is not ended: the statement itself says how it ended. Nothing runs is fine.
+    /// Only requests the cancellation: the statement's own result says how it ended. Succeeds if nothing is running.
     async fn interrupt(&self) -> Result<()>;
 }

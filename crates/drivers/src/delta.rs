@@ -12,29 +12,29 @@ use std::{collections::BTreeMap, ops::Range, path::PathBuf};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeltaMethod {
-    /// A backup has the files of the data directory, so they are compared. [`Restore::file`](crate::engine::Restore::file) must then
-    /// only watch: it may see the beginning of a file before it sees the whole file.
+    /// The backup holds the data directory's files, so existing files are compared with it. [`Restore::file`](crate::engine::Restore::file)
+    /// must then only observe: it may see the beginning of a file before it sees the whole file.
     Compare,
-    /// A backup has another form, so the files are deleted and everything is fetched.
+    /// The backup has another format, so existing files are deleted and everything is fetched.
     Replace,
 }
 
-/// For engines whose replicas can begin with a backup of their primary.
+/// For engines that can initialize a replica from a backup of its primary.
 #[async_trait]
 pub trait ReplicasFromBackups: Send + Sync {
-    /// Makes `upstream` keep its log for `node` from now on. The backup is made after that.
+    /// Makes `upstream` retain its WAL for `node` from now on. Call it before the backup is made.
     async fn reserve_log(&self, node: &Node, upstream: &Upstream) -> Result<()>;
 
     /// Turns the prepared backup in `paths.data` into the data of a replica of `upstream`.
     async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()>;
 }
 
-/// What a storage gives of the files of a snapshot. Entries keep the size of the whole file.
+/// What a storage returns in place of the whole content of a snapshot's files. Entries still have the size of the whole file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Selection {
     /// The content of each file is the list of its [`ChunkSum`]s.
     ChunkSums,
-    /// Only these files are given, and their content is only these ranges. The ranges are in order and consist of whole chunks.
+    /// Only these byte ranges of these files. The ranges are in order and consist of whole chunks.
     Ranges(BTreeMap<PathBuf, Vec<Range<u64>>>),
 }
 

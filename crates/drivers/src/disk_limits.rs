@@ -1,5 +1,5 @@
-//! Limits for the logs and temporary files of a server. They follow the disk, so that these files give way before the databases
-//! have to.
+//! Limits for a server's WAL and temporary files. They are derived from the disk's size and free space, so that these files are cut back
+//! before the databases run out of space.
 
 use crate::{
     Result, files,
@@ -17,11 +17,10 @@ pub trait DiskLimits: Send + Sync {
     /// The size of the node's WAL, or of its binary and relay logs.
     fn log_bytes(&self, paths: &Paths) -> u64;
 
-    /// The size of the node's temporary files that have a name.
+    /// The size of the node's temporary files, without unlinked ones.
     fn temporary_bytes(&self, paths: &Paths) -> u64;
 
-    /// Sets the limits of the running node, and deletes log that is beyond them. Returns a sentence if a reader lost log that
-    /// it needs.
+    /// Sets the limits on the running node, and deletes WAL beyond them. Returns a message if a reader lost WAL that it needs.
     async fn limit(&self, node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>>;
 
     /// Cancels one query of the running node that writes temporary files. `false` if there is none.
@@ -32,30 +31,32 @@ pub struct LimitRequest<'a> {
     pub space: Space,
     pub goal: LimitGoal,
     pub readers: &'a [LogReader],
-    /// Where the log of this node is collected for the WAL archive.
+    /// The directory in which this node's WAL is buffered for the WAL archive.
     pub spool: Option<&'a Path>,
+    /// The current size of the node's temporary files.
     pub temporary_bytes: u64,
 }
 
+/// How aggressively WAL is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LimitGoal {
-    /// Log that no reader needs takes at most [`Space::for_spare_log`].
+    /// WAL that no reader needs is limited to [`Space::for_spare_log`].
     Routine,
-    /// All log that no reader needs is deleted.
+    /// All WAL that no reader needs is deleted.
     DeleteSpare,
-    /// Log that a reader needs is deleted too, down to [`Space::room`].
+    /// WAL that a reader needs is deleted too, down to [`Space::room`].
     Emergency,
 }
 
-/// A replica, the WAL archive, or something else that reads the log of a node.
+/// A replica, the WAL archive, or another consumer of a node's WAL.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogReader {
-    /// For people.
+    /// The name that messages show.
     pub name: String,
-    /// It has the log up to these `bytes` of a position. Zero if that is unknown.
+    /// The position, as `Position::bytes`, up to which the reader has the WAL. Zero if unknown.
     pub reached: u64,
-    /// The WAL archive also has what is in the spool.
+    /// Whether the reader is the WAL archive, for which the WAL in the spool also counts as read.
     pub is_archive: bool,
 }
 
@@ -73,12 +74,12 @@ impl From<&HostFacts> for Space {
 }
 
 impl Space {
-    /// This much stays free for the databases.
+    /// The bytes that stay free for the databases.
     pub fn margin(self) -> u64 {
         (self.total_bytes / 20).clamp(128 * MB, 2048 * MB).min(self.total_bytes / 4)
     }
 
-    /// Log and temporary files may always take this much. Ordinary work needs some, and less would not save the disk.
+    /// The bytes that WAL and temporary files may always use. Ordinary work needs some, and less would not save the disk.
     pub fn allowance(self) -> u64 {
         self.margin() / 4
     }
@@ -87,17 +88,17 @@ impl Space {
         self.free_bytes < self.margin()
     }
 
-    /// A server cannot even note that it deletes a log.
+    /// Whether the disk is so full that a server cannot even record the deletion of a WAL file.
     pub fn is_full(self) -> bool {
         self.total_bytes > 0 && self.free_bytes < MB
     }
 
-    /// The size at which files that take `used` now leave only the margin free.
+    /// The size to which files that now take `used` bytes may grow, so that the margin stays free. At least the allowance.
     pub fn room(self, used: u64) -> u64 {
         (used + self.free_bytes).saturating_sub(self.margin()).max(self.allowance())
     }
 
-    /// The limit for log that no reader needs.
+    /// The limit for WAL that no reader needs.
     pub fn for_spare_log(self, used: u64) -> u64 {
         ((used + self.free_bytes).saturating_sub(self.margin()) / 2).min(self.total_bytes / 10)
     }
@@ -132,7 +133,7 @@ mod tests {
 
     #[test]
     fn limits_follow_the_disk() {
-        // In megabytes: size, free and used; then whether it is almost full, the room, and the limits of spare log and temporary files.
+        // In megabytes: size, free and used; then whether it is almost full, the room, and the limits of spare WAL and temporary files.
         for (given, expected) in [
             ((600, 400, 0), (false, 272, 60, 128)),
             ((600, 100, 300), (true, 272, 60, 128)),

@@ -1,18 +1,18 @@
-//! Which of a cluster's repositories in one place is meant: they lie beside each other, each with a master
-//! key of its own, and are counted from 1.
+//! Editions: a cluster can have several repositories side by side in one storage, each with its own master key. They are numbered from 1.
 
 use mainstay_model::{ClusterId, ProjectId};
 
+/// The number of the first edition.
 pub fn first() -> u32 {
     1
 }
 
-/// A repository's directory, below its project's: `<cluster>`, and `<cluster>.2` for those that came after.
+/// The name of a repository's directory within its project's: `<cluster>` for the first edition, then `<cluster>.2` and so on.
 pub fn directory_name(cluster: &ClusterId, edition: u32) -> String {
     if edition <= 1 { cluster.to_string() } else { format!("{cluster}.{edition}") }
 }
 
-/// The cluster and the edition that such a name stands for.
+/// The inverse of `directory_name`.
 pub fn parse_directory(name: &str) -> Option<(ClusterId, u32)> {
     let (cluster, edition) = match name.split_once('.') {
         None => (ClusterId::parse(name)?, 1),
@@ -21,7 +21,7 @@ pub fn parse_directory(name: &str) -> Option<(ClusterId, u32)> {
     (directory_name(&cluster, edition) == name).then_some((cluster, edition))
 }
 
-/// Where a repository lies in its place: the project's id, the cluster's, the edition.
+/// Identifies a repository within a storage: project, cluster and edition.
 pub type Spot = (ProjectId, ClusterId, u32);
 
 #[cfg(test)]

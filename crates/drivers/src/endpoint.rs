@@ -1,7 +1,6 @@
-//! The client endpoint as the agent sees it: a process of its own that is told whole routes.
+//! The agent's interface to the gateway, the separate process behind client endpoints. Routes are always sent whole.
 //!
-//! The gateway outlives the agent that speaks to it, so it may be of another version.
-//! Routes are set, removed and looked at, and each of that may be done twice.
+//! The gateway outlives the agent, so it may be of another version. Setting, removing and reading routes are idempotent.
 
 use crate::Result;
 use async_trait::async_trait;
@@ -17,30 +16,30 @@ use std::{collections::BTreeMap, net::SocketAddr};
 
 #[async_trait]
 pub trait Endpoint: Send + Sync {
-    /// Applies a cluster's route as a whole. A lower generation than the applied one is refused;
-    /// the same one again is done already.
+    /// Replaces a cluster's route. A lower generation than the applied one is refused; the same generation changes nothing.
     async fn set(&self, route: &ClusterRoute) -> Result<RouteStatus>;
 
-    /// Closes the cluster's listeners and sessions. Absent is done.
+    /// Closes the cluster's listeners and sessions. Succeeds if the cluster has no route.
     async fn remove(&self, cluster: &ClusterId) -> Result<()>;
 
-    /// While new connections to `read_write` are held: pauses its open sessions where they can, so that they continue at the
-    /// next target. Returns when none is worth waiting for any more, or after `within_ms`.
+    /// Pauses the open `read_write` sessions where possible, so that they continue at the route's next target. Call it while new
+    /// connections are held. Returns when no more sessions are expected to pause, or after `within_ms`.
     async fn pause_sessions(&self, cluster: &ClusterId, verifiers: Verifiers, within_ms: u64) -> Result<()>;
 
-    /// What became of the sessions of the last pause. `None` if there was none.
+    /// How many sessions of the last pause were kept and closed. `None` if there was no pause.
     async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>>;
 
-    /// Every route that is applied, by cluster id.
+    /// The status of every applied route, by cluster ID.
     async fn statuses(&self) -> Result<BTreeMap<String, RouteStatus>>;
 
-    /// Also for a cluster that has no route. A gateway that is too old for this, and for requiring TLS, answers `Malformed`.
+    /// Reports the cluster's connections, even if it has no route. A gateway that is too old for this, and so also for requiring TLS,
+    /// answers `Malformed`.
     async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport>;
 
-    /// Applies the table of nodes on other hosts as a whole.
+    /// Replaces the table of tunnels to nodes on other hosts.
     async fn set_tunnels(&self, tunnels: &Tunnels) -> Result<TunnelProblems>;
 
-    /// Whether an older version has started it. An error if it does not answer.
+    /// Whether an older version of Mainstay started the gateway. Fails if the gateway does not answer.
     async fn is_outdated(&self) -> Result<bool> {
         Ok(false)
     }
@@ -54,14 +53,14 @@ pub trait Endpoint: Send + Sync {
         Ok(())
     }
 
-    /// Afterwards only one gateway runs, and it is of this version.
+    /// Replaces outdated gateways. Afterwards only one gateway runs, and it is of this version.
     async fn replace_gateway(&self) -> Result<()> {
         Ok(())
     }
 
-    /// In place of the gates that were set on behalf of this node.
+    /// Replaces the gates that were set on behalf of this node. A gate lets connections through to a node until its lease ends.
     async fn set_gates(&self, node: &NodeId, gates: &[Gate]) -> Result<()>;
 
-    /// The process that listens on exactly `address`, unless it is `expected` or a child of it.
+    /// The pid and name of the process that listens on exactly `address`, unless it is the pid `expected` or a child of it.
     async fn stranger_at(&self, address: SocketAddr, expected: Option<i32>) -> Result<Option<(i32, String)>>;
 }

@@ -1,7 +1,7 @@
-//! The engine contract: how one kind of database is set up, watched, handed over, captured and
-//! brought back. An engine runs inside the agent, next to the processes it speaks of.
+//! The engine contract: how one kind of database is set up, monitored, failed over, backed up and restored. An engine runs inside the
+//! agent, on the host of the server processes.
 //!
-//! An engine decides nothing about a cluster: the control plane names the verbs and their order.
+//! An engine makes no decisions about a cluster: the control plane chooses the calls and their order.
 
 use crate::{
     Result,
@@ -44,15 +44,15 @@ use std::path::PathBuf;
 pub trait Engine: Settings {
     fn info(&self) -> Info;
 
-    /// Versions on this machine, newest first. Looks at well-known places and at the folders in
-    /// `extra` (unpacked packages). An empty list is not an error.
+    /// Finds the versions installed on this machine, newest first. Searches well-known paths and the directories in `extra` (unpacked
+    /// packages). An empty list is not an error.
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed>;
 
-    /// Looks at the running instance. Never fails: what cannot be seen is unknown. Ends within [`PROBE_TIMEOUT`].
+    /// Observes the running instance. Never fails: what cannot be determined is reported as unknown. Ends within [`PROBE_TIMEOUT`].
     async fn probe(&self, node: &Node, now: Time) -> Observed;
 
-    /// Runs right after a start became ready, on primaries and replicas alike, and brings
-    /// run-time-only state in line (a Redis replica's `masterauth`, say). Runs again while a probe reports `trouble`.
+    /// Applies state that exists only at run time, such as a Redis replica's `masterauth`. Called as soon as a started primary or replica
+    /// is ready, and again while a probe reports `trouble`.
     async fn started(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
@@ -60,7 +60,7 @@ pub trait Engine: Settings {
     fn abilities(&self) -> Abilities<'_>;
 }
 
-/// What only some engines can do. The API's capabilities follow from it.
+/// The optional capabilities of an engine; `None` means unsupported. The capabilities in the API are derived from it.
 #[derive(Default)]
 pub struct Abilities<'a> {
     /// `None` for a cluster that is [`attached`](Self::attached).
@@ -110,7 +110,7 @@ impl dyn Engine + '_ {
             .ok_or_else(|| Error::conflict(ErrorCode::NoReplicas, format!("{} has no replicas in Mainstay", self.info().title)))
     }
 
-    /// What to start for the node now.
+    /// Returns the files and the process with which the node can start now.
     pub async fn service_for(&self, node: &Node) -> Result<Service> {
         let server = self.server()?;
         Ok(server.service(&server.startable(node).await?))

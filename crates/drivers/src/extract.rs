@@ -1,7 +1,7 @@
-//! Copying a part of restored data, such as one table, out of an isolated instance and into a running cluster.
+//! Copying a part of restored data, such as one table, from an isolated instance into a running cluster.
 //!
-//! The copy arrives under a name of its own and gets its final name in one step, so that nobody sees half of it. What
-//! it replaces is kept until the whole is certain.
+//! The copy is written under a staging name and renamed atomically, so that clients never see half of it. The object that it replaces is
+//! kept until the whole operation has succeeded.
 
 pub use mainstay_model::output::Copied;
 
@@ -14,50 +14,50 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 
-/// What is copied, and what it is called afterwards.
+/// The table, keys or database to copy, and the name of the copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// The engine's database; `None` is the cluster's own.
+    /// The database; `None` is the cluster's own.
     pub database: Option<String>,
-    /// A table, or a pattern of keys, as a person typed it. `None` is the whole database.
+    /// A table or a key pattern, as the user typed it. `None` is the whole database.
     pub name: Option<String>,
-    /// `None` keeps the name.
+    /// The final name of the copy. `None` keeps the original name.
     pub rename: Option<String>,
-    /// Whether what has the name already may be replaced.
+    /// Whether an existing object with the final name may be replaced.
     pub replace: bool,
-    /// What the copy is called until it is complete: lower-case letters, digits and underscores, and known to nobody else.
+    /// The staging name of the copy until it is complete: unique, and made of lower-case letters, digits and underscores.
     pub stage: String,
 }
 
-/// What becomes of a finished copy.
+/// What to do with a finished copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Placing {
-    /// It gets its final name. What had that name is kept aside.
+    /// Gives the copy its final name. An object that had this name is kept aside.
     Publish,
-    /// It is deleted, published or not, and what it replaced has its name again.
+    /// Deletes the copy, published or not, and gives the replaced object its name back.
     Withdraw,
-    /// What it replaced is deleted.
+    /// Deletes the replaced object.
     Finish,
 }
 
 #[async_trait]
 pub trait Extract: Send + Sync {
-    /// An error if the running primary `target` cannot take the part, for example because its name is in use. Otherwise
-    /// how many rows a backup with these facts has of it, as far as they tell.
+    /// Fails if the running primary `target` cannot accept the part, for example because its name is in use. Returns the part's row count,
+    /// if the backup's `facts` have it.
     async fn check(&self, target: &Node, facts: &Facts, part: &Part) -> Result<Option<u64>>;
 
-    /// Copies the part from the isolated `source` to the running primary `target`, and compares the rows. What an
-    /// interrupted call left is replaced. `source` is thrown away afterwards and may be changed.
+    /// Copies the part from the isolated `source` to the running primary `target`, and compares the rows. Replaces the leftovers of an
+    /// interrupted call. `source` may be modified, as it is discarded afterwards.
     async fn copy(&self, source: &Node, target: &Node, part: &Part, progress: &Progress) -> Result<Copied>;
 
-    /// One transaction, and nothing where it was done already.
+    /// Publishes, withdraws or finishes the copy, in one transaction. Idempotent.
     async fn place(&self, target: &Node, part: &Part, placing: Placing) -> Result<()>;
 
-    /// What the isolated `source` has in the database of its plan. The queries are for
+    /// Lists the contents of the plan's database in the isolated `source`. The queries in the result are meant for
     /// [`AssertionQueries`](crate::engine::AssertionQueries).
     async fn contents(&self, source: &Node) -> Result<BackupContents>;
 
-    /// Writes a table of that database to `output`.
+    /// Writes the table `name` of the plan's database to `output`.
     async fn export(&self, source: &Node, name: &str, format: ExportFormat, output: File) -> Result<()>;
 
     /// `None` if the isolated instance needs all files of a backup.

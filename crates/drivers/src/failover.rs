@@ -1,4 +1,4 @@
-//! Handing the role of primary from one node to another.
+//! Switchover and failover: moving the primary role from one node to another.
 
 use crate::{
     Result,
@@ -10,71 +10,70 @@ use mainstay_model::{backup::UnloggedTable, node::Position};
 use serde::{Deserialize, Serialize};
 use std::{path::Path, time::Duration};
 
-/// The verbs of a planned hand-over, in the order the control plane calls them:
-/// `stop_writes(old)`, `position(old)`, `wait_for(new, position)`, `promote(new)`, `follow(…)`.
+/// The steps of a promotion. In a planned switchover the control plane calls `stop_writes(old)`, `position(old)`,
+/// `wait_for(new, position)`, `promote(new)` and `follow(…)`, in this order.
 #[async_trait]
 pub trait Failover: Send + Sync {
     async fn position(&self, node: &Node) -> Result<Position>;
-    /// Shortens a `stop_writes` that may follow. Clients work meanwhile, and nothing has to be undone.
+    /// Does work in advance that shortens a following `stop_writes`. Clients are not interrupted, and nothing has to be undone.
     async fn prepare_stop(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
-    /// After this returns no write is acknowledged by `node` until `resume_writes`, a restart or
-    /// `follow`. For PostgreSQL a fast stop, after which `position` reads the shutdown checkpoint;
-    /// `stopped` says whether the process is gone now. Sessions of clients end here at the latest.
+    /// Stops `node` from acknowledging writes until `resume_writes`, a restart or `follow`. For PostgreSQL this is a fast shutdown, after
+    /// which `position` reads the shutdown checkpoint; `stopped` says whether the process has ended. Client sessions end here at the
+    /// latest.
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped>;
     /// Undoes `stop_writes` on a node that still runs. (A stopped one is started by the agent.)
     async fn resume_writes(&self, node: &Node) -> Result<()>;
-    /// Returns when the replica holds `position`; an error names what is missing, in bytes.
+    /// Waits until the replica has reached `position`. The error says how many bytes are missing.
     async fn wait_for(&self, node: &Node, position: &Position, timeout: Duration) -> Result<()>;
-    /// Makes the replica a writable primary. `replicas` are the nodes that will follow it, so that
-    /// slots exist before they come. Already primary is done.
+    /// Makes the replica a writable primary. `replicas` are the nodes that will follow it, so that their slots exist before they connect.
+    /// Succeeds if the node is already primary.
     async fn promote(&self, node: &Node, replicas: &[Upstream]) -> Result<()>;
-    /// Makes the node replicate from `upstream`, keeping its data where histories allow. Works on
-    /// a running replica, a running ex-primary (Redis family) and a cleanly stopped ex-primary
-    /// (PostgreSQL: writes the files; the agent starts it after). Already following is done.
+    /// Makes the node replicate from `upstream`, keeping its data if their histories allow it. Works on a running replica, a running former
+    /// primary (Redis family) and a cleanly stopped former primary (PostgreSQL: writes the files, and the agent then starts it).
+    /// Idempotent.
     async fn follow(&self, node: &Node, upstream: &Upstream) -> Result<()>;
-    /// Gives the running replica what the log in `lost` still has beyond it: the data directory of the primary
-    /// that it followed, which will not run again. Returns when that is replayed. `None` where an engine has no
-    /// such log, or the log is of another history. Taken already is done.
+    /// Replays on the running replica the WAL that it lacks from `lost`, the data directory of its former primary, which will not run
+    /// again. Returns after the replay. `None` if the engine has no such WAL, or the WAL is of another history. Idempotent.
     async fn take_log(&self, _node: &Node, _lost: &Path) -> Result<Option<LogTaken>> {
         Ok(None)
     }
 
-    /// What the node would start with. Changes nothing, and works whether its server runs or not. `None` if that cannot be known.
+    /// Reads from the node's files the role and position that it would start with. Changes nothing, and works whether the server runs or
+    /// not. `None` if that cannot be determined.
     async fn stored(&self, _node: &Node) -> Result<Option<Stored>> {
         Ok(None)
     }
 
-    /// Whether the position of a running replica also counts what is no write, such as published messages. Its files are then
-    /// compared with the primary's, and not its position.
+    /// Whether a running replica's files, not its reported position, are compared with the primary's files. This is needed if the position
+    /// also counts things other than writes, such as published messages.
     fn compares_files(&self) -> bool {
         false
     }
 
-    /// By how much a replica is ahead of the primary's files.
+    /// How far the replica is ahead of `end`, the end of the WAL in the primary's files.
     fn lacks(&self, end: &LogEnd, replica: &Position) -> u64 {
         end.lacks(replica)
     }
 
-    /// Tables of the running primary `node` that live on this node alone: whoever takes its place, and whatever
-    /// is restored, has them empty.
+    /// Lists the tables of the running primary whose rows only this node has. They are empty after a promotion or a restore.
     async fn unlogged(&self, _node: &Node) -> Result<Vec<UnloggedTable>> {
         Ok(vec![])
     }
 }
 
-/// What became of the log that a lost primary had left.
+/// The result of replaying a lost primary's remaining WAL.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogTaken {
-    /// What was written after the last record that can be read, in bytes.
+    /// The bytes of WAL that were written after the last readable record.
     pub unreadable: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WritesStopped {
-    /// The last position of the old primary: whoever takes over must hold it.
+    /// The last position of the old primary, which the new primary must have reached.
     pub position: Position,
-    /// Whether the engine is stopped now (and `follow` means write files, then start).
+    /// Whether the server process has stopped. If so, `follow` only writes files, and the agent then starts the node.
     pub stopped: bool,
 }

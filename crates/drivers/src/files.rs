@@ -1,7 +1,8 @@
-//! Files in directories that an engine controls. The calls are those of `std::fs`, but no link that an engine can plant is followed.
+//! File access in directories that an engine controls. The functions mirror `std::fs`, but follow no link that an engine could plant.
 //!
-//! The directory named after a node or cluster is opened as a handle, and each name below it is opened relative to the handle before
-//! it. Only the path above that directory may have links, as no engine can write there. In any other path none is followed.
+//! The directory named after a node or cluster is opened as a handle, and each component below it is opened relative to its parent's
+//! handle. Only the path above that directory may contain symlinks, as no engine can write there. In a path without such a directory, no
+//! symlink is followed.
 
 use cap_std::fs::Dir;
 use mainstay_model::{ClusterId, NodeId};
@@ -16,7 +17,7 @@ use std::{
 
 const ENTER: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
-/// `whole` is the path of which `path` is the beginning.
+/// Opens the directory `path`, a prefix of `whole`. `whole` decides up to where symlinks are trusted.
 fn open_dir(path: &Path, whole: &Path) -> Result<Dir> {
     let is_id = |name: &str| NodeId::parse(name).is_some() || ClusterId::parse(name).is_some();
     let owned = whole.ancestors().filter(|dir| dir.file_name().and_then(OsStr::to_str).is_some_and(is_id)).last();
@@ -30,13 +31,13 @@ fn open_dir(path: &Path, whole: &Path) -> Result<Dir> {
     Ok(at.into())
 }
 
-/// The handle of the directory that has `path`, and its name there.
+/// Opens the parent directory of `path`, and returns it with the file name.
 fn locate(path: &Path) -> Result<(Dir, &OsStr)> {
     let (parent, name) = path.parent().zip(path.file_name()).ok_or(ErrorKind::InvalidInput)?;
     Ok((open_dir(parent, path)?, name))
 }
 
-/// Only a regular file or a directory: opening or reading a pipe could wait for ever.
+/// Opens only regular files and directories: opening or reading a pipe could block forever.
 fn open_with(path: &Path, flags: OFlags) -> Result<File> {
     let ((dir, name), always) = (locate(path)?, OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC);
     let file = File::from(openat(&dir, name, flags | always, Mode::from_raw_mode(0o644))?);
@@ -52,7 +53,7 @@ pub fn open(path: impl AsRef<Path>) -> Result<File> {
     open_with(path.as_ref(), OFlags::RDONLY)
 }
 
-/// To read and write a file that exists.
+/// Opens an existing file for reading and writing.
 pub fn edit(path: impl AsRef<Path>) -> Result<File> {
     open_with(path.as_ref(), OFlags::RDWR)
 }
@@ -61,7 +62,7 @@ pub fn edit_or_create(path: impl AsRef<Path>) -> Result<File> {
     open_with(path.as_ref(), OFlags::RDWR | OFlags::CREATE)
 }
 
-/// A new file in place of what is there, which may be another name of somebody else's file.
+/// Creates a new file. An existing one is unlinked, not truncated, as it may be a hard link to somebody else's file.
 pub fn create(path: impl AsRef<Path>) -> Result<File> {
     remove_file(&path).or_else(|e| if e.kind() == ErrorKind::NotFound { Ok(()) } else { Err(e) })?;
     open_with(path.as_ref(), OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)
@@ -80,7 +81,7 @@ pub fn write(path: impl AsRef<Path>, content: impl AsRef<[u8]>) -> Result<()> {
     create(path)?.write_all(content.as_ref())
 }
 
-/// Of a link itself, if that is what is there.
+/// Does not follow a symlink, like `std::fs::symlink_metadata`.
 pub fn metadata(path: impl AsRef<Path>) -> Result<Metadata> {
     let (dir, name) = locate(path.as_ref())?;
     File::from(openat(&dir, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?).metadata()
@@ -149,7 +150,7 @@ pub fn chown_all(path: impl AsRef<Path>, uid: u32, gid: u32) -> Result<()> {
     Ok(chownat(&dir, name, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)), AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
-/// The same calls on a thread for blocking work.
+/// Async versions of these functions, which run on Tokio's blocking pool.
 pub mod unblocked {
     use std::{io::Result, path::Path};
 

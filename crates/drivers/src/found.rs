@@ -1,61 +1,66 @@
-//! What a storage tells of its backups and WAL archives to somebody who has lost the records of them.
+//! The backups and WAL archives found by scanning a storage, for recovery without the control plane's database.
 
 use crate::edition::first;
 use mainstay_model::{BackupId, ClusterId, Error, ErrorCode, ProjectId, Result, Time, backup::Facts};
 use serde::{Deserialize, Serialize};
 
-/// What is known of one backup beyond what it says of itself.
+/// The verification result of one backup, which is stored separately from the backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "result", content = "reason")]
 pub enum Tested {
     Passed,
-    /// It does not restore, or not to what it should be.
+    /// The backup does not restore, or restores to wrong data.
     Damaged(String),
-    /// It is much smaller than the one before it, or shares content with a damaged one, and was not tested since.
+    /// The backup is much smaller than the previous one, or shares content with a damaged one, and was not tested since.
     Doubtful(String),
 }
 
-/// A part of a log, as its snapshot describes itself to somebody who knows nothing else of it.
+/// One part of a WAL archive (a snapshot of WAL segments), as described by the snapshot's own metadata.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FoundLog {
     pub snapshot: String,
     pub part: BackupId,
+    /// The ID of the WAL chain that the part belongs to. A restore, or WAL that was lost at its source, begins a new chain.
     pub line: BackupId,
     pub history: String,
+    /// The start of the part, as `Position::bytes`. `to` is its end.
     pub from: u64,
     pub to: u64,
+    /// Every write acknowledged up to this time is in this part or an earlier one.
     pub until: Time,
     pub stored_at: Time,
+    /// The name of the first segment. `last` is that of the last one.
     pub first: String,
     pub last: String,
+    /// The number of segments.
     pub pieces: u64,
     pub bytes: u64,
 }
 
-/// A repository found in a place by somebody who has only a recovery key.
+/// A repository found by scanning a storage with only a recovery key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FoundRepository {
     pub project: ProjectId,
     pub cluster: ClusterId,
     #[serde(default = "first")]
     pub edition: u32,
-    /// Whether the key opens it.
+    /// Whether the key opens the repository.
     pub opens: bool,
     /// Whether opening failed for another reason than the key, which may therefore be the right one.
     #[serde(default)]
     pub unchecked: bool,
-    /// Whether further keys could be let in: not where nothing can be written.
+    /// Whether more keys could be added. `false` if the storage cannot be written to.
     #[serde(default = "yes")]
     pub takes_keys: bool,
     pub holds: Holds,
-    /// What its newest backup calls it.
+    /// The cluster's name according to the newest usable backup.
     pub name: String,
     /// Oldest first.
     pub backups: Vec<FoundBackup>,
-    /// The parts of its log, where they were asked for.
+    /// The parts of the WAL archive, if they were requested.
     #[serde(default)]
     pub log: Vec<FoundLog>,
-    /// Why there is no more to say of it.
+    /// Why the repository could not be opened or fully listed.
     pub error: Option<String>,
 }
 
@@ -81,12 +86,13 @@ fn yes() -> bool {
     true
 }
 
+/// What a repository holds backups of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Holds {
     Cluster,
     ControlPlane,
-    /// No backup that could be believed.
+    /// The repository has no backup that can be trusted.
     Nothing,
 }
 
@@ -99,9 +105,9 @@ pub struct FoundBackup {
     pub created_at: Time,
     pub data_bytes: u64,
     pub facts: Facts,
-    /// Why it is not to be used.
+    /// Why the backup must not be used.
     pub error: Option<String>,
-    /// What a restore test has shown, as the storage remembers it.
+    /// The result of the backup's restore test, as recorded in the storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tested: Option<Tested>,
 }

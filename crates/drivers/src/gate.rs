@@ -1,16 +1,15 @@
-//! Where several captures meet, so that their points are one.
+//! The barrier that gives the backups of a group one common point in time.
 
 use crate::Result;
 
-/// A capture that takes part in a group does all it can without deciding its point, then comes to
-/// the gate. It is let through when everybody has come and no member acknowledges writes; when it
-/// has decided its point it says so, and once all have, writes go on.
+/// A capture in a group first does all it can without fixing its point, then waits at the gate. The gate opens when all members have
+/// arrived and none acknowledges writes. Each capture then fixes its point and reports that; when all have, writes resume.
 ///
 /// Synchronous, like the [`Source`](crate::storage::Source) that calls it on a storage's thread.
 pub trait Gate: Send + Sync {
-    /// Blocks until the point may be decided. An error (somebody did not come, a hold failed, the
-    /// backup was cancelled) ends the capture.
+    /// Blocks until the capture may fix its point. An error (a member did not arrive, a hold failed, the backup was cancelled) ends the
+    /// capture.
     fn pass(&self) -> Result<()>;
-    /// The point is decided: what is written from now on is not in it.
+    /// Reports that the point is fixed: later writes are not in the backup.
     fn passed(&self);
 }

@@ -6,13 +6,13 @@ use mainstay_model::{Time, health::HealthReport, node_limit::NodeLimit, sequence
 
 #[async_trait]
 pub trait HealthChecks: Send + Sync {
-    /// On primaries and replicas. Its cost does not grow with the data.
+    /// Checks a primary or a replica. The cost does not grow with the data.
     async fn check_health(&self, node: &Node, now: Time) -> Result<HealthReport>;
 
-    /// Without an age where the server does not know it.
+    /// Lists the prepared (two-phase) transactions. Their age is missing if the server does not know it.
     async fn prepared_transactions(&self, node: &Node) -> Result<Vec<PreparedTransaction>>;
 
-    /// On a primary: the sequence or auto-increment column that is nearest to its end. `cache` lasts as long as the server
-    /// process. The longer this takes, the less often it is called.
+    /// Finds the primary's sequence or auto-increment column that is closest to its limit. `cache` lasts as long as the server process. The
+    /// longer this takes, the less often it is called.
     async fn fullest_sequence(&self, node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>>;
 }

@@ -1,4 +1,4 @@
-//! What does not change about an engine.
+//! The static properties of an engine.
 
 use crate::{
     install::{Archive, Distribution, Packages},
@@ -8,83 +8,83 @@ use crate::{
 use mainstay_model::{build::plain, cluster::Mode, engine::EngineCategory, node::PositionUnit, route::ClientTls};
 use serde::{Deserialize, Serialize};
 
-/// What does not change about an engine.
+/// The static properties of an engine.
 #[derive(Debug, Clone)]
 pub struct Info {
     /// As written in `--engine`.
     pub name: &'static str,
     pub title: &'static str,
-    /// Where the catalogue shows it.
+    /// The section of the catalogue that lists the engine.
     pub category: EngineCategory,
     /// One sentence: what people choose it for.
     pub purpose: &'static str,
     pub default_port: u16,
     pub modes: &'static [Mode],
-    /// One line: how to get it from its makers. With an `archive`, which file to download.
+    /// One line on how to get the engine from its vendor. With an `archive`, it says which file to download.
     pub install_hint: &'static str,
     pub packages: Packages,
     pub archive: Option<Archive>,
-    /// How the storage should cut this engine's data.
+    /// How storages should split this engine's data into chunks.
     pub chunking: Chunking,
     /// URL scheme of `cluster credentials`: `postgresql`, `redis`.
     pub url_scheme: &'static str,
-    /// The URL of a client that speaks TLS and verifies the server by the CA certificate in `ca.pem`; `{}` stands for
-    /// what follows the scheme. Where a URL cannot name a file, `{ca}` stands for the certificate as a JSON string.
+    /// The URL template for a client that uses TLS and verifies the server with the CA certificate in `ca.pem`; `{}` stands for everything
+    /// after the scheme. Where a URL cannot name a file, `{ca}` stands for the certificate as a JSON string.
     pub tls_url: &'static str,
-    /// A short URL that only encrypts, where `tls_url` contains the whole CA certificate.
+    /// A short URL template that encrypts without verifying the server, for engines whose `tls_url` embeds the whole CA certificate.
     pub unverified_tls_url: &'static str,
-    /// Whether clients cannot rely on a login in plain text, even where the cluster allows that.
+    /// Whether clients need TLS to log in reliably, even if the cluster allows plain text.
     pub needs_tls: bool,
-    /// Extension of `backup download`, `tar.zst` for a data directory.
+    /// The file extension of `backup download`: `tar.zst` for a data directory.
     pub download_extension: &'static str,
-    /// What was and was not tested, in whole sentences, as long as no tests run its real server.
+    /// Marks an engine whose real server no tests run. The text says, in whole sentences, what was and was not tested.
     pub experimental: Option<&'static str>,
-    /// What clients need besides the URL.
+    /// A note for users on what clients need besides the URL.
     pub login_note: Option<&'static str>,
-    /// The setting with the URL at which users reach the engine. It must begin with `https://` if TLS is required.
+    /// The name of the setting that holds the engine's public URL, which must begin with `https://` if TLS is required.
     pub public_url_setting: Option<&'static str>,
-    /// What follows a URL that names several hosts, if the engine's usual clients accept such a URL.
+    /// The suffix of a URL with several hosts, such as `?connect_timeout=3`. `None` if the usual clients accept no such URL.
     pub multi_host_options: Option<&'static str>,
-    /// How users set parameters that are not listed, for one database or role.
+    /// A hint for users on how to set parameters that Mainstay does not list, such as for one database or role.
     pub other_parameters: Option<&'static str>,
-    /// Settings that all nodes of a cluster must have alike, whatever their size.
+    /// Settings that must have the same value on all nodes of a cluster, whatever their size.
     pub shared_settings: &'static [&'static str],
-    /// Whether a backup is restored only with the very version that made it.
+    /// Whether a backup can be restored only with exactly the version that made it.
     pub is_pinned: bool,
     /// The oldest supported version, if people are likely to ask for an older one.
     pub oldest_version: Option<&'static str>,
-    /// What the engine calls tables whose rows are in no backup.
+    /// The engine's term for tables whose rows are in no backup, such as `unlogged tables`.
     pub volatile_tables: Option<&'static str>,
-    /// Whether the times in its log have no fractions of a second.
+    /// Whether the timestamps in the engine's WAL have a resolution of one second.
     pub logs_whole_seconds: bool,
-    /// Other engines whose backups it restores too.
+    /// Other engines whose backups this engine can restore.
     pub reads_backups_of: &'static [&'static str],
-    /// Whether a second server runs beside the primary, which gets a user of its own.
+    /// Whether a second server, with its own OS user, runs beside the primary, as Keycloak's database does.
     pub has_companion: bool,
     pub clients: Clients,
-    /// `None` if nodes that are equals, and those of an engine whose `clients` do not go by role, must be on one host.
+    /// The ports between nodes. With `None`, a multi-primary cluster, or one whose `clients` is not `ByRole`, must be on one host.
     pub peer_ports: Option<PeerPorts>,
-    /// Whether data has copies on some nodes only, so that two nodes may have all copies of it.
+    /// Whether each piece of data is on only some nodes, so that two nodes may hold all its copies.
     pub partitions_data: bool,
-    /// Whether a new database can be told how to sort text.
+    /// Whether a new database can be given a locale for sorting text.
     pub sorts_by_locale: bool,
-    /// How many leading numbers of two versions are the same if the later one serves the data of the earlier.
+    /// How many leading version numbers must match for a newer version to run on an older one's data: 1 for PostgreSQL's `15.18`.
     pub series_numbers: usize,
-    /// How many leading numbers of two versions are the same if the later one only fixes faults, and the earlier one still serves its
-    /// data. `None` if no update is safe without a person.
+    /// How many leading version numbers must match for an update to be a pure bug-fix release that can be rolled back. `None` if no update
+    /// is safe to apply automatically.
     pub patch_numbers: Option<usize>,
-    /// The first numbers of versions, and the day of their last fixes as their makers have published it.
+    /// Version prefixes, each with the end-of-life date that the vendor has published.
     pub end_of_life: &'static [(&'static str, &'static str)],
     pub position_unit: PositionUnit,
     pub wire: WireProtocol,
-    /// Whose client programs and libraries connect to it: the name of an engine.
+    /// The name of the engine whose client programs and libraries work with this one, such as `redis`.
     pub client_family: &'static str,
-    /// What `backup download` writes, for people.
+    /// Describes for users what `backup download` writes.
     pub download: &'static str,
 }
 
 impl Info {
-    /// For what an engine does not name.
+    /// Defaults for the fields that an engine does not set.
     pub const DEFAULT: Info = Info {
         name: "",
         title: "",
@@ -126,6 +126,7 @@ impl Info {
         download: "one .tar.zst file of the data directory",
     };
 
+    /// How to install the engine on this distribution. `has_builds` says whether Mainstay has builds of it.
     pub fn advice(&self, here: Option<Distribution>, has_builds: bool) -> Advice {
         let own = has_builds.then(|| format!("mainstay engine install {}", self.name));
         let commands: Vec<String> = own.into_iter().chain(self.packages.command(here)).collect();
@@ -137,30 +138,30 @@ impl Info {
         Advice { command: commands.into_iter().next().unwrap_or_default(), hint }
     }
 
-    /// Whether a server of `to` serves the data of `from` as they are, so that a restart is the whole upgrade.
+    /// Whether version `to` runs on the unchanged data of version `from`, so that the upgrade is only a restart.
     pub fn serves_data_of(&self, from: &str, to: &str) -> bool {
         if self.is_pinned { plain(from) == plain(to) } else { same_series(from, to, self.series_numbers) }
     }
 }
 
-/// How to get an engine on one machine.
+/// How to install an engine on one machine.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Advice {
-    /// To be copied as it is, or empty.
+    /// A command that can be pasted into a shell, or empty.
     pub command: String,
     pub hint: String,
 }
 
-/// What an endpoint has to know of an engine's protocol.
+/// What the gateway needs to know about an engine's wire protocol.
 #[derive(Debug, Clone)]
 pub struct WireProtocol {
-    /// The code after the length of a first message that cancels a query of another connection. The endpoint sends that to all nodes.
+    /// The code that follows the length in a first message that cancels another connection's query. The gateway sends it to all nodes.
     pub cancel_request_code: Option<u32>,
-    /// An error for a client that has not logged in, in its protocol. Empty where that has none.
+    /// Encodes an error message for a client that has not logged in. Returns nothing if the protocol has no such message.
     pub refusal: fn(&str) -> Vec<u8>,
-    /// The same for a client that has sent its first message in plain text.
+    /// Like `refusal`, for a client that has sent its first message in plain text although TLS is required.
     pub plain_text_refusal: fn(&str) -> Vec<u8>,
-    /// How its clients ask for TLS. The endpoint speaks it with them; the engine's nodes get plain text.
+    /// How clients negotiate TLS. The gateway terminates it; the nodes get plain text.
     pub client_tls: fn() -> ClientTls,
 }
 
@@ -179,9 +180,10 @@ fn forbidden(why: &str) -> Vec<u8> {
         .into()
 }
 
+/// How a storage splits files into chunks for deduplication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Chunking {
-    /// Cut at every `n` bytes: for page files and streams without insertions.
+    /// Chunks of this many bytes: for page files and streams without insertions.
     Fixed(u32),
     /// Content-defined, about 1 MiB: for dumps.
     ContentDefined,
@@ -193,9 +195,9 @@ pub enum Clients {
     /// The read-write endpoint leads to the primary, the read-only one to the others.
     #[default]
     ByRole,
-    /// Replicas serve nobody.
+    /// Clients connect only to the primary.
     PrimaryOnly,
-    /// The endpoint tells them of all nodes, each of which has an endpoint of its own.
+    /// Clients discover all nodes through the endpoint, and each node has an endpoint of its own.
     EveryNode,
 }
 

@@ -14,7 +14,7 @@ pub enum Distribution {
 impl Distribution {
     pub const ALL: &[Distribution] = &[Distribution::Debian12, Distribution::Debian13, Distribution::Ubuntu2404];
 
-    /// From the text of `/etc/os-release`.
+    /// Parses the text of `/etc/os-release`.
     pub fn read(os_release: &str) -> Option<Distribution> {
         let value = |key| os_release.lines().find_map(|line| line.strip_prefix(key)).map(|value| value.trim().trim_matches(['"', '\'']));
         match (value("ID=")?, value("VERSION_ID=")?) {
@@ -30,7 +30,7 @@ impl Distribution {
     }
 }
 
-/// Packages that have a version which Mainstay supports.
+/// The distribution packages that provide a supported version of an engine.
 #[derive(Debug, Clone, Copy)]
 pub struct Packages {
     pub names: &'static str,
@@ -40,25 +40,26 @@ pub struct Packages {
 impl Packages {
     pub const NONE: Packages = Packages { names: "", on: &[] };
 
+    /// The command that installs the packages; `None` if the distribution `here` lacks them.
     pub fn command(&self, here: Option<Distribution>) -> Option<String> {
         here.filter(|here| self.on.contains(here)).map(|_| format!("sudo apt install {}", self.names))
     }
 }
 
-/// The `.tar.gz` that an engine's makers publish. The functions get the directories that engines are searched in.
+/// The `.tar.gz` that an engine's vendor publishes. The functions get the directories in which engines are searched.
 #[derive(Debug, Clone, Copy)]
 pub struct Archive {
-    /// How the name of its one folder begins. The version follows.
+    /// The name of the archive's single top-level directory, without the version at its end.
     pub folder: &'static str,
-    /// Where that folder goes below the build's directory, so that `discover` finds it.
+    /// Where that directory goes below the build's directory, so that `discover` finds it.
     pub home: &'static str,
-    /// Folders in it that are not unpacked.
+    /// Directories in the archive that are not unpacked.
     pub unused: &'static [&'static str],
     /// As [`mainstay_model::build::Build::check`].
     pub check: &'static [&'static str],
-    /// Names of builds to install first.
+    /// Returns the names of the builds that must be installed first.
     pub lacks: fn(&[PathBuf]) -> Vec<&'static str>,
-    /// What to run once in the unpacked folder.
+    /// Returns a command to run once in the unpacked directory.
     pub prepare: fn(&Path, &[PathBuf]) -> Option<Exec>,
 }
 

@@ -1,10 +1,9 @@
-//! The contracts between Mainstay and the outside: engines, runtimes, storages, notifiers, providers, endpoint. Traits and
-//! their plain data, how work for them gives way to others ([`background`]), and which addresses they may connect to
-//! ([`outgoing`]) and which [`files`] they may open, nothing else; implementations live in `engines`, `runtimes`, `storages`, `notifiers` and `providers`.
+//! The contracts between Mainstay and the outside: engines, runtimes, storages, notifiers, providers and the endpoint. Besides traits and
+//! their plain data, the crate has only the rules for background CPU use ([`background`]), outgoing connections ([`outgoing`]) and file
+//! access ([`files`]). Implementations live in `engines`, `runtimes`, `storages`, `notifiers` and `providers`.
 //!
-//! Every verb is `ensure`-shaped: a second call with the same arguments finds its work done and
-//! changes nothing. What only some implementations can do is a narrow trait in `Abilities`, and
-//! its presence is the capability.
+//! Methods are idempotent: a second call with the same arguments changes nothing. An optional capability is a narrow trait in `Abilities`,
+//! which is present only if the implementation supports it.
 
 mod abilities;
 pub mod attached;

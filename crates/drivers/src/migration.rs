@@ -1,7 +1,7 @@
-//! Bringing data in from a database that runs elsewhere, or from a dump of one.
+//! Migration of data from an external database, or from a dump of one.
 //!
-//! The target is the empty database of a running primary, whose clients are kept away. The engine copies with its own
-//! tools; whoever calls decides about the order, and turns back by calling the opposite.
+//! The target is the empty database of a running primary that refuses clients. The engine copies with its own tools. The caller decides the
+//! order of the steps, and rolls back by calling their inverses.
 
 use crate::{Result, node::Node, progress::Progress};
 use async_trait::async_trait;
@@ -12,12 +12,12 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize};
 use std::{net::IpAddr, path::Path};
 
-/// A database that runs elsewhere, and how to log in.
+/// The external database, and the login for it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Source {
-    /// As the user typed it. The server's certificate is for this name.
+    /// The host name as the user typed it. The server's certificate must be for this name.
     pub host: String,
-    /// What the name meant when it was judged. Nothing else is connected to.
+    /// The address that `host` resolved to when it was checked. No other address is connected to.
     pub address: IpAddr,
     pub port: u16,
     pub database: String,
@@ -26,25 +26,25 @@ pub struct Source {
     pub tls: SourceTls,
     /// PEM certificates to trust in place of the system's.
     pub ca: Option<String>,
-    /// How many bytes of its log the source may keep only for this migration. `None` is the engine's own limit.
+    /// How many bytes of WAL the source may retain only for this migration. `None` is the engine's own limit.
     #[serde(default)]
     pub max_retained: Option<u64>,
 }
 
-/// What was found on both sides before a migration.
+/// The result of checking source and target before a migration.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Survey {
     pub checks: Vec<MigrationCheck>,
     /// Size of the source; 0 where it is not known.
     pub bytes: u64,
     pub tables: u64,
-    /// What [`Migration::allow_writes`] and [`Live`] need to leave the source as it was.
+    /// The source's original state, which [`Migration::allow_writes`] and [`Live`] need to restore it. Opaque to the caller.
     pub before: Option<String>,
-    /// Whether the source can be followed while it is written to.
+    /// Whether a live migration is possible: the target can replicate from the source while that takes writes.
     pub is_live: bool,
 }
 
-/// What the target has after a copy.
+/// The contents of the target after a copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Arrived {
     pub tables: u64,
@@ -56,54 +56,53 @@ pub struct Arrived {
     pub notes: Vec<String>,
 }
 
-/// A target that follows its source had the same content at one position of the source's log.
+/// The result of finding that a replicating target matched its source at one position of the source's WAL.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verified {
     pub arrived: Arrived,
-    /// What [`Live::hand_over`] needs to notice a later change that the log does not carry.
+    /// An opaque marker with which [`Live::hand_over`] detects later changes that the WAL does not carry.
     pub mark: String,
 }
 
-/// The same rows on both sides.
+/// The result of finding that source and target have the same rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compared {
     #[serde(flatten)]
     pub arrived: Arrived,
-    /// What a person runs at the source to allow writes there again.
+    /// The command that a user runs at the source to allow writes there again.
     pub to_allow_writes: String,
 }
 
 #[async_trait]
 pub trait Migration: Send + Sync {
-    /// Looks at both sides and changes nothing. What speaks against a migration is a check, not an error. Without a
-    /// source only the target is looked at, as for a dump.
+    /// Checks source and target, and changes nothing. An obstacle is a failed check, not an error. Without a source, as for a dump, only
+    /// the target is checked.
     async fn check(&self, node: &Node, source: Option<&Source>) -> Result<Survey>;
 
-    /// The source takes no writes from now on, also after a restart, and its clients' sessions have ended. Returns a mark
-    /// for [`Self::compare`].
+    /// Makes the source read-only, also after a restart, and ends its clients' sessions. Returns a marker for [`Self::compare`].
     async fn stop_writes(&self, node: &Node, source: &Source) -> Result<String>;
 
-    /// Undoes [`Self::stop_writes`]; `before` is that of the survey.
+    /// Undoes [`Self::stop_writes`]. `before` is `Survey::before`.
     async fn allow_writes(&self, node: &Node, source: &Source, before: Option<&str>) -> Result<()>;
 
-    /// What a person runs at the source to do the same.
+    /// Returns the command with which a user does `allow_writes` by hand at the source.
     fn to_allow_writes(&self, node: &Node, source: &Source, before: Option<&str>) -> String;
 
-    /// The target has what the source has, in place of what an earlier call left there. Returns what was left out, one
-    /// sentence each.
+    /// Copies the source's data to the target, replacing the leftovers of an earlier call. Returns one sentence for each thing that was
+    /// left out.
     async fn copy(&self, node: &Node, source: &Source, progress: &Progress) -> Result<Vec<String>>;
 
-    /// The same from a dump that the engine's own tools made, compressed or not.
+    /// Like `copy`, from a dump that the engine's own tools made, compressed or not.
     async fn load(&self, node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>>;
 
-    /// What the target has after [`Self::load`].
+    /// Counts the target's contents after [`Self::load`].
     async fn count(&self, node: &Node) -> Result<Arrived>;
 
-    /// The target is empty again.
+    /// Deletes all data in the target's database.
     async fn empty(&self, node: &Node) -> Result<()>;
 
-    /// An error if the content of a table differs, or if the source was written to since the mark. `quickly` is for a
-    /// cutover: applications wait, and [`Live::verify`] has just compared the content.
+    /// Fails if the content of a table differs, or if the source was written to since `mark`. `quickly` is for a cutover, when applications
+    /// wait and [`Live::verify`] has just compared the content.
     async fn compare(&self, node: &Node, source: &Source, mark: &str, quickly: bool) -> Result<Arrived>;
 
     fn live(&self) -> Option<&dyn Live> {
@@ -111,28 +110,28 @@ pub trait Migration: Send + Sync {
     }
 }
 
-/// Following a source that is written to until the applications change over. What this creates has `name` on both sides:
-/// lower-case letters, digits and underscores.
+/// Live migration: the target replicates from a source that takes writes until the cutover. The objects that this creates on both sides are
+/// called `name`, which has only lower-case letters, digits and underscores.
 #[async_trait]
 pub trait Live: Send + Sync {
-    /// The target has what the source has, and follows its changes from now on. Returns what was left out.
+    /// Copies the source's data to the target, and starts replicating its changes. Returns what was left out.
     async fn follow(&self, node: &Node, source: &Source, name: &str, before: Option<&str>, progress: &Progress) -> Result<Vec<String>>;
 
-    /// How many bytes of changes the target lacks. The source keeps them until it has them. An error that passes says what
-    /// keeps the target from following.
+    /// The replication lag in bytes. The source retains these changes until the target has them. A transient error says what blocks
+    /// replication.
     async fn lag(&self, node: &Node, source: &Source, name: &str) -> Result<u64>;
 
-    /// Compares the content of both sides at one position of the source's log, while the source takes writes. Runs before
-    /// each cutover. The target follows afterwards, also if this fails or is interrupted.
+    /// Compares both sides at one position of the source's WAL, while the source takes writes. Runs before each cutover. Replication
+    /// continues afterwards, even if this fails or is interrupted.
     async fn verify(&self, node: &Node, source: &Source, name: &str, progress: &Progress) -> Result<Verified>;
 
-    /// [`Migration::stop_writes`], with the last changes in the target. Writers wait for a moment before they are refused.
-    /// `verified` is [`Verified::mark`].
+    /// The cutover: like [`Migration::stop_writes`], and the target also gets the last changes. Writers wait briefly before they are
+    /// refused. `verified` is [`Verified::mark`].
     async fn hand_over(&self, node: &Node, source: &Source, name: &str, verified: &str) -> Result<String>;
 
-    /// The target follows nobody. That does not depend on the source.
+    /// Stops replication at the target. Works even if the source is unreachable.
     async fn detach(&self, node: &Node, name: &str) -> Result<()>;
 
-    /// Nothing of the migration is left at the source.
+    /// Removes everything that the migration created at the source.
     async fn clean(&self, node: &Node, source: &Source, name: &str, before: Option<&str>) -> Result<()>;
 }

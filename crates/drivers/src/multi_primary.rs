@@ -1,9 +1,8 @@
-//! Clusters whose nodes are equals: each accepts writes, and a majority of them decides what counts.
+//! Multi-primary clusters: every node accepts writes, and a majority of the nodes (the quorum) decides what is committed.
 //!
-//! One node begins such a cluster with the data that it has, and the others join it. A node that starts again looks for the
-//! others by itself. After all were down there are two ways back. Either one node has to begin anew, the one with the newest
-//! data ([`Bootstrap`]). Or the nodes **vote**: their data names the members, none serves before a majority of those runs,
-//! and they find the newest data themselves.
+//! One node bootstraps the cluster with its data, and the others join it. A restarted node finds the others by itself. After all nodes were
+//! down, engines recover in one of two ways. Either the node with the newest data must bootstrap the cluster again ([`Bootstrap`]). Or the
+//! nodes **vote**: their data lists the members, none serves until a majority runs, and they find the newest data themselves.
 
 use crate::{
     Result,
@@ -17,34 +16,34 @@ use serde::{Deserialize, Serialize};
 
 #[async_trait]
 pub trait MultiPrimary: Send + Sync {
-    /// What people should know before they choose this mode, one sentence each: what it promises and what it does not.
+    /// What this mode does and does not guarantee, for users who are about to choose it. One sentence each.
     fn notes(&self) -> &'static [&'static str];
 
-    /// `None` where the nodes vote.
+    /// `None` if the nodes vote, and so need no bootstrap after all were down.
     fn bootstrap(&self) -> Option<&dyn Bootstrap>;
 
-    /// Makes `paths.data` (empty or absent) ready to start beside the others, of which `member` runs. Half done is done
-    /// again from the start.
+    /// Prepares `paths.data` (empty or absent) so that the node can join the cluster of the running `member`. After an interrupted call it
+    /// starts over.
     async fn join(&self, node: &Node, member: &Upstream, progress: &Progress) -> Result<()>;
 
-    /// Called again and again for a started node until it serves: does what is left to make a node that joins a full member.
-    /// That it is too early for this is no error.
+    /// Makes a joining node a full member, for example by promoting an etcd learner. Called repeatedly for a started node until it serves.
+    /// A call that comes too early is not an error.
     async fn admit(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
 
-    /// An error if data would be unavailable while the serving `node` is stopped, although a majority of the nodes runs; or
-    /// would be lost with the node's own data.
+    /// Fails if stopping the serving `node` would make data unavailable although a majority of the nodes runs, or if data would be lost
+    /// with the node's own data.
     async fn may_stop(&self, _node: &Node, _purpose: StopFor) -> Result<()> {
         Ok(())
     }
 
-    /// Asks the serving `node` for data that only `absent` has, which does not serve. The result names that data for people.
+    /// Asks the serving `node` which data exists only on `absent`, a node that does not serve. Returns a description for users.
     async fn sole_copies(&self, _node: &Node, _absent: &Upstream) -> Result<Option<String>> {
         Ok(None)
     }
 
-    /// Moves the data of the serving `node` to the others before it is removed. An error if they do not take it.
+    /// Moves the data of the serving `node` to the other nodes before its removal. Fails if they do not take it.
     async fn evacuate(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
@@ -54,48 +53,51 @@ pub trait MultiPrimary: Send + Sync {
         Ok(())
     }
 
-    /// At the running `node`: `leaving` no longer counts towards the majority. Where the nodes vote, it may still run.
-    /// Forgotten already is done. Others notice by themselves that a node has left.
+    /// Removes `leaving` from the quorum, through the running `node`. If the nodes vote, `leaving` may still be running. Idempotent. Nodes
+    /// that do not vote notice by themselves that a node has left.
     async fn leave(&self, _node: &Node, _leaving: &Upstream) -> Result<()> {
         Ok(())
     }
 
-    /// Files of `node` that a node on another host asks for by [`FarFiles`](crate::peers::FarFiles). The name comes from that host.
+    /// Serves the files of `node` that a node on another host requests through [`FarFiles`](crate::peers::FarFiles). The name is input from
+    /// that host.
     async fn lend(&self, node: &Node, _name: &str) -> Result<Box<dyn Source>> {
         Err(Error::forbidden(format!("{} has no files for other nodes", node.plan.name)))
     }
 
-    /// How the running `node` stands with the others.
+    /// The running node's view of its membership in the cluster.
     async fn membership(&self, node: &Node) -> Result<Membership>;
 }
 
+/// For engines in which one node must bootstrap the cluster after all nodes were down.
 #[async_trait]
 pub trait Bootstrap: Send + Sync {
-    /// [`Engine::service`](crate::engine::Engine::service) of the node that begins the cluster: it looks for no others. Its
-    /// process is not started again by itself, or it would begin a second cluster.
+    /// Like `Server::service`, for the node that bootstraps the cluster: it looks for no other nodes. Its process is not restarted
+    /// automatically, as it would bootstrap a second cluster.
     fn first_service(&self, node: &Node) -> Service;
 
-    /// Where the data of the stopped `node` ends. Positions of the same history compare, whichever node wrote.
+    /// The last position in the data of the stopped `node`. Positions of the same history are comparable across nodes.
     async fn last_position(&self, node: &Node) -> Result<Position>;
 }
 
+/// Why a node is about to be stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StopFor {
     Restart,
-    /// It joins again without its data.
+    /// The node rejoins without its data.
     Resync,
     Removal,
-    /// It is removed after a new node has joined.
+    /// The node is removed after a new node has joined.
     Move,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Membership {
-    /// It belongs to the majority and accepts writes.
+    /// Whether the node belongs to the majority and accepts writes.
     pub serves: bool,
-    /// The other nodes that it is connected to, by name.
+    /// The names of the other nodes that this node is connected to.
     pub others: Vec<String>,
     pub position: Option<Position>,
-    /// One sentence where something is not as it should be.
+    /// One sentence that describes a problem, if there is one.
     pub detail: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! One node as an engine sees it: what is wanted of it, where its files are, and how its programs run.
+//! One node as an engine sees it: its desired state, its paths, and how its programs run.
 
 use crate::{
     Result,
@@ -18,16 +18,16 @@ use std::{
 /// One installed version of an engine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Installed {
-    /// Full version as the server itself says it: `15.18`, `7.0.15`.
+    /// The full version as the server reports it: `15.18`, `7.0.15`.
     pub version: String,
     pub bin_dir: PathBuf,
     /// The package's OS user, where there is one.
     pub user: Option<String>,
-    /// Extra variables its programs need (`LD_LIBRARY_PATH` of an unpacked package).
+    /// Environment variables that its programs need, such as `LD_LIBRARY_PATH` of an unpacked package.
     pub env: BTreeMap<String, String>,
 }
 
-/// All that is wanted of one node; the control plane writes it, the agent keeps a copy.
+/// The desired state of one node. The control plane writes it, and the agent keeps a copy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodePlan {
     pub id: NodeId,
@@ -41,31 +41,31 @@ pub struct NodePlan {
     pub address: IpAddr,
     pub port: u16,
     pub settings: BTreeMap<String, String>,
-    /// What is not set is the server's own default, not what Mainstay once wrote for it.
+    /// Whether unset settings have the server's own defaults, not the values that earlier versions of Mainstay wrote.
     #[serde(default)]
     pub server_defaults: bool,
-    /// How a new database sorts text, as [`mainstay_model::locale`] has it; `None` is the engine's choice.
+    /// The locale of a new database, in the format of [`mainstay_model::locale`]; `None` lets the engine choose.
     #[serde(default)]
     pub locale: Option<String>,
     pub accounts: Accounts,
-    /// Whether its log is kept: who becomes the primary holds it from the first byte on.
+    /// Whether WAL archiving is enabled. A node that becomes the primary then retains its WAL from the first byte.
     #[serde(default)]
     pub keeps_log: bool,
-    /// The cluster's other nodes, where all of them accept writes. `None` in every other mode.
+    /// The other nodes of a multi-primary cluster. `None` in every other mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peers: Option<Vec<Upstream>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<ShardPlan>,
-    /// The hosts of those of the other nodes that are on another host, where the engine fails over by itself.
+    /// The host of each of the cluster's nodes that is on another host. Set only if the engine fails over by itself.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub far: BTreeMap<NodeId, HostId>,
     /// Where clients reach this node, in a sharded cluster and with [`Clients::EveryNode`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<SocketAddress>,
-    /// The limits for its first start.
+    /// The CPU and memory limits for the node's first start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<Limits>,
-    /// Who may connect to it until its cluster has a route. It is empty after that, as it may be long.
+    /// Who may connect to the node until its cluster has a route. Empty after that, as the list may be long.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow_list: Vec<AllowEntry>,
 }
@@ -75,7 +75,7 @@ impl NodePlan {
         Tuning { settings: self.settings.clone(), server_defaults: self.server_defaults }
     }
 
-    /// The same node, set up otherwise.
+    /// A copy of this plan with other settings.
     pub fn tuned(&self, tuning: &Tuning) -> NodePlan {
         NodePlan { settings: tuning.settings.clone(), server_defaults: tuning.server_defaults, ..self.clone() }
     }
@@ -90,9 +90,10 @@ pub struct Upstream {
     pub port: u16,
 }
 
-/// A node's place in a sharded cluster.
+/// A node's membership in a sharded cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ShardPlan {
+    /// The number of the node's shard.
     pub number: u32,
     /// The other nodes, of all shards.
     pub others: Vec<Upstream>,
@@ -102,8 +103,7 @@ pub struct ShardPlan {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Paths {
     pub root: PathBuf,
-    /// The data directory this look at the node means: `root/data`, or a sibling while a restore
-    /// is being checked beside the live one.
+    /// The data directory to work on: `root/data`, or a sibling while a restore is checked beside the live data.
     pub data: PathBuf,
     pub run: PathBuf,
     pub log: PathBuf,
@@ -111,16 +111,16 @@ pub struct Paths {
     pub sockets: PathBuf,
 }
 
-/// How reachable a service is.
+/// Whether clients can reach an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exposure {
-    /// On the node's address and port.
+    /// Listens on the node's address and port.
     Served,
-    /// For the agent only, on a Unix socket in `paths.sockets` if the server can: no archiving, no replication, no jobs.
+    /// Only the agent can connect, through a Unix socket in `paths.sockets` if the server supports it. No archiving, replication or jobs.
     Isolated,
 }
 
-/// One node as an engine sees it: plan, places, programs, and the runtime to run tools with.
+/// One node as an engine sees it: its plan, paths, installed programs, and the runtime that runs tools.
 #[derive(Clone)]
 pub struct Node {
     pub plan: NodePlan,
@@ -129,22 +129,23 @@ pub struct Node {
     pub exposure: Exposure,
     pub runtime: Arc<dyn Runtime>,
     pub isolation: Isolation,
-    /// `None` unless `plan.far` has nodes.
+    /// Access to the files of nodes on other hosts. `None` if `plan.far` is empty.
     pub far_files: Option<Arc<dyn FarFiles>>,
 }
 
-/// What keeps a node's processes apart from others, besides [`Installed::user`].
+/// How a node's processes are isolated from others, besides by [`Installed::user`].
 #[derive(Debug, Clone, Default)]
 pub struct Isolation {
-    /// Without root. It has the directories of the cluster's nodes, which only tools get.
+    /// Used if the agent is not root. Its writable paths are the directories of the cluster's nodes; tools get all, a server only its own.
     pub sandbox: Option<Sandbox>,
-    /// The user and the directory of a second server beside the node's, with [`Info::has_companion`](crate::engine::Info::has_companion).
+    /// The OS user of the companion server (see [`Info::has_companion`](crate::engine::Info::has_companion)). `companion_dir` is its
+    /// directory.
     pub companion_user: Option<String>,
     pub companion_dir: PathBuf,
 }
 
 impl Node {
-    /// A server of this node. `program` is in `bin_dir` unless it is absolute, and `log` in the directory of logs.
+    /// Builds the spec of a server process of this node. `program` is relative to `bin_dir` unless absolute, and `log` to `paths.log`.
     pub fn instance(&self, program: impl AsRef<Path>, args: impl Into<Vec<String>>, log: impl AsRef<Path>) -> InstanceSpec {
         let writable = vec![self.paths.root.clone(), self.paths.sockets.clone()];
         InstanceSpec {
@@ -165,7 +166,7 @@ impl Node {
         }
     }
 
-    /// A program of the engine that works on this node. `program` is in `bin_dir` unless it is absolute.
+    /// Builds the command for an engine tool that works on this node. `program` is relative to `bin_dir` unless absolute.
     pub fn tool(&self, program: impl AsRef<Path>, args: impl IntoIterator<Item: ToString>) -> Exec {
         let mut sandbox = self.isolation.sandbox.clone();
         sandbox.iter_mut().for_each(|sandbox| sandbox.writable.extend([self.paths.root.clone(), self.paths.sockets.clone()]));
@@ -180,7 +181,7 @@ impl Node {
         }
     }
 
-    /// Writes files atomically, for the node's user.
+    /// Writes files atomically, owned by the node's user.
     pub async fn put_files(&self, files: Vec<FileSpec>) -> Result<()> {
         self.runtime.put_files(self.installed.user.as_deref(), files).await
     }
@@ -191,20 +192,20 @@ impl Node {
     }
 }
 
-/// A node that answers within this time is slow, not dead. The agent reports on it long before.
+/// A node that answers a probe within this time is slow, not dead. The agent reports its state long before the timeout.
 pub const PROBE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// What the agent must start for a node.
+/// The files to write and the process to start for a node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Service {
     /// Written before the start.
     pub files: Vec<FileSpec>,
     pub spec: InstanceSpec,
-    /// How long from start until `probe` says ready, when nothing needs recovery.
+    /// How long the start may take until `probe` reports ready, if no recovery is needed.
     pub ready_within: Duration,
 }
 
-/// A cluster that data is to be restored to.
+/// The names and settings of the cluster that a backup is to be restored to.
 pub struct Target<'a> {
     pub user: &'a str,
     pub database: Option<&'a str>,

@@ -1,7 +1,7 @@
-//! Notifiers: channels that tell people what happened.
+//! Notification channels.
 //!
-//! A channel may be slow, wrong or gone; its user sends again later. So a message carries an id by
-//! which whoever gets it twice can tell, and an error says whether trying again makes sense.
+//! A channel may be slow, misconfigured or down, and the caller retries later. So each message has an ID by which the receiver can detect
+//! duplicates, and an error says whether a retry makes sense.
 
 use crate::Result;
 use async_trait::async_trait;
@@ -9,13 +9,12 @@ use mainstay_model::{Secret, Time, notice::Notice};
 use serde::{Deserialize, Serialize};
 use std::{net::SocketAddr, sync::Arc};
 
-/// One notifier as configured by a user. All of it is kept sealed: the address of a webhook is
-/// often all that is needed to post to it.
+/// One notifier as configured by a user. All of it is stored encrypted: a webhook's URL is often all that is needed to post to it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NotifierSpec {
     pub name: String,
     pub channel: Channel,
-    /// The password of `email`, what the messages of `webhook` are signed with, the access token of `ntfy`.
+    /// The password of `email`, the signing secret of `webhook`, or the access token of `ntfy`.
     pub secret: Option<Secret>,
 }
 
@@ -48,7 +47,7 @@ pub struct Webhook {
     pub chat: Option<Chat>,
 }
 
-/// A service whose format a webhook posts.
+/// A chat service whose message format a webhook uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Chat {
@@ -80,10 +79,10 @@ impl Channel {
     }
 }
 
-/// A message that the other side accepted for at least one recipient.
+/// The result of a message that the server accepted for at least one recipient.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Sent {
-    /// What the other side said.
+    /// The server's response.
     pub answer: String,
     /// For each recipient that does not get the message: its address and the reason.
     pub refusals: Vec<String>,
@@ -93,23 +92,23 @@ pub struct Sent {
 pub trait Notifier: Send + Sync {
     fn name(&self) -> &str;
 
-    /// Where it sends to, without anything that would let others send there.
+    /// The destination, without any secret that would let others send there.
     fn target(&self) -> String;
 
-    /// Looks whether it could send now, and sends nothing. An address that may not be reached is
+    /// Checks that a message could be sent now, and sends nothing. A blocked address is an error of the kind
     /// [`mainstay_model::Kind::Invalid`].
     async fn check(&self) -> Result<()>;
 
-    /// Sends one message and returns what the other side said. A second call sends it again, under
-    /// the same id. Ends within half a minute. An error that is not transient will come again.
+    /// Sends one message and returns the server's response. A second call sends it again, with the same ID. Ends within 30 seconds.
+    /// Retrying helps only after a transient error.
     async fn send(&self, notice: &Notice, now: Time) -> Result<Sent>;
 }
 
 /// Opens notifiers.
 pub trait Notifiers: Send + Sync {
-    /// The kinds it can open.
+    /// The supported kinds of channel.
     fn kinds(&self) -> Vec<&'static str>;
 
-    /// Refuses what is not well-formed. `own` are Mainstay's own addresses, which are never sent to.
+    /// Fails if the spec is malformed. `own` are Mainstay's own addresses, which are never sent to.
     fn open(&self, spec: &NotifierSpec, own: Vec<SocketAddr>) -> Result<Arc<dyn Notifier>>;
 }

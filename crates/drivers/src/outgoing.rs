@@ -38,12 +38,12 @@ impl Outgoing {
         Outgoing { own }
     }
 
-    /// The host is judged also if a proxy connects to it.
+    /// Decides whether to connect directly or through a proxy. The host is checked in both cases. `field` names the input in errors.
     pub async fn route(&self, field: &str, scheme: &str, host: &str, port: u16) -> Result<Route> {
         route(scheme, proxy::for_host(scheme, host, port), self.resolve(field, host, port).await)
     }
 
-    /// The addresses of a host, all of which may be connected to.
+    /// Resolves the host. Fails if any of its addresses is not allowed.
     pub async fn resolve(&self, field: &str, host: &str, port: u16) -> Result<Vec<SocketAddr>> {
         let found = tokio::time::timeout(RESOLVE, tokio::net::lookup_host((host, port))).await;
         let unknown =
@@ -60,7 +60,7 @@ impl Outgoing {
         Ok(addresses)
     }
 
-    /// Refuses an address that nothing may be sent to. It decides for storages, notification channels, migrations and providers alike.
+    /// Fails if connections to the address are not allowed. The rule is the same for storages, notifiers, migrations and providers.
     pub fn judge(&self, field: &str, address: SocketAddr) -> Result<()> {
         let ip = plain(address.ip());
         let why = if is_link_local(ip) || METADATA.contains(&ip) {
@@ -77,7 +77,7 @@ impl Outgoing {
     }
 }
 
-/// Behind a proxy, outside names often have no address here. They are allowed with TLS only, which no metadata server speaks.
+/// Behind a proxy, external names often do not resolve locally. They are allowed only with TLS, which no metadata server speaks.
 fn route(scheme: &str, proxy: Option<&'static Secret>, judged: Result<Vec<SocketAddr>>) -> Result<Route> {
     match (proxy, judged) {
         (None, judged) => judged.map(Route::Direct),
@@ -87,7 +87,7 @@ fn route(scheme: &str, proxy: Option<&'static Secret>, judged: Result<Vec<Socket
     }
 }
 
-/// Of an `http` or `https` URL without a login, a query or a fragment.
+/// Parses an `http` or `https` URL, which must have no login, query or fragment.
 pub fn host_and_port(field: &str, url: &str) -> Result<(String, u16)> {
     let read = || {
         let (rest, usual) = url.strip_prefix("http://").map(|rest| (rest, 80)).or_else(|| Some((url.strip_prefix("https://")?, 443)))?;
@@ -101,12 +101,12 @@ pub fn host_and_port(field: &str, url: &str) -> Result<(String, u16)> {
     read().ok_or_else(|| Error::invalid(field, "must be a URL such as http://host:port, without user and password"))
 }
 
-/// An IPv4 address that is written as an IPv6 one is the IPv4 one.
+/// Converts an IPv4-mapped or NAT64 address to its IPv4 address.
 fn plain(ip: IpAddr) -> IpAddr {
     let IpAddr::V6(v6) = ip else { return ip };
     let s = v6.segments();
     match s[..6] {
-        // What a translator at the border of an IPv6 network makes of an IPv4 address.
+        // The well-known NAT64 prefix, `64:ff9b::/96`.
         [0x64, 0xff9b, 0, 0, 0, 0] => Ipv4Addr::from(u32::from(s[6]) << 16 | u32::from(s[7])).into(),
         _ => ip.to_canonical(),
     }

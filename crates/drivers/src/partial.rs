@@ -9,31 +9,32 @@ use std::{
     path::PathBuf,
 };
 
-/// What will be read from the restored data.
+/// The database or table that will be read from the restored data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subset {
     /// `None` is the cluster's own database.
     pub database: Option<String>,
-    /// The table as a person typed it. `None` is the whole database.
+    /// The table as the user typed it. `None` is the whole database.
     pub table: Option<String>,
 }
 
 /// The files of a backup that were not fetched, with their sizes. Paths are relative to the data directory.
 pub type Omitted = BTreeMap<PathBuf, u64>;
 
-/// The methods are called in this order, on an isolated node that is thrown away afterwards.
+/// The steps of a partial restore. They are called in this order, on an isolated node that is discarded afterwards.
 #[async_trait]
 pub trait PartialRestores: Send + Sync {
-    /// Guesses from the files in the data directory which others are needed. It is asked again until it names none.
+    /// Guesses from the files fetched so far which omitted files are needed too. Called repeatedly until it returns none.
     async fn choose(&self, node: &Node, facts: &Facts, subset: &Subset, omitted: &Omitted) -> Result<BTreeSet<PathBuf>>;
 
-    /// Takes the omitted files off the backup's list, before the others are checked against it.
+    /// Removes the omitted files from the backup's file list, before the fetched files are checked against it.
     async fn unlist(&self, node: &Node, omitted: &Omitted) -> Result<()>;
 
-    /// Lets the server recover without the omitted files.
+    /// Creates placeholders, so that the server can recover without the omitted files.
     async fn add_placeholders(&self, node: &Node, omitted: &Omitted) -> Result<()>;
 
-    /// The server has recovered and stopped. After this, reading omitted data is an error. It fails if that is not certain.
+    /// Removes the placeholders after the server has recovered and stopped, so that reading omitted data is an error. Fails if it cannot
+    /// guarantee that.
     async fn remove_placeholders(&self, node: &Node, omitted: &Omitted) -> Result<()>;
 
     /// Asks the running server which of the omitted files the subset needs.

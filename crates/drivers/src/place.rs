@@ -1,9 +1,10 @@
-//! Where storages lie, as configured.
+//! The configured locations of backup storages.
 
 use mainstay_model::{Error, Result, Secret, Time};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
+/// The kind and location of a backup storage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Place {
@@ -14,8 +15,7 @@ pub enum Place {
     S3(S3Place),
     Sftp(SftpPlace),
     Borg(BorgPlace),
-    /// An absolute directory on the agent's host, in the file system of the databases' own files:
-    /// files are kept by sharing their blocks.
+    /// An absolute directory on the agent's host, on the same file system as the databases. Files are stored as reflinks.
     Snapshot {
         path: PathBuf,
     },
@@ -27,10 +27,10 @@ pub struct S3Place {
     /// `http(s)://host[:port]`, without bucket.
     pub endpoint: String,
     pub bucket: String,
-    /// Without slashes at its ends; empty for the bucket's top.
+    /// Without leading or trailing slashes; empty for the bucket's root.
     #[serde(default)]
     pub prefix: String,
-    /// What requests are signed with; asked of the server where it is not given, else `us-east-1`.
+    /// The region for signing requests. If it is not set, the server is asked, with `us-east-1` as the fallback.
     #[serde(default)]
     pub s3_region: Option<String>,
     #[serde(default)]
@@ -39,19 +39,19 @@ pub struct S3Place {
     /// PEM certificates to trust beside the system's.
     #[serde(default)]
     pub ca: Option<String>,
-    /// The bucket is read as it was then, from the versions of its objects, and nothing is written to it.
+    /// If set, the bucket is read as it was at this time, from its object versions, and nothing is written to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<Time>,
 }
 
 impl S3Place {
-    /// Temporary credentials are one secret, so that they are sealed and replaced together: the secret key, and the session
-    /// token on a second line.
+    /// Joins temporary credentials into one secret, so that they are encrypted and replaced together: the secret key, and the session token
+    /// on a second line.
     pub fn join_secret(key: &Secret, token: Option<&Secret>) -> Secret {
         token.map_or_else(|| key.clone(), |token| Secret::new(format!("{}\n{}", key.reveal(), token.reveal())))
     }
 
-    /// The secret key and the session token.
+    /// The inverse of `join_secret`: returns the secret key and the session token.
     pub fn split_secret(secret: &Secret) -> (Secret, Option<Secret>) {
         match secret.reveal().split_once('\n') {
             Some((key, token)) => (Secret::new(key), Some(Secret::new(token))),
@@ -60,10 +60,11 @@ impl S3Place {
     }
 }
 
+/// The S3 addressing style: whether the bucket is in the URL's path (`On`) or in its host name (`Off`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PathStyle {
-    /// Virtual-host style where the endpoint's host is a name that answers so, else path style.
+    /// Virtual-host style if the endpoint's host is a name and supports it, otherwise path style.
     #[default]
     Auto,
     On,
@@ -82,7 +83,7 @@ pub struct SftpPlace {
     pub host_key: String,
 }
 
-/// Where Borg repositories lie, one for each cluster below it, written by the real `borg`.
+/// The parent directory of Borg repositories, one for each cluster. The `borg` program writes them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BorgPlace {
     /// `ssh://user@host[:port]/path`, or an absolute directory.
@@ -92,8 +93,8 @@ pub struct BorgPlace {
     pub host_key: Option<String>,
 }
 
-/// The kind that is not encrypted and lies on the disk of the databases: what is kept there brings back
-/// quickly, and counts as no copy of its own.
+/// The kind of reflink storages. They are unencrypted and on the databases' disk, so a backup there restores quickly but does not count as
+/// an independent copy.
 pub const SNAPSHOT: &str = "snapshot";
 
 impl Place {
@@ -107,7 +108,7 @@ impl Place {
         }
     }
 
-    /// Whether backups in one lie where those in the other do, whoever logs in.
+    /// Whether both point to the same location, whatever their credentials.
     pub fn is_same_as(&self, other: &Place) -> bool {
         match (self, other) {
             (Place::S3(a), Place::S3(b)) => (&a.endpoint, &a.bucket, &a.prefix) == (&b.endpoint, &b.bucket, &b.prefix),
@@ -121,7 +122,7 @@ impl Place {
         if let Place::S3(place) = self { place.as_of } else { None }
     }
 
-    /// The place as it was at that time, or as it is.
+    /// Returns this location as it was at `as_of`, or with `None` as it is now. Only S3 supports a time.
     pub fn at(self, as_of: Option<Time>) -> Result<Place> {
         match self {
             Place::S3(place) => Ok(Place::S3(S3Place { as_of, ..place })),
@@ -130,7 +131,7 @@ impl Place {
         }
     }
 
-    /// On the agent's host.
+    /// The storage's directory on the agent's host; `None` for a remote storage.
     pub fn directory(&self) -> Option<&Path> {
         match self {
             Place::Local { path } | Place::Snapshot { path } => Some(path),

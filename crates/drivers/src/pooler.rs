@@ -1,4 +1,4 @@
-//! A connection pooler of the engine's own community. Every host runs one for a cluster, between two ports of its gateway, so it
+//! An engine's usual connection pooler, such as PgBouncer. Every host runs one per cluster, between two ports of its gateway, so the pooler
 //! needs to know nothing of nodes, TLS or the allow-list.
 
 use crate::{
@@ -12,13 +12,13 @@ use std::path::{Path, PathBuf};
 
 #[async_trait]
 pub trait Pooler: Send + Sync {
-    /// An error that says how to install it. `extra` are folders of unpacked packages.
+    /// Finds the pooler's binary. The error says how to install it. `extra` are directories of unpacked packages.
     fn program(&self, extra: &[PathBuf]) -> Result<PathBuf>;
 
-    /// Of the running primary: who may log in, as the pooler reads it.
+    /// Reads the logins from the running primary, and returns them in the format of the pooler's user file.
     async fn users(&self, node: &Node) -> Result<Secret>;
 
-    /// Its files in `dir`, which it reads again at a reload. Without `users`, their file is left out.
+    /// The pooler's configuration files in `dir`, which it rereads at a reload. Without `users`, the user file is left out.
     fn files(&self, dir: &Path, pooling: &Pooling, users: Option<&Secret>) -> Vec<FileSpec>;
 
     fn spec(&self, program: PathBuf, dir: &Path, user: Option<String>, log_file: PathBuf) -> InstanceSpec;

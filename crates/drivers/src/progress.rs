@@ -1,4 +1,4 @@
-//! How long work says how far it is. Cheap to call often; the receiver samples.
+//! Progress reporting and cancellation for long-running work. Updates are cheap; the receiver samples them.
 
 use parking_lot::Mutex;
 use std::sync::{
@@ -16,13 +16,13 @@ struct Inner {
     cancelled: AtomicBool,
     quiet: AtomicBool,
     sentence: Mutex<String>,
-    /// Said instead of the sentence, as long as it is there.
+    /// Shown instead of the sentence while it is set.
     note: Mutex<Option<String>>,
-    /// Said instead of the sentence while there is no note.
+    /// Shown instead of the sentence while it is set and there is no note.
     traffic: Mutex<Option<String>>,
 }
 
-/// One look at a [`Progress`]: bytes done of a total (0 where not known) and what is going on.
+/// One sample of a [`Progress`]: bytes done, total bytes (0 if unknown) and the current activity.
 #[derive(Debug, Clone, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Snapshot {
     pub done: u64,
@@ -31,18 +31,20 @@ pub struct Snapshot {
 }
 
 impl Progress {
+    /// Sets the total of the current phase.
     pub fn total(&self, bytes: u64) {
         self.0.total.store(bytes, Ordering::Relaxed);
     }
     pub fn add(&self, bytes: u64) {
         self.0.done.fetch_add(bytes, Ordering::Relaxed);
     }
-    /// Starts a new phase with its own count.
+    /// Starts a new phase with this description, and resets both counts.
     pub fn say(&self, sentence: &str) {
         self.0.done.store(0, Ordering::Relaxed);
         self.0.total.store(0, Ordering::Relaxed);
         *self.0.sentence.lock() = sentence.into();
     }
+    /// Returns the current state.
     pub fn look(&self) -> Snapshot {
         Snapshot {
             done: self.0.done.load(Ordering::Relaxed),
@@ -53,21 +55,21 @@ impl Progress {
     fn note(&self) -> Option<String> {
         [&self.0.note, &self.0.traffic].into_iter().find_map(|note| note.lock().clone())
     }
-    /// What is to be known of it now, whatever phase it is in: that it waits, and for what.
+    /// Sets or clears a note that is shown instead of the description of any phase, such as what the work is waiting for.
     pub fn set_note(&self, note: Option<String>) {
         *self.0.note.lock() = note;
     }
-    /// Says how much a slow storage has transferred, while the count of bytes stands still.
+    /// Sets or clears a message on how much a slow storage has transferred, for when the byte count does not move.
     pub fn set_traffic(&self, traffic: Option<String>) {
         *self.0.traffic.lock() = traffic;
     }
-    /// Shows what another one says: where several do the work of one.
+    /// Overwrites the description and counts with a sample of another `Progress`, to mirror work that is done elsewhere.
     pub fn show(&self, said: &Snapshot) {
         *self.0.sentence.lock() = said.sentence.clone();
         self.0.total.store(said.total, Ordering::Relaxed);
         self.0.done.store(said.done, Ordering::Relaxed);
     }
-    /// Nobody waits for it: it comes after everything else.
+    /// Marks the work as background work that nobody waits for, so that storages leave a CPU to other work.
     pub fn quiet(self) -> Self {
         self.set_quiet();
         self
@@ -78,7 +80,7 @@ impl Progress {
     pub fn is_quiet(&self) -> bool {
         self.0.quiet.load(Ordering::Relaxed)
     }
-    /// Asks the work to stop at its next look.
+    /// Asks the work to stop when it next checks `is_cancelled`.
     pub fn cancel(&self) {
         self.0.cancelled.store(true, Ordering::Relaxed);
     }

@@ -15,9 +15,9 @@ use std::{
     sync::Arc,
 };
 
-/// On everything that Mainstay creates. Its value is [`ProviderSpec::installation`].
+/// The label on every resource that Mainstay creates. Its value is [`ProviderSpec::installation`].
 pub const INSTALLATION_LABEL: &str = "mainstay-installation";
-/// On a machine and its disk. Its value is a [`MachineId`].
+/// The label on a machine and its disk. Its value is a [`MachineId`].
 pub const MACHINE_LABEL: &str = "mainstay-machine";
 
 #[derive(Debug, Clone)]
@@ -25,7 +25,7 @@ pub struct ProviderSpec {
     pub account: Account,
     /// The token, or the secret key that belongs to the access key.
     pub secret: Secret,
-    /// Lower-case letters and digits.
+    /// Identifies this installation of Mainstay, in lower-case letters and digits.
     pub installation: String,
     /// Mainstay's own addresses, which are never connected to.
     pub own_addresses: Vec<SocketAddr>,
@@ -36,15 +36,15 @@ pub struct ProviderSpec {
 #[derive(Debug, Clone)]
 pub struct NewMachine {
     pub id: MachineId,
-    /// Of its host. The name at the provider begins with it.
+    /// The name of the machine's host. The machine's name at the provider begins with it.
     pub name: String,
     pub region: String,
     pub plan: MachinePlan,
-    /// As [`Provider::set_firewall`] returned it.
+    /// The firewall's ID, as [`Provider::set_firewall`] returned it.
     pub firewall: String,
     /// A cloud-config.
     pub user_data: Secret,
-    /// Its group or zone; see [`Spread`].
+    /// The machine's placement group or zone; see [`Spread`].
     pub placement: Option<String>,
     /// A public key whose private key nobody has. Some providers give root an expired password unless the order names a key.
     pub root_key: String,
@@ -54,16 +54,16 @@ pub struct NewMachine {
 #[derive(Debug, Clone)]
 pub struct AcceptedOrder {
     pub remote_id: String,
-    /// The IDs of what the provider does afterwards, for [`Provider::has_started`].
+    /// The IDs of the provider's asynchronous actions for the order, for [`Provider::has_started`].
     pub actions: Vec<String>,
 }
 
 /// How a provider keeps machines on different physical servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Spread {
-    /// The machines of a group are apart. A group takes so many, and is created with the first one.
+    /// Placement groups of at most this many machines, each on a different server. A group is created with its first machine.
     Groups(usize),
-    /// Machines in different zones are apart.
+    /// Machines in different zones are on different servers.
     Zones(Vec<String>),
     Unsupported,
 }
@@ -75,17 +75,17 @@ pub struct FoundMachine {
     pub name: String,
     pub region: String,
     pub plan: String,
-    /// The provider's own word.
+    /// The machine's state, in the provider's own terms.
     pub state: String,
     /// Its public IPv4 address.
     pub address: Option<IpAddr>,
-    /// By its label, or else by its name.
+    /// Mainstay's ID of the machine, taken from its label or else from its name.
     pub machine: Option<MachineId>,
     /// Whether it has both labels, that of this installation and that of `machine`.
     pub is_labelled: bool,
 }
 
-/// Lets TCP connections in.
+/// Allows incoming TCP connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FirewallRule {
     pub ports: RangeInclusive<u16>,
@@ -97,25 +97,25 @@ pub struct FirewallRule {
 pub trait Provider: Send + Sync {
     async fn regions(&self) -> Result<Vec<ProviderRegion>>;
 
-    /// Also those that are sold out, with `unavailable` set.
+    /// Lists the region's plans, including sold-out ones, which have `unavailable` set.
     async fn plans(&self, region: &str) -> Result<Vec<MachinePlan>>;
 
     /// The provider's name for the image that new machines get. An error if there is none.
     async fn image(&self, region: &str, architecture: &str) -> Result<String>;
 
-    /// The machines of this installation that are not gone, in one region or in all.
+    /// Lists this installation's existing machines, in one region or in all.
     async fn find(&self, region: Option<&str>) -> Result<Vec<FoundMachine>>;
 
     /// One machine, whatever its labels are. `None` if it is gone.
     async fn get(&self, region: &str, remote_id: &str) -> Result<Option<FoundMachine>>;
 
-    /// Disks and addresses in all regions that have the label of this installation and belong to no machine, such as `volume 17`.
+    /// Lists the disks and addresses in all regions that have this installation's label but belong to no machine, such as `volume 17`.
     async fn leftovers(&self) -> Result<Vec<String>>;
 
     async fn spread(&self, region: &str, plan: &str) -> Result<Spread>;
 
-    /// What is known to hinder an order of so many machines, while the firewall has these rules. Each machine needs one more source.
-    /// What may be no obstacle is returned as a warning.
+    /// Fails if ordering this many machines is known not to work while the firewall has these rules; each machine adds one source to them.
+    /// Possible obstacles are returned as warnings.
     async fn check_order(&self, _rules: &[FirewallRule], _machines: usize) -> Result<Vec<String>> {
         Ok(vec![])
     }
@@ -123,7 +123,7 @@ pub trait Provider: Send + Sync {
     /// Sends at most one request that may create a machine, with labels and firewall.
     async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder>;
 
-    /// Whether the actions of an order have ended well. The error `MachineSilent` says that one has failed.
+    /// Whether the actions of an order have finished successfully. The error `MachineSilent` means that one has failed.
     async fn has_started(&self, _actions: &[String]) -> Result<bool> {
         Ok(true)
     }
@@ -133,18 +133,18 @@ pub trait Provider: Send + Sync {
         Ok(())
     }
 
-    /// Asks for that. A machine that is gone, or on its way, is a success.
+    /// Requests the machine's deletion. Succeeds if it is already gone or being deleted.
     async fn destroy(&self, region: &str, remote_id: &str) -> Result<()>;
 
     /// Creates the firewall of this installation if there is none, gives it exactly these rules, and returns its ID. All outgoing
     /// traffic is allowed. A provider may have one firewall for all regions.
     async fn set_firewall(&self, region: &str, rules: &[FirewallRule]) -> Result<String>;
 
-    /// The credentials of another account do not see it.
+    /// Whether this installation's firewall exists. It is not visible with the credentials of another account.
     async fn has_firewall(&self, region: &str) -> Result<bool>;
 }
 
 pub trait Providers: Send + Sync {
-    /// Refuses what is not well-formed, and asks nobody.
+    /// Fails if the spec is malformed. Sends no request.
     fn open(&self, spec: &ProviderSpec) -> Result<Arc<dyn Provider>>;
 }

@@ -6,7 +6,7 @@ use std::{net::IpAddr, sync::OnceLock};
 
 static PROXIES: OnceLock<Proxies> = OnceLock::new();
 
-/// Their URLs may hold passwords.
+/// The proxy configuration. The URLs may contain passwords.
 pub struct Proxies {
     http: Option<Secret>,
     https: Option<Secret>,
@@ -14,7 +14,7 @@ pub struct Proxies {
 }
 
 impl Proxies {
-    /// From `http_proxy`, `https_proxy` and `no_proxy`, or the same names in upper case.
+    /// Reads `http_proxy`, `https_proxy` and `no_proxy`, or the same names in upper case.
     pub fn read(variable: impl Fn(&str) -> Option<String>) -> Self {
         let value = |name: &str| [name.to_owned(), name.to_uppercase()].iter().filter_map(|n| variable(n)).find(|v| !v.trim().is_empty());
         let url = |name| value(name).map(|url| Secret::new(format!("{}{}", if url.contains("://") { "" } else { "http://" }, url.trim())));
@@ -23,7 +23,7 @@ impl Proxies {
         Proxies { http: url("http_proxy"), https: url("https_proxy"), exceptions }
     }
 
-    /// The first call counts.
+    /// Makes these the proxies of the process. Only the first call has an effect.
     pub fn install(self) {
         let _ = PROXIES.set(self);
     }
@@ -37,7 +37,7 @@ impl Proxies {
             let is_in_range = address.zip(entry.parse::<IpNet>().ok()).is_some_and(|(address, range)| range.contains(&address));
             entry == "*" || host == domain || is_in_range || address.is_none() && host.ends_with(&format!(".{domain}"))
         };
-        // For a proxy, loopback is its own machine.
+        // Through a proxy, loopback would mean the proxy's own machine.
         let is_local = host == "localhost" || host.ends_with(".localhost") || address.is_some_and(|address| address.is_loopback());
         let proxy = if scheme == "https" { &self.https } else { &self.http };
         proxy.as_ref().filter(|_| !is_local && !self.exceptions.iter().any(is_excepted))
@@ -49,7 +49,7 @@ pub fn for_host(scheme: &str, host: &str, port: u16) -> Option<&'static Secret> 
     PROXIES.get()?.choose(scheme, host, port)
 }
 
-/// For a proxy's URL that cannot be used. It is not quoted.
+/// The error for an invalid proxy URL. It does not quote the URL, which may contain a password.
 pub fn unusable(scheme: &str) -> Error {
     Error::failed(ErrorCode::ProxyInvalid, format!("{scheme}_proxy of Mainstay's process must be a URL such as http://host:port"))
 }

@@ -1,4 +1,4 @@
-//! Making a former primary a replica with the data that it has, in place of a full copy.
+//! Rewind: turning a former primary into a replica by reusing its data, instead of making a full copy.
 
 use crate::{
     Result,
@@ -10,15 +10,15 @@ use async_trait::async_trait;
 use mainstay_model::{Error, ErrorCode, node::NodeRole, output::RebuildMethod};
 use std::path::Path;
 
-/// An error of any of these leads to a full copy, and its message is shown as the reason.
+/// If any method fails, the node gets a full copy, and the error's message is shown as the reason.
 #[async_trait]
 pub trait Rewind: Send + Sync {
-    /// Lets other nodes read from the running primary what a rewind needs, or ends that.
+    /// Grants or revokes the access to the running primary that other nodes need for a rewind.
     async fn allow(&self, _primary: &Node, _is_allowed: bool) -> Result<()> {
         Ok(())
     }
 
-    /// Compares the files of the stopped node with `upstream`. It changes none of them.
+    /// Plans the rewind by comparing the stopped node's files with `upstream`. Changes no files.
     async fn examine(&self, old: &Node, upstream: &Upstream, progress: &Progress) -> Result<Box<dyn RewindPlan>>;
 
     /// Checks the running replica for damage that its files did not show.
@@ -34,7 +34,7 @@ pub trait RewindPlan: Send + Sync {
     async fn apply(&self, old: &Node, into: &Path, upstream: &Upstream, progress: &Progress) -> Result<RebuildMethod>;
 }
 
-/// An error unless the files are those of a primary and have a log.
+/// Returns the end of the WAL. Fails unless the files are a primary's and include WAL.
 pub fn log_of_primary(stored: Option<Stored>) -> Result<LogEnd> {
     match stored {
         Some(Stored { role: NodeRole::Primary, data: StoredData::Log(end) }) => Ok(end),

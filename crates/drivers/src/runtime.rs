@@ -1,8 +1,7 @@
-//! Where engines run: plain processes, later containers.
+//! Runtimes, which run engines. The only one so far uses plain processes.
 //!
-//! An instance outlives whoever started it: the runtime starts it detached, records what is
-//! needed to know it again (pid, start time), and after a restart of the agent finds it by that
-//! record, never by pid alone.
+//! An instance outlives the agent: the runtime starts it detached and records its pid and start time. After a restart of the agent it is
+//! found by that record, never by pid alone.
 
 use crate::Result;
 use async_trait::async_trait;
@@ -22,7 +21,8 @@ use tokio::sync::broadcast;
 pub struct InstanceId(pub String);
 
 impl InstanceId {
-    /// A second process that needs this one. It is stopped and removed first, whenever this one is, and counts in its usage.
+    /// The ID of this instance's companion, a second process that depends on it. Stopping or removing this instance first does the same to
+    /// the companion, whose resource usage counts as this instance's.
     pub fn companion(&self) -> InstanceId {
         InstanceId(format!("{}-companion", self.0))
     }
@@ -34,8 +34,7 @@ impl std::fmt::Display for InstanceId {
     }
 }
 
-/// What to run. `program` is an absolute path that an engine's discovery found; user text never
-/// becomes one, nor a flag.
+/// A long-running process. `program` is an absolute path that an engine's discovery found; user input never becomes a program or a flag.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceSpec {
     pub program: PathBuf,
@@ -51,18 +50,17 @@ pub struct InstanceSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow_log_file: Option<PathBuf>,
     pub stop_signal: Signal,
-    /// How long an instance that was asked to stop may do nothing before it is killed. As long as it writes
-    /// it is waited for.
+    /// How long a stopping instance may be idle before it is killed. It is not killed while it writes.
     pub grace: Duration,
     /// How often in a row a crashed instance is started again; 0 for throw-away instances.
     pub restarts: u32,
-    /// In a network of its own that leads nowhere, as far as the system lets us (as root).
+    /// Whether to run in a network namespace without connectivity, where the system allows it (as root).
     #[serde(default)]
     pub offline: bool,
-    /// The first to go when memory runs out: nobody waits for it.
+    /// Whether this is background work, which the kernel kills first when memory runs out.
     #[serde(default)]
     pub background: bool,
-    /// Files that start with the server's pid, and keep it from starting while that pid exists. Stale ones are removed first.
+    /// Pid files that keep the server from starting while their pid exists. Stale ones are removed before the start.
     #[serde(default)]
     pub lock_files: Vec<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -70,15 +68,15 @@ pub struct InstanceSpec {
 }
 
 impl InstanceSpec {
-    /// In a sandbox, it may use this directory too.
+    /// Lets the process write to `dir` too, if it has a sandbox.
     pub fn with_access(mut self, dir: &Path) -> Self {
         self.sandbox.iter_mut().for_each(|sandbox| sandbox.writable.push(dir.into()));
         self
     }
 }
 
-/// What a process that runs as Mainstay's own user may do with files, where the kernel can enforce it: read all but `hidden`, and change
-/// only what is below `writable`. `readable` and `writable` may be below `hidden`.
+/// File access rules for a process that runs as Mainstay's own user, where the kernel can enforce them: it may read everything except
+/// `hidden`, and write only below `writable`. `readable` and `writable` may be below `hidden`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sandbox {
     pub hidden: Vec<PathBuf>,
@@ -98,9 +96,9 @@ impl Limits {
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct LimitsReport {
-    /// Why the limits could not be put back.
+    /// Why the limits could not be reapplied.
     pub problem: Option<String>,
-    /// The latest ones, oldest first.
+    /// The most recent out-of-memory kills, oldest first.
     pub kills: Vec<MemoryKill>,
 }
 
@@ -115,7 +113,7 @@ pub enum Signal {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InstanceState {
     Running,
-    /// Ended by itself; `restarts` attempts were used up or none were allowed.
+    /// Exited unexpectedly, and has no `restarts` left.
     Crashed {
         detail: String,
     },
@@ -129,20 +127,20 @@ pub struct Instance {
     pub state: InstanceState,
     pub pid: Option<i32>,
     pub started_at: Option<Time>,
-    /// Restarts since it last ran for a while.
+    /// The number of restarts since the instance last ran steadily.
     pub restarted: u32,
-    /// How often it has ended by itself in all its life.
+    /// The total number of unexpected exits.
     #[serde(default)]
     pub crashes: u32,
-    /// Whether it runs in a network of its own that leads nowhere.
+    /// Whether the instance runs in a network namespace without connectivity.
     #[serde(default)]
     pub is_offline: bool,
-    /// The last time that it ended by itself.
+    /// The last unexpected exit.
     #[serde(default)]
     pub crash: Option<Crash>,
 }
 
-/// Told at once, by the kernel, not by polling.
+/// A change of an instance's state. The kernel reports exits immediately; nothing is polled.
 #[derive(Debug, Clone)]
 pub enum InstanceEvent {
     Exited { id: InstanceId, detail: String, will_restart: bool },
@@ -151,14 +149,13 @@ pub enum InstanceEvent {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StopMode {
-    /// The spec's signal; killed only when it does nothing for its grace.
+    /// Sends the spec's stop signal, and kills the instance only if it is idle for `grace`.
     Graceful,
     /// Kill the whole process group at once.
     Kill,
 }
 
-/// One run of a tool to its end, in a process group of its own that is killed when the future is
-/// dropped or the tool stands still.
+/// One run of a tool to completion, in its own process group, which is killed if the future is dropped or the tool stalls.
 #[derive(Debug, Clone)]
 pub struct Exec {
     pub program: PathBuf,
@@ -168,9 +165,9 @@ pub struct Exec {
     pub user: Option<String>,
     /// Written to standard input, then closed. Secrets go here or into a 0600 file, never into `args`.
     pub stdin: Vec<u8>,
-    /// How long it may do nothing before it is killed. As long as it reads, writes or computes it is waited for.
+    /// How long the tool may be idle before it is killed. It is not killed while it reads, writes or computes.
     pub timeout: Duration,
-    /// As for instances, with all it starts.
+    /// Like `InstanceSpec::background`, for the tool and its children.
     pub background: bool,
     pub sandbox: Option<Sandbox>,
 }
@@ -193,7 +190,7 @@ impl Exec {
     }
 }
 
-/// Open files, or ends of pipes, in the place of a tool's standard input and output.
+/// Open files or pipe ends to use as a tool's standard input and output.
 #[derive(Debug, Default)]
 pub struct Streams {
     pub input: Option<File>,
@@ -208,7 +205,7 @@ pub struct ExecOutput {
     pub stderr: String,
 }
 
-/// A file to be written atomically, owned by `user` (where root), with `mode`.
+/// A file to write atomically with `mode`. If the agent is root, the file is owned by the `user` of `put_files`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileSpec {
     pub path: PathBuf,
@@ -216,13 +213,13 @@ pub struct FileSpec {
     pub mode: u32,
 }
 
-/// Memory and disk in bytes, CPU in seconds since start.
+/// The resource usage of an instance. CPU time is counted since its start.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Usage {
     pub cpu_seconds: f64,
     pub memory_bytes: u64,
     pub open_files: Option<u64>,
-    /// From the disk and to it since it started; `None` where nobody may look.
+    /// Disk I/O since the instance started; `None` if the agent may not read these counters.
     #[serde(default)]
     pub disk_read_bytes: Option<u64>,
     #[serde(default)]
@@ -237,24 +234,24 @@ pub struct HostFacts {
     pub disk_free_bytes: u64,
     pub boot_id: String,
     pub is_root: bool,
-    /// Without what is only cached from disks.
+    /// Used memory, without the page cache.
     #[serde(default)]
     pub memory_used_bytes: Option<u64>,
     #[serde(default)]
     pub processors: Option<ProcessorTime>,
 }
 
-/// Of all processors together, since the machine started. The unit is the kernel's own.
+/// The CPU time of all processors together since boot, in the kernel's ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessorTime {
     pub busy: u64,
     pub total: u64,
 }
 
-/// Is asked before the runtime starts a crashed instance again.
+/// Can veto the automatic restart of a crashed instance.
 #[async_trait]
 pub trait RestartGuard: Send + Sync {
-    /// Why it must not start. It then stays crashed, with this as the detail.
+    /// Returns why the instance must not restart. It then stays crashed, with this text as the detail.
     async fn objection(&self, instance: &InstanceId) -> Option<String>;
 }
 
@@ -262,47 +259,45 @@ pub trait RestartGuard: Send + Sync {
 pub trait Runtime: Send + Sync {
     fn name(&self) -> &'static str;
 
-    /// Makes the instance run. One that runs with the same spec is left alone; a recorded one that
-    /// still lives is adopted; a pid that now belongs to somebody else is never touched.
+    /// Starts the instance, unless it already runs with the same spec. A recorded process that is still alive is adopted; a pid that was
+    /// reused by another process is never touched.
     async fn ensure(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<Instance>;
 
-    /// Makes the instance not run and returns when the last process of its group is gone.
-    /// An instance that is unknown or stopped is a success.
+    /// Stops the instance, and returns when the last process of its group is gone. Succeeds if the instance is unknown or stopped.
     async fn stop(&self, id: &InstanceId, mode: StopMode) -> Result<()>;
 
     /// Sends the instance's main process a reload (SIGHUP).
     async fn reload(&self, id: &InstanceId) -> Result<()>;
 
-    /// Holds all processes of the instance to these limits, at each start until it is removed. An error says why that cannot
-    /// be done here.
+    /// Applies these limits to all processes of the instance, at each start until it is removed. The error says why this host cannot.
     async fn limit(&self, _id: &InstanceId, _limits: Limits) -> Result<()> {
         Err(crate::Error::conflict(ErrorCode::NoLimits, format!("the runtime {} has no limits", self.name())))
     }
 
-    /// Puts the limits of the instance back, and counts its kills for lack of memory. `None` if it was given no limits.
+    /// Reapplies the instance's limits, and reports its out-of-memory kills. `None` if it has no limits.
     async fn check_limits(&self, _id: &InstanceId) -> Option<LimitsReport> {
         None
     }
 
-    /// Stops it and forgets its record. Data is not the runtime's to remove.
+    /// Stops the instance and deletes its record. Its data is not removed.
     async fn remove(&self, id: &InstanceId) -> Result<()>;
 
-    /// What is known of it now, looked up afresh.
+    /// Returns the instance's current state, not a cached one.
     async fn inspect(&self, id: &InstanceId) -> Result<Instance>;
 
-    /// Every recorded instance; called at start to adopt.
+    /// Lists all recorded instances. Called when the agent starts, to adopt them.
     async fn list(&self) -> Result<Vec<Instance>>;
 
     fn watch(&self) -> broadcast::Receiver<InstanceEvent>;
 
-    /// For runtimes that restart instances by themselves.
+    /// Registers the guard to ask before each automatic restart. Only for runtimes that restart instances themselves.
     fn guard_restarts(&self, _guard: Weak<dyn RestartGuard>) {}
 
-    /// Runs a tool to its end. `Ok` says only that it ran: look at `status`.
+    /// Runs a tool to completion. `Ok` means only that it ran: check `status`.
     async fn exec(&self, exec: Exec) -> Result<ExecOutput>;
 
-    /// The same for data of any size: the tool reads from `files.input` and writes to `files.output`, where they are
-    /// given, and `stdin` and `stdout` stay empty.
+    /// Like `exec`, for data of any size: the tool reads from `files.input` and writes to `files.output`, where they are given, and `stdin`
+    /// and `stdout` stay empty.
     async fn exec_on(&self, exec: Exec, files: Streams) -> Result<ExecOutput>;
 
     /// Writes files atomically (tmp, fsync, rename) as `user`.
@@ -311,7 +306,7 @@ pub trait Runtime: Send + Sync {
     /// Makes a directory (and its parents) with `mode`, owned by `user`.
     async fn put_dir(&self, user: Option<&str>, path: &std::path::Path, mode: u32) -> Result<()>;
 
-    /// The last `lines` lines of the instance's log file; control bytes are the caller's to strip.
+    /// The last `lines` lines of the instance's log file. The caller must strip control characters.
     async fn logs(&self, id: &InstanceId, lines: usize) -> Result<Vec<String>>;
 
     async fn usage(&self, id: &InstanceId) -> Result<Usage>;
@@ -321,6 +316,6 @@ pub trait Runtime: Send + Sync {
         Ok(vec![])
     }
 
-    /// `data_dir` names the file system whose space is asked for.
+    /// Returns the host's resources. The disk figures are for the file system of `data_dir`.
     async fn host(&self, data_dir: &std::path::Path) -> Result<HostFacts>;
 }

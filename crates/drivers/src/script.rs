@@ -9,7 +9,7 @@ pub trait Scripts: Send + Sync {
     /// must not be used.
     async fn run(&self, node: &Node, script: &str) -> Result<()>;
 
-    /// [`Self::run`], after which no client can read a value that the script has replaced, or log in as at the source. Databases
-    /// other than the cluster's own and those to `keep` are deleted. Returns what was left out, a sentence each.
+    /// Like [`Self::run`], and ensures that no client can then read a value that the script replaced, or log in with the source's
+    /// credentials. Deletes all databases except the cluster's own and those in `keep`. Returns one sentence for each thing left out.
     async fn mask(&self, node: &Node, script: &str, keep: &[String]) -> Result<Vec<String>>;
 }

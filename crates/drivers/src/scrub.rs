@@ -1,4 +1,4 @@
-//! What checks of stored data read, and what they find.
+//! Scrubbing: the depth and the results of integrity checks of stored backups.
 
 use crate::{
     Result,
@@ -9,13 +9,14 @@ use mainstay_model::{Error, Kind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// How much of a snapshot a check reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Depth {
-    /// The record, its trees, the index and the presence and size of every pack it needs.
+    /// Checks the snapshot record, its trees, the index, and the presence and size of every pack that it needs.
     Structure,
-    /// All of that, and every byte read, decrypted and hashed.
+    /// Like `Structure`, and also reads, decrypts and hashes every byte.
     Data,
-    /// The same, but for what was read for other snapshots within the last hour, where the storage knows.
+    /// Like `Data`, but skips what was read for other snapshots within the last hour, if the storage tracks that.
     Unread,
 }
 
@@ -37,6 +38,7 @@ pub struct Scrubbed {
 }
 
 impl Scrubbed {
+    /// Scrubs by calling `Storage::verify` for each snapshot.
     pub async fn one_by_one(storage: &(impl Storage + ?Sized), snapshots: &[String], depth: Depth, progress: &Progress) -> Result<Self> {
         let mut scrubbed = Scrubbed::default();
         for snapshot in snapshots {

@@ -9,28 +9,27 @@ use async_trait::async_trait;
 
 #[async_trait]
 pub trait Server: Send + Sync {
-    /// The node as it can start, looked up before each start: where its data demand more of a setting than
-    /// is wanted, it has that. For [`Server::service`].
+    /// Returns the node with its settings raised to what its data requires, for [`Server::service`]. Called before each start, and may also
+    /// update the node's configuration files.
     async fn startable(&self, node: &Node) -> Result<Node> {
         Ok(node.clone())
     }
 
-    /// An error with the code `data_lost` if the stopped node lacks files without which it would start empty. It changes nothing.
+    /// Fails with the code `data_lost` if the stopped node lacks files without which it would start empty. Changes nothing.
     async fn check_data(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
 
-    /// Files to write and the process to run, from the plan alone. Pure. Does not say whether the
-    /// node is primary or replica: that lives in the data directory, which survives restarts.
+    /// Returns the files to write and the process to run, as a pure function of the plan. It does not decide whether the node is primary or
+    /// replica: the data directory holds that, so that it survives restarts.
     fn service(&self, node: &Node) -> Service;
 
-    /// Makes `paths.data` hold a new, empty, primary database with the plan's accounts' admin set
-    /// up. Runs before the first start. A directory that an interrupted call left half done is
-    /// done again; one that is complete is left alone.
+    /// Initializes `paths.data` as a new, empty primary with the plan's admin account. Runs before the first start. After an interrupted
+    /// call it starts over; a complete directory is left alone.
     async fn bootstrap(&self, node: &Node) -> Result<()>;
 
-    /// Runs right before a planned stop of a running node, while clients still work, and does what the stop
-    /// would else make them wait for. The node is stopped whatever comes of this.
+    /// Does work that would make clients wait during a planned stop, such as a checkpoint. Called right before the stop, while clients are
+    /// still served. The node is stopped even if this fails.
     async fn stopping(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
@@ -38,11 +37,11 @@ pub trait Server: Send + Sync {
 
 #[async_trait]
 pub trait Replicas: Send + Sync {
-    /// Makes `paths.data` (empty or absent) ready to start as a replica of `upstream`, copying
-    /// what must be copied before the start. Half done is done again from the start.
+    /// Prepares `paths.data` (empty or absent) to start as a replica of `upstream`, and copies the data that is needed before the start.
+    /// After an interrupted call it starts over.
     async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()>;
 
-    /// On the primary `node`: removes what `leaving` left behind (slots, ACLs). Absent is done.
+    /// Removes the slots and ACLs of the replica `leaving` from the primary `node`. Idempotent.
     async fn leave(&self, _node: &Node, _leaving: &Upstream) -> Result<()> {
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! How an engine's logs are read. Without this, each line is an entry of unknown time.
+//! Parsing of an engine's server logs. For an engine without a `LogFormat`, each line is an entry without a time.
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
@@ -10,9 +10,9 @@ use mainstay_model::{
 #[async_trait]
 pub trait LogFormat: Send + Sync {
     fn read_line(&self, line: &str) -> LogLine;
-    /// The text of an entry without queries and the values in them.
+    /// Redacts queries and their values from the text of an entry.
     fn without_queries(&self, text: &str) -> String;
-    /// A slow log that the running server has in memory, oldest first, with numbers that grow until it restarts.
+    /// Reads the slow log that the running server keeps in memory, oldest first. The entries' numbers grow until the server restarts.
     async fn slow_entries(&self, _node: &Node) -> Result<Vec<(u64, LogEntry)>> {
         Ok(vec![])
     }
@@ -25,10 +25,10 @@ pub enum LogLine {
         severity: LogSeverity,
         is_slow: bool,
     },
-    /// Belongs to the entry before it, and may have its time.
+    /// The line continues the previous entry, and may carry its time.
     Continues(Option<Time>),
     Ignored,
 }
 
-/// In place of a query.
+/// The placeholder for a redacted query.
 pub const HIDDEN: &str = "[hidden]";

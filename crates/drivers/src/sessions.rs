@@ -1,8 +1,8 @@
-//! Client sessions that continue on another node after a planned promotion.
+//! Moving open client sessions to the new primary in a planned promotion.
 //!
-//! The gateway shows a [`Follower`] all bytes of a session. When sessions are paused, it holds the client at the next point
-//! at which nothing is under way, lets the follower leave the old primary, and later lets it arrive at the new one. No
-//! statement of the client is ever sent twice, and whatever goes wrong ends the session.
+//! The gateway passes all bytes of a session through a [`Follower`]. When sessions are paused, the gateway holds the client as soon as its
+//! session is idle, calls `leave` on the old primary, and later `arrive` on the new one. No statement of the client is ever sent twice, and
+//! any failure ends the session.
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
@@ -11,16 +11,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 #[async_trait]
 pub trait Sessions: Send + Sync {
-    /// For the sessions of one cluster. What they learn from each other stays within it.
+    /// Returns the factory for one cluster's followers. State that they share stays within that cluster.
     fn followers(&self) -> Followers;
 
-    /// What followers need of the running primary to repeat a login. It must not be enough to log in.
+    /// Reads the password verifiers that followers need to repeat a login from the running primary. They alone must not allow a login.
     async fn verifiers(&self, _node: &Node) -> Result<Verifiers> {
         Ok(Verifiers::new())
     }
 }
 
-/// Makes the follower of a client that has not sent anything yet.
+/// Creates the follower for a new client, before the client has sent anything.
 pub type Followers = Box<dyn Fn() -> Box<dyn Follower> + Send + Sync>;
 
 /// Why a session cannot move, as a noun: `temporary tables`.
@@ -30,12 +30,14 @@ pub const UNKNOWN_PROTOCOL: Obstacle = "unknown protocol";
 pub const NO_ANSWER: Obstacle = "no answer from the node";
 pub const LOGIN_REFUSED: Obstacle = "login no longer valid";
 
+/// Whether a session can move to another node now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// In a login, a statement or a transaction: worth waiting for.
+    /// In a login, a statement or a transaction. The session can move when that has ended.
     Busy,
+    /// Idle: the session can move now.
     AtRest,
-    /// Not worth waiting for.
+    /// Tied to its node by this obstacle, so a pause does not wait for the session.
     Bound(Obstacle),
 }
 
@@ -43,24 +45,25 @@ pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
 
+/// Tracks the protocol state of one client session, so that it can be recreated on another node.
 #[async_trait]
 pub trait Follower: Send {
-    /// The session is connected to a node. `epoch` grows whenever the cluster's primary may have become another process, also without
-    /// a promotion.
+    /// Called when the session has connected to a node. `epoch` grows whenever the cluster's primary may have become another process, even
+    /// without a promotion.
     fn connected(&mut self, _epoch: u64) {}
 
-    /// How many of these bytes go to the node now; the rest is shown again. That is all of them unless `is_pausing`.
+    /// Inspects bytes from the client, and returns how many to forward now: all, unless `is_pausing`. The rest is passed in again.
     fn client_sent(&mut self, bytes: &mut [u8], is_pausing: bool) -> usize;
 
     fn node_sent(&mut self, bytes: &[u8]);
 
     fn standing(&self) -> Standing;
 
-    /// At rest only: takes from the old primary what the session needs on the new one.
+    /// Reads the state that the session needs on the new primary from the old one. Called only while the session is `AtRest`.
     async fn leave(&mut self, _node: &mut dyn Duplex, _verifiers: &Verifiers) -> Result<(), Obstacle> {
         Ok(())
     }
 
-    /// Makes a new connection what the old one was. The client hears nothing of it.
+    /// Recreates the session on a new connection, unnoticed by the client.
     async fn arrive(&mut self, node: &mut dyn Duplex) -> Result<(), Obstacle>;
 }

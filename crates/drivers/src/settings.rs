@@ -1,4 +1,4 @@
-//! An engine's parameters: which there are, what they take of the machine, and how they come into force.
+//! An engine's parameters: which exist, what resources they need, and how they are applied.
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
@@ -6,12 +6,12 @@ use mainstay_model::engine::{Parameter, RecommendedSetting};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What an engine takes of the machine with some settings, as soon as it starts or one session makes use of them.
+/// The memory or disk space that some settings need, as soon as the server starts or one session uses them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Need {
     pub bytes: u64,
     pub of: Resource,
-    /// Which settings it comes from, the largest part first.
+    /// The settings that cause the need, the largest contributor first.
     pub settings: Vec<&'static str>,
 }
 
@@ -21,7 +21,7 @@ pub enum Resource {
     Disk,
 }
 
-/// What of the machine one node may take for itself.
+/// The share of a machine's resources that one node may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Share {
     pub memory_bytes: u64,
@@ -29,6 +29,7 @@ pub struct Share {
     pub cpus: u32,
 }
 
+/// The result of applying settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Configured {
     Unchanged,
@@ -39,10 +40,10 @@ pub enum Configured {
 
 #[async_trait]
 pub trait Settings: Send + Sync {
-    /// What a user may set for `version`. What is not listed is refused.
+    /// The parameters that a user may set for `version`. All others are refused.
     fn parameters(&self, version: &str) -> Vec<Parameter>;
 
-    /// What these settings take of the machine; those that take nothing worth speaking of are left out.
+    /// The resources that these settings need. Negligible needs are left out.
     fn needs(&self, _version: &str, _settings: &BTreeMap<String, String>) -> Vec<Need> {
         vec![]
     }
@@ -52,7 +53,7 @@ pub trait Settings: Send + Sync {
         vec![]
     }
 
-    /// An error for a value of the right kind that the server would not start with.
+    /// Fails for a value that has the right type, but with which the server would not start.
     fn validate(&self, _settings: &BTreeMap<String, String>) -> Result<()> {
         Ok(())
     }
@@ -60,13 +61,13 @@ pub trait Settings: Send + Sync {
     async fn resident_bytes(&self, _node: &Node) -> Result<Option<u64>> {
         Ok(None)
     }
-    /// What would become of the running node's data with `node.plan.settings`, if it does not fit them.
+    /// A warning about what would happen to the running node's data, if it does not fit `node.plan.settings`.
     async fn settings_warning(&self, _node: &Node) -> Result<Option<String>> {
         Ok(None)
     }
-    /// Brings the running instance's settings to `node.plan.settings` (already validated).
+    /// Applies `node.plan.settings` (already validated) to the running instance.
     async fn configure(&self, node: &Node) -> Result<Configured>;
 
-    /// Every listed parameter as the running instance has it now, with its unit.
+    /// Reads the current value, with its unit, of every listed parameter from the running instance.
     async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>>;
 }

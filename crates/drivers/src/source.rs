@@ -1,4 +1,4 @@
-//! What a backup reads, as an engine hands it to a storage.
+//! The stream of files that an engine hands to a storage for a backup.
 
 use crate::{Result, chunks::ChunkIndex};
 use mainstay_model::{Time, backup::Facts};
@@ -11,8 +11,7 @@ use std::{
     sync::Arc,
 };
 
-/// One entry of a source, paths relative and in path order (`a`, `a/b`, `b`), directories before
-/// what they hold.
+/// One entry of a source. Paths are relative and come in path order (`a`, `a/b`, `b`), directories before their contents.
 pub struct Entry {
     pub path: PathBuf,
     pub mode: u32,
@@ -28,24 +27,24 @@ pub enum EntryKind {
     File {
         /// `None` for streams.
         size: Option<u64>,
-        /// A file that is gone when opened is left out instead of failing the backup. Only for files
-        /// whose absence the engine's log repairs.
+        /// If set, a file that is gone when opened is skipped instead of failing the backup. Only for files whose absence WAL replay
+        /// repairs.
         may_vanish: bool,
         open: Opener,
         keep: Keep,
     },
 }
 
-/// What of a file the storage takes over from the base (see `Base`), where the file is the same.
-/// Where every storage holds the base (`Known::everywhere`) the reader gives the rest, in order; else
-/// it gives the whole file, and whoever hands it on sees to it that each storage gets what it lacks.
+/// Which bytes of a file the storage reuses from the base backup (see `Base`), because they are unchanged. If every storage has the base
+/// (`Known::everywhere`), the reader yields only the other bytes, in order. Otherwise it yields the whole file, and the agent passes to
+/// each storage what that storage lacks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Keep {
     #[default]
     Nothing,
     Whole,
-    /// All but these stretches of bytes, where every storage holds the base: in order, apart from each
-    /// other, each beginning and ending at the end of a piece (`Held::piece`) or of the file.
+    /// Reuses all but these changed ranges; only if every storage has the base. The ranges are sorted and disjoint, and each begins and
+    /// ends at a chunk boundary (`Held::piece`) or at the end of the file.
     Except(Vec<Range<u64>>),
 }
 
@@ -60,39 +59,40 @@ impl Keep {
     }
 }
 
+/// Opens the content of a file entry.
 pub type Opener = Box<dyn FnOnce() -> io::Result<Box<dyn Read + Send>> + Send>;
 
-/// A storage that can keep a plain file by sharing its blocks, at once and without reading it.
+/// Stores plain files as reflinks, instantly and without reading them. A storage offers it to a source.
 pub trait Keeper: Send + Sync {
-    /// Keeps `file`, which was opened just now, as the entry `path` with `size` bytes (cut, or filled
-    /// with zeros). Gives back what is to be read from then on: what was kept, so that what is read and
-    /// what is stored are the same; or `file` itself where it could not be kept, which is the storage's
-    /// own matter and fails nobody else.
+    /// Clones the just-opened `file` as the entry `path`, truncated or zero-padded to `size` bytes. Returns the file to read from then on:
+    /// the clone, so that what is read equals what is stored. If cloning fails, it returns `file` itself; that failure concerns only this
+    /// storage.
     fn keep(&self, path: &Path, file: File, size: u64) -> File;
 }
 
-/// What a backup reads. Synchronous: it runs on the storage's own threads.
+/// The input of a backup. Synchronous: it runs on the storage's own threads.
 ///
-/// The storage counts the bytes of every reader and remembers every error of `next` and of every
-/// reader: one error fails the backup, whatever the library underneath makes of it.
+/// The storage counts the bytes of every reader, and records every error of `next` and of every reader: one error fails the backup, even if
+/// the underlying library ignores it.
 pub trait Source: Send {
     /// The next entry, or `None` at the end. May block until earlier files were read and dropped.
     fn next(&mut self) -> Option<Result<Entry>>;
-    /// Called once after the last entry was read to its end. Children are waited for, footers
-    /// checked; an error fails the backup.
+    /// Returns the backup's metadata. Called once, after the last entry was read to its end. Waits for child processes and checks footers;
+    /// an error fails the backup.
     fn finish(&mut self) -> Result<Facts>;
     /// Bytes expected, where known, for the progress bar.
     fn expected_bytes(&self) -> Option<u64>;
-    /// Said before the first entry is taken. A source that reads plain files passes each of them
-    /// through the keeper when it opens it; one that does not is read and stored as ever.
+    /// Offers a reflink `Keeper`, before the first entry is taken. A source that reads plain files passes each through it when opening it.
+    /// Other sources ignore it, and are read and stored as usual.
     fn offer(&mut self, keeper: Arc<dyn Keeper>) {
         drop(keeper);
     }
-    /// The snapshot, in the storage this is put into, that [`Keep`] speaks of.
+    /// The ID, in the target storage, of the base snapshot that [`Keep`] refers to.
     fn base(&self) -> Option<&str> {
         None
     }
-    /// A storage with a `ChunkRule` calls this before it takes an entry. After `true`, readers yield [chunks](crate::chunks).
+    /// Offers source-side deduplication. A storage with a `ChunkRule` calls this before it takes an entry. If it returns `true`, readers
+    /// yield [chunks](crate::chunks).
     fn deduplicate(&mut self, _index: Arc<dyn ChunkIndex>) -> bool {
         false
     }

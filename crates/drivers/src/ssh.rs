@@ -1,4 +1,4 @@
-//! Making a machine a host over SSH.
+//! Setting up a machine as a host over SSH.
 
 use crate::{Result, progress::Progress};
 use async_trait::async_trait;
@@ -19,28 +19,28 @@ pub struct PublicKey {
     pub fingerprint: String,
 }
 
-/// What a machine says of itself.
+/// The state of a machine, as read over SSH.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MachineFacts {
-    /// As `uname -m` has it.
+    /// The output of `uname -m`.
     pub architecture: String,
-    /// `None` with another C library.
+    /// The glibc version; `None` with another C library.
     pub glibc: Option<String>,
-    /// How far its clock is ahead.
+    /// How far the machine's clock is ahead of the local one.
     pub clock_seconds: i64,
     pub has_systemd: bool,
     /// Whether Mainstay is installed as a package.
     pub is_packaged: bool,
-    /// Whether the installed program is the one of this process.
+    /// Whether the installed Mainstay binary is the same as that of this process.
     pub has_program: bool,
-    /// Whether its service runs that program.
+    /// Whether the machine's Mainstay service is running that binary.
     pub runs_program: bool,
     pub has_nodes: bool,
-    /// As which it has joined this installation or another one.
+    /// The host ID with which the machine has joined this or another installation.
     pub host: Option<HostId>,
 }
 
-/// The etcd that a machine has, or can get.
+/// The etcd that a machine has installed, or can install.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MachineEtcd {
     /// The version of the installed program.
@@ -50,38 +50,39 @@ pub struct MachineEtcd {
     pub package: Option<String>,
 }
 
+/// The arguments with which a machine joins an installation.
 #[derive(Debug, Clone)]
 pub struct Joining {
     pub server: IpAddr,
     pub token: Secret,
     pub name: String,
-    /// `None`: the one from which it reaches the server.
+    /// The machine's own address. `None` is the address from which it reaches `server`.
     pub address: Option<IpAddr>,
 }
 
 #[async_trait]
 pub trait Ssh: Send + Sync {
-    /// A private key.
+    /// Generates a private key.
     fn new_key(&self) -> Result<Secret>;
 
     fn public_key(&self, private: &Secret) -> Result<PublicKey>;
 
-    /// Signs in only if the machine shows the host key of `to`. The error `HostKeyUnknown` or `HostKeyChanged` has the fingerprint of the
-    /// machine's key as its choice. `SshRefused` is for a key or password that is not accepted.
+    /// Signs in only if the machine presents the host key of `to`. The errors `HostKeyUnknown` and `HostKeyChanged` carry the fingerprint
+    /// of the machine's key as their choice. `SshRefused` means a rejected key or password. `own` are Mainstay's own addresses.
     async fn connect(&self, to: &SshLogin, with: &SignIn, own: Vec<SocketAddr>) -> Result<Box<dyn Remote>>;
 }
 
-/// A connection to a machine. All but `authorize` and `revoke` needs root there, or `sudo` without a password.
+/// An SSH connection to a machine. All methods but `authorize` and `revoke` need root there, or `sudo` without a password.
 #[async_trait]
 pub trait Remote: Send + Sync {
-    /// Of this machine, and of the other one.
+    /// The local and the remote address of the connection.
     fn addresses(&self) -> (IpAddr, IpAddr);
 
     async fn facts(&self) -> Result<MachineFacts>;
 
     async fn etcd(&self) -> Result<MachineEtcd>;
 
-    /// Lets the key sign in as this user.
+    /// Adds the key to the user's `authorized_keys`.
     async fn authorize(&self, key: &PublicKey) -> Result<()>;
 
     /// Removes the lines with this key from the user's `authorized_keys`, and no other line.
@@ -89,14 +90,14 @@ pub trait Remote: Send + Sync {
 
     async fn replace_host_key(&self, private: &Secret) -> Result<()>;
 
-    /// Copies the program of this process, and adds its service. The program that was there is kept for [`Remote::roll_back`].
+    /// Copies the binary of this process to the machine, and adds its service. The previous binary is kept for [`Remote::roll_back`].
     async fn install(&self, progress: &Progress) -> Result<()>;
 
     async fn roll_back(&self) -> Result<()>;
 
     async fn join(&self, joining: &Joining) -> Result<()>;
 
-    /// Starts the service, or starts it again.
+    /// Starts or restarts the service.
     async fn restart(&self) -> Result<()>;
 
     /// The last error in the service's log, or else its last line.

@@ -1,7 +1,7 @@
-//! Backup storage: a place that holds snapshots of one cluster in one repository.
+//! Backup storages. A storage holds repositories, and a repository holds the snapshots of one cluster.
 //!
-//! A snapshot exists when its record is published, which happens last, after everything it refers
-//! to was written, read back and checked. Before that no reader sees anything of it.
+//! A snapshot exists once its record is published. That happens last, after everything that it refers to was written, read back and
+//! checked. Until then no reader sees any of it.
 
 use crate::{
     Result,
@@ -40,36 +40,33 @@ pub struct StorageSpec {
     pub id: StorageId,
     pub name: String,
     pub place: Place,
-    /// What logs in: the secret access key of `s3`, the private key (OpenSSH, PEM) of `sftp` and of
-    /// `borg` over ssh. Kept sealed by the control plane, on the agent only in memory or in a file
-    /// of mode 0600 for as long as a child needs it.
+    /// The credential: the secret access key of `s3`, or the private key (OpenSSH, PEM) of `sftp` and of `borg` over SSH. The control plane
+    /// stores it encrypted. The agent keeps it only in memory, or in a file of mode 0600 while a child process needs it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<Secret>,
-    /// Other ones make it no other storage: what is open stays open, and goes at the new pace.
+    /// The rate limits. They are not part of the storage's identity: after a change, open repositories stay open and use the new limits.
     #[serde(default)]
     pub limits: Limits,
-    /// Which of the repositories that lie beside each other in the place are meant: 1 are those it began
-    /// with, and every other master key has a number of its own.
+    /// Selects among a cluster's repositories in this storage: 1 is the original, and each new master key has its own number.
     #[serde(default = "first")]
     pub edition: u32,
-    /// Good copies of backups are known to lie there. A place without any repository is then not the one that
-    /// is meant, but perhaps the empty directory that its disk is mounted on.
+    /// Whether the storage is known to hold good backups. If so, a location without any repository is the wrong one, such as the empty
+    /// mount point of an unmounted disk.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub holds_backups: bool,
 }
 
-/// The code of an error: the place is there, and none of what it is known to hold.
+/// The error code for a storage that is reachable, but has none of the backups that it is known to hold.
 pub const STORAGE_EMPTY: ErrorCode = ErrorCode::StorageEmpty;
 
-/// Whether the place lets nobody delete here, until somebody there changes that: an append-only
-/// repository, an access key without that right, a lock. What was to go is given up and stays; nothing
-/// that is only tidied up by it fails because of that. A login that is refused altogether is no such case.
+/// Whether the error means that the storage refuses deletions until it is reconfigured: an append-only repository, an access key without
+/// that right, or a lock. The caller then leaves the objects, and a mere clean-up does not fail. A rejected login does not count.
 pub fn refuses_deletion(e: &Error) -> bool {
     matches!(e.code, ErrorCode::AppendOnly | ErrorCode::ObjectLocked | ErrorCode::RepositoryInUse | STORAGE_EMPTY)
         || e.kind == Kind::Forbidden && e.code == ErrorCode::Forbidden
 }
 
-/// What the secret of an SFTP storage begins with where it is a password and no private key.
+/// The prefix that marks the secret of an SFTP storage as a password instead of a private key.
 pub const PASSWORD: &str = "password:";
 
 /// One repository: `<prefix>/<project id>/<cluster id>/`.
@@ -83,52 +80,51 @@ pub struct RepositoryRef {
 }
 
 impl RepositoryRef {
-    /// `<project>/<directory>`, below the place.
+    /// The repository's path relative to the storage: `<project>/<directory>`.
     pub fn below(&self) -> String {
         format!("{}/{}", self.project, directory_name(&self.cluster, self.storage.edition))
     }
 }
 
-/// Who can open a repository. Each is one restic key file in it.
+/// The keys that open a repository. Each has one restic key file in it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RepositoryKeys {
-    /// Mainstay's own, a restic password. For a host that joined: a ticket to ask the first host with.
+    /// Mainstay's own key, a restic password. For a joined host it is a ticket instead, with which that host asks the first host.
     pub own: Secret,
     /// The project's recovery keys, restic passwords too.
     pub recovery: Vec<Secret>,
 }
 
-/// An earlier snapshot that a new one may be built on, as one storage holds it.
+/// An earlier snapshot in one storage, as the base of an incremental backup.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Base {
     pub facts: Facts,
-    /// The files whose content is there to be taken over: every piece of it is in the storage now.
+    /// The files whose content can be reused, because all their chunks are in the storage now.
     pub files: HashMap<PathBuf, Held>,
-    /// The whole content of the files that were asked for.
+    /// The full content of the files that `Incremental::lists` names.
     pub lists: HashMap<PathBuf, Vec<u8>>,
 }
 
+/// A file of a base snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
     pub size: u64,
     pub mtime: Time,
-    /// The size of the pieces it is stored in, all but the last, where parts of it can be taken over.
+    /// The size of all the file's chunks but the last, if parts of the file can be reused.
     pub piece: Option<u64>,
 }
 
-/// What is known of an earlier backup while a new one is captured: what the storages that hold it
-/// agree on.
+/// The base backup of an incremental capture, reduced to what all storages that have it agree on.
 #[derive(Debug, Clone)]
 pub struct Known {
     pub backup: BackupId,
     pub base: Base,
-    /// Whether each storage of this capture holds it. Then nobody needs the bytes of what is kept,
-    /// and the source gives empty readers for them.
+    /// Whether every storage of this capture has the base. If so, the source's readers leave out the reused bytes.
     pub everywhere: bool,
 }
 
-/// What is recorded with a snapshot, in its tags and in the file `mainstay.json` at its end, enough
-/// to rebuild the catalogue from the storage alone.
+/// The identity of a snapshot, recorded in its tags and in its last file, `mainstay.json`, so that the catalogue can be rebuilt from the
+/// storage alone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SnapshotLabel {
     pub backup: BackupId,
@@ -147,7 +143,7 @@ pub struct Snapshot {
     pub time: Time,
 }
 
-/// What a snapshot says of itself. Said by whoever held the key: not to be believed before it is checked.
+/// A snapshot's own metadata. Anybody with a key could have written it, so it must be validated before use.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Described {
     pub label: SnapshotLabel,
@@ -155,13 +151,13 @@ pub struct Described {
     pub data_bytes: u64,
 }
 
-/// The kind of the snapshots that hold a part of a cluster's log. They are no backups.
+/// The kind of the snapshots that hold a part of a cluster's WAL archive. They are not backups.
 pub const LOG: &str = "log";
 
-/// The kind of the snapshots the control plane makes of itself.
+/// The kind of the control plane's backups of itself.
 pub const CONTROL_PLANE: &str = "control_plane";
 
-/// What `put` did.
+/// The result of `Storage::put`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Stored {
     pub snapshot: String,
@@ -190,7 +186,7 @@ pub enum SnapshotEntryKind {
     File { size: u64 },
 }
 
-/// Where `get` writes. Called from several threads; entries of one directory come after it.
+/// The destination of `Storage::get`. Called from several threads; a directory comes before its entries.
 pub trait Sink: Send + Sync {
     /// `false` leaves the entry out.
     fn wants(&self, entry: &SnapshotEntry) -> bool {
@@ -199,14 +195,14 @@ pub trait Sink: Send + Sync {
     }
     fn dir(&self, entry: &SnapshotEntry) -> io::Result<()>;
     fn symlink(&self, entry: &SnapshotEntry, target: &Path) -> io::Result<()>;
-    /// A writer for one file; bytes come in order, dropped after `finish`.
+    /// Returns a writer for one file. Bytes are written in order, and the writer is dropped after `finish`.
     fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>>;
 }
 
 pub trait FileSink: Send {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
-    /// Takes all of the content at once by sharing the blocks of `file`, and gives back what is to be
-    /// read to check it. `None`: it cannot be done here, write the bytes. Called before any `write`.
+    /// Takes the whole content as a reflink of `file`, and returns the file to read for verification. `None` if that is not possible here:
+    /// write the bytes instead. Called before any `write`.
     fn share(&mut self, file: &File) -> io::Result<Option<File>> {
         let _ = file;
         Ok(None)
@@ -214,7 +210,7 @@ pub trait FileSink: Send {
     fn finish(self: Box<Self>) -> io::Result<()>;
 }
 
-/// What a check of the place found; each row says what to do when it is not good.
+/// The result of a storage health check. Each failed row says what to do.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StorageReport {
     pub rows: Vec<Check>,
@@ -230,9 +226,8 @@ pub struct StorageUsage {
 
 #[async_trait]
 pub trait Storage: Send + Sync {
-    /// Stores what `source` yields and publishes the snapshot last, after a read-back. On any error
-    /// nothing is visible. A snapshot with the same `label.backup` that is already there is
-    /// returned as it is (the reply of an earlier call was lost).
+    /// Stores what `source` yields, reads it back, and then publishes the snapshot. After an error nothing is visible. If a snapshot with
+    /// the same `label.backup` exists, it is returned unchanged (the reply of an earlier call was lost).
     async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored>;
 
     /// The snapshot's entries, in path order.
@@ -251,10 +246,10 @@ pub trait Storage: Send + Sync {
         self.get(snapshot, sink, progress).await
     }
 
-    /// The facts file of the snapshot.
+    /// Reads the snapshot's label and backup metadata.
     async fn facts(&self, snapshot: &str) -> Result<(SnapshotLabel, Facts)>;
 
-    /// All that a catalogue needs to know of a snapshot it never heard of.
+    /// Reads all that is needed to add an unknown snapshot to the catalogue.
     async fn describe(&self, snapshot: &str) -> Result<Described> {
         let (label, facts) = self.facts(snapshot).await?;
         let size = |e: &SnapshotEntry| if let SnapshotEntryKind::File { size } = e.kind { size } else { 0 };
@@ -262,18 +257,19 @@ pub trait Storage: Send + Sync {
         Ok(Described { label, facts, data_bytes })
     }
 
-    /// Published snapshots, oldest first. One whose record is damaged is missing here.
+    /// Lists the published snapshots, oldest first, without those whose record is damaged.
     async fn list(&self) -> Result<Vec<Snapshot>>;
 
-    /// The same, with the records that are damaged.
+    /// Like `list`, and also reports the damaged records.
     async fn listing(&self) -> Result<Listing> {
         Ok(Listing { snapshots: self.list().await?, damaged: vec![] })
     }
 
-    /// Bytes that were read and found good; an [`Kind::Integrity`] error names what is not.
+    /// Checks one snapshot, and returns how many bytes were read and found good. An [`Kind::Integrity`] error names the damage.
     async fn verify(&self, snapshot: &str, depth: Depth, progress: &Progress) -> Result<u64>;
 
-    /// Checks these snapshots, and all else in the repository that can be checked with them. An error only if that was not possible.
+    /// Checks these snapshots, and whatever else in the repository can be checked with them. Damage is in the result; an error means that
+    /// the check could not run.
     async fn scrub(&self, snapshots: &[String], depth: Depth, progress: &Progress) -> Result<Scrubbed> {
         Scrubbed::one_by_one(self, snapshots, depth, progress).await
     }
@@ -283,26 +279,26 @@ pub trait Storage: Send + Sync {
         Ok(())
     }
 
-    /// Removes snapshot records. Absent ones are done. Space comes back with `prune`.
+    /// Deletes snapshot records, and ignores missing ones. Only `prune` frees their space.
     async fn delete(&self, snapshots: &[String]) -> Result<()>;
 
-    /// Gives back space no snapshot refers to. Beside a running `put` it may fail with `backup_running`.
+    /// Deletes data that no snapshot refers to, and returns the bytes freed. While a `put` runs, it may fail with `backup_running`.
     async fn prune(&self) -> Result<u64>;
 
-    /// Whether a prune without a deletion before it is worth its cost now.
+    /// Whether a periodic prune, one that follows no deletion, is worth its cost now.
     fn is_prune_due(&self) -> bool {
         true
     }
 
     async fn usage(&self) -> Result<StorageUsage>;
 
-    /// Bytes that may still be written there; `None` where the place does not say.
+    /// The free space in bytes; `None` if the storage does not report it.
     async fn free(&self) -> Result<Option<u64>> {
         Ok(None)
     }
 
-    /// Bytes that went to and from the storage since this process began, whoever moved them. As long as it
-    /// grows the storage is alive, however slow.
+    /// The bytes that this process has transferred to and from the storage, over all calls. While the number grows, the storage is alive,
+    /// however slow.
     fn moved(&self) -> u64 {
         0
     }
@@ -312,7 +308,7 @@ pub trait Storage: Send + Sync {
         false
     }
 
-    /// How a source has to cut its files to leave out stored chunks; `None` if `put` needs all bytes.
+    /// The chunker parameters for source-side deduplication; `None` if `put` needs all bytes.
     fn chunk_rule(&self) -> Option<ChunkRule> {
         None
     }
@@ -320,17 +316,17 @@ pub trait Storage: Send + Sync {
     /// `restic -r … ` commands for a person who has the recovery key in `key_file`.
     fn manual_commands(&self, snapshot: &str, key_file: &str, target: &str) -> Vec<String>;
 
-    /// Its keys; `None` where nothing is encrypted.
+    /// Key management; `None` if the storage is not encrypted.
     fn keys(&self) -> Option<&dyn Keys> {
         None
     }
 
-    /// What a new snapshot can build on; `None` where everything is read anew.
+    /// Support for incremental backups; `None` if every backup reads all data.
     fn bases(&self) -> Option<&dyn Bases> {
         None
     }
 
-    /// Locks against deletion; `None` where no place of this kind has them.
+    /// Locks against deletion; `None` if this kind of storage never has them.
     fn locks(&self) -> Option<&dyn Locks> {
         None
     }
@@ -339,88 +335,86 @@ pub trait Storage: Send + Sync {
 /// The keys that open a repository.
 #[async_trait]
 pub trait Keys: Send + Sync {
-    /// Makes exactly these keys able to open the repository.
+    /// Adds and removes keys, so that exactly these open the repository.
     async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()>;
 
-    /// Makes these keys able to open the repository too; whoever else can still can.
+    /// Adds these keys, and removes none.
     async fn add_keys(&self, keys: &RepositoryKeys) -> Result<()>;
 
-    /// Opens the repository anew with this key, from what lies in the place now.
+    /// Tests the key by opening the repository again, from what is in the storage now.
     async fn try_key(&self, key: &Secret) -> Result<()>;
 
-    /// What a repository of this kind needs besides a key, should its own copy of it be lost: Borg's key
-    /// export. `None` where a key is enough.
+    /// Exports what is needed besides a key if the repository's own copy is lost: Borg's key export. `None` if a key is enough.
     async fn key_export(&self) -> Result<Option<Secret>> {
         Ok(None)
     }
 
-    /// The same for the WAL archive, if it has a repository of its own.
+    /// Like `key_export`, for the WAL archive if it has a repository of its own.
     async fn log_key_export(&self) -> Result<Option<Secret>> {
         Ok(None)
     }
 }
 
-/// Snapshots that later ones build on.
+/// Provides the bases of incremental backups.
 #[async_trait]
 pub trait Bases: Send + Sync {
-    /// What a new snapshot can take over from this one, and the content of the files `lists`. An error
-    /// costs a full read: nothing depends on it.
+    /// Returns what a new snapshot can reuse from this one, and the content of the files in `lists`. After an error the backup only has to
+    /// read all data.
     async fn base(&self, snapshot: &str, lists: &[&str]) -> Result<Base>;
 }
 
-/// Snapshots that nobody can delete before a time.
+/// Object locks, which keep anybody from deleting a snapshot before a time.
 #[async_trait]
 pub trait Locks: Send + Sync {
-    /// Keeps the snapshot, and all it needs, from being removed by anybody for so long, by the place's
-    /// own clock. `None` where the place can do no such thing. Again makes it longer, never shorter.
+    /// Locks the snapshot and all data that it needs for `keep`, by the storage's own clock, and returns when the lock ends. `None` if the
+    /// storage cannot lock. Another call can extend the lock, but never shortens it.
     async fn lock(&self, snapshot: &str, keep: Duration) -> Result<Option<Time>>;
 }
 
 /// Opens storages. One per process; keeps opened repositories.
 #[async_trait]
 pub trait Storages: Send + Sync {
-    /// The kinds it can open: `local`, ...
+    /// The supported kinds of storage, such as `local`.
     fn kinds(&self) -> Vec<&'static str>;
-    /// Looks at the place itself: reachable, writable, space. Writes and removes a probe object.
+    /// Checks that the storage is reachable and writable, and measures its space. Writes and deletes a probe object.
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport>;
-    /// The repositories that lie in the place, by their paths alone. Whether they are any, and open, is
-    /// found out by opening them.
+    /// Lists the storage's repositories by their paths alone. Only opening one shows whether it is valid and the key fits.
     async fn discover(&self, spec: &StorageSpec) -> Result<Vec<Spot>> {
         let kind = spec.place.kind();
         Err(Error::conflict(ErrorCode::NotListable, format!("the content of storages of kind {kind} cannot be listed here")))
     }
-    /// Opens the repository. `create` makes a missing one (with all its keys); without it a missing
-    /// one is `NotFound`.
+    /// Opens the repository. With `create`, a missing one is created with all its keys; otherwise it is `NotFound`.
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>>;
-    /// The same, for a repository that was opened a moment ago. The storage need not be asked whether it is still there.
+    /// Like `open`, for a repository that was opened a moment ago. It may skip checking that the repository still exists.
     async fn reopen(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
         self.open(repository, create).await
     }
-    /// From now on the storage is held to the limits of `spec`, what is under way included.
+    /// Applies the rate limits of `spec` to the storage, including to running transfers.
     fn limit(&self, spec: &StorageSpec) {
         let _ = spec;
     }
-    /// The repositories in which damage was noticed since they were last scrubbed with [`Depth::Structure`]. No storage is asked.
+    /// The repositories in which damage was noticed since they were last scrubbed with [`Depth::Structure`]. Contacts no storage.
     fn with_new_damage(&self) -> Vec<(StorageId, ClusterId)> {
         vec![]
     }
-    /// Of each storage that this process has used.
+    /// The traffic counters of each storage that this process has used.
     fn traffic(&self) -> Vec<crate::traffic::MeterReading> {
         vec![]
     }
     fn versions(&self) -> Option<&dyn Versions> {
         None
     }
-    /// Removes a whole repository, for a cluster whose backups are all given up. Absent is done.
+    /// Deletes a whole repository, with all its backups. Succeeds if it does not exist.
     async fn remove(&self, repository: &RepositoryRef) -> Result<()>;
 }
 
-/// Of buckets that keep what was deleted or overwritten.
+/// Finds and undoes deletions in versioned buckets.
 #[async_trait]
 pub trait Versions: Send + Sync {
-    /// Looks briefly at the `expected` repositories, or thoroughly at all. `None` if the place keeps no versions.
+    /// Searches for foreign deletions and overwrites: briefly in the `expected` repositories, or with `None` thoroughly in all. Returns
+    /// `None` if the storage keeps no versions.
     async fn deletions(&self, spec: &StorageSpec, expected: Option<Vec<Expected>>) -> Result<Option<Vec<Deletion>>>;
 
-    /// Makes the objects of that time current again, in all repositories of the place. Newer objects stay. Done already is done.
+    /// Makes the object versions of `as_of` current again, in all repositories of the storage. Newer objects stay. Idempotent.
     async fn undelete(&self, spec: &StorageSpec, as_of: Time, progress: &Progress) -> Result<Undeleted>;
 }

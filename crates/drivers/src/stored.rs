@@ -1,4 +1,4 @@
-//! What a node's files hold, read without its server. Before a primary starts, it is compared with its replicas by this.
+//! The state of a node as read from its files, without its server. Before a primary starts, this is compared with its replicas.
 
 use mainstay_model::{
     NodeId,
@@ -6,6 +6,7 @@ use mainstay_model::{
 };
 use serde::{Deserialize, Serialize};
 
+/// The role and data that a node would start with.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stored {
     pub role: NodeRole,
@@ -14,20 +15,20 @@ pub struct Stored {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum StoredData {
-    /// The log or the data files are gone.
+    /// The WAL or the data files are missing.
     Nothing,
-    /// A snapshot of some time ago, without a log of the writes since.
+    /// Only an earlier snapshot of the data, without a log of the writes since.
     Snapshot,
     Log(LogEnd),
 }
 
-/// How far a start would get.
+/// The end of the WAL in a node's files: the position that a start would recover to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LogEnd {
     pub position: Position,
-    /// A replica can be this far ahead without having another write.
+    /// How many bytes a replica can be ahead of `position` without having an additional write.
     pub slack: u64,
-    /// Histories that ended before the one of `position` began. What a replica has of them beyond their end was given up then.
+    /// Histories (timelines) that ended before that of `position` began. Whatever a replica has of them beyond their end was discarded.
     pub former: Vec<String>,
 }
 
@@ -36,7 +37,7 @@ impl LogEnd {
         LogEnd { position, slack: 0, former: vec![] }
     }
 
-    /// By how much a replica at that position is ahead.
+    /// How many bytes a replica at that position is ahead. Zero if that is within `slack`, or its history is unrelated or former.
     pub fn lacks(&self, replica: &Position) -> u64 {
         let is_related = origin(replica) == origin(&self.position) && !self.former.contains(&replica.history);
         let ahead = replica.bytes.saturating_sub(self.position.bytes);
@@ -44,19 +45,19 @@ impl LogEnd {
     }
 }
 
-/// The part of a history that no promotion changes.
+/// The part of a history that no promotion changes, such as PostgreSQL's system identifier.
 fn origin(position: &Position) -> Option<&str> {
     position.history.split('/').next()
 }
 
-/// What a replica with data has.
+/// The positions of a replica that has data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReplicaData {
     pub node: NodeId,
     pub name: String,
-    /// As its server reports it.
+    /// The position that the replica's running server reports.
     pub running: Option<Position>,
-    /// The end of the log in its files.
+    /// The end of the WAL in the replica's files.
     pub stored: Option<Position>,
 }
 

@@ -1,4 +1,4 @@
-//! A primary that acknowledges a write only when a replica has it too.
+//! Synchronous replication: the primary acknowledges a write only when a replica has it too.
 
 use crate::{
     Result,
@@ -10,22 +10,22 @@ use std::collections::BTreeMap;
 
 #[async_trait]
 pub trait Synchronous: Send + Sync {
-    /// From the position that this returns on, the running primary acknowledges a write only when one of `replicas` has it on its
-    /// disk, and takes no other replica's word for that. With none it acknowledges alone, also what waits now. It lasts through
-    /// restarts, but no replica and no restored backup inherits it.
+    /// Sets the primary's synchronous replicas, and returns the position from which that applies. A write is then acknowledged only when
+    /// one of `replicas` has it on disk; other replicas do not count. An empty list turns this off, and releases waiting writes. The
+    /// setting survives restarts, but no replica or restored backup inherits it.
     async fn wait_for_one_of(&self, node: &Node, replicas: &[Upstream]) -> Result<Position>;
 
-    /// Of the running primary.
+    /// Opens a session that monitors replication on the running primary.
     async fn watch(&self, node: &Node) -> Result<Box<dyn Watch>>;
 
-    /// All that the running replica has ever confirmed. An error while that is not known, as just after its start.
+    /// The highest position that the running replica has ever confirmed. Fails while that is unknown, such as just after its start.
     async fn received(&self, node: &Node) -> Result<Position>;
 }
 
-/// A session that stays open, as a primary is asked twice a second and a login costs far more than the question.
+/// A monitoring session that stays open, as a primary is polled twice a second and a login costs far more than the query.
 #[async_trait]
 pub trait Watch: Send + Sync {
-    /// The primary's position, and how much each replica that has caught up has on its disk, in bytes, by its name. An error if
-    /// the node is no primary any more.
+    /// Returns the primary's position and, by name, the position in bytes that each caught-up replica has on disk. Fails if the node is no
+    /// longer a primary.
     async fn confirmed(&self) -> Result<(Position, BTreeMap<String, u64>)>;
 }

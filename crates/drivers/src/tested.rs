@@ -1,8 +1,7 @@
-//! What restore tests have shown of the backups in a storage, kept in that storage: whoever has lost
-//! everything else has to know it too.
+//! The results of restore tests, kept in the storage of the tested backups, so that disaster recovery has them too.
 //!
-//! It is a small snapshot of a kind of its own beside the backups. The newest one counts; older ones
-//! may still lie there, where the place lets nobody delete.
+//! They are a small snapshot of a separate kind beside the backups. The newest one counts; older ones may remain if the storage refuses
+//! deletions.
 
 pub use crate::found::Tested;
 use crate::{
@@ -15,12 +14,12 @@ use std::{
     io::{Cursor, Read},
 };
 
-/// The kind of these snapshots. They are no backups.
+/// The kind of the snapshots with test results. They are not backups.
 pub const TESTS: &str = "restore_tests";
 
 pub type Tests = BTreeMap<BackupId, Tested>;
 
-/// The tests as they are stored: in the facts, for Mainstay, and as a file, for people.
+/// A `Source` that stores test results twice: in the snapshot's facts for Mainstay, and as a file for people.
 pub struct Record {
     facts: Facts,
     file: Option<Vec<u8>>,
@@ -53,7 +52,7 @@ impl Source for Record {
     }
 }
 
-/// What the newest record says that can be read. Where there is none nothing is known.
+/// Returns the test results in the cluster's newest readable record; empty if there is none.
 pub async fn found_in(storage: &dyn Storage, all: &[Snapshot], cluster: &ClusterId) -> Tests {
     for snapshot in all.iter().rev().filter(|s| s.label.kind == TESTS && &s.label.cluster == cluster) {
         if let Ok((label, facts)) = storage.facts(&snapshot.id).await

@@ -1,9 +1,9 @@
-//! What goes to a storage and comes from it, in the classes that providers bill.
+//! The traffic to and from a storage, in the classes that providers bill.
 
 use mainstay_model::StorageId;
 use serde::{Deserialize, Serialize};
 
-/// Requests are counted for S3 only.
+/// Bytes sent and received, and numbers of requests. Requests are counted for S3 only.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traffic {
     pub sent: u64,
@@ -34,11 +34,11 @@ impl Traffic {
     }
 }
 
-/// The traffic of a storage since its meter was made.
+/// The traffic of a storage since its meter was created.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MeterReading {
     pub storage: StorageId,
-    /// Tells this meter from those of earlier processes.
+    /// The meter's ID, which distinguishes it from the meters of earlier processes.
     pub meter: u64,
     pub total: Traffic,
 }

@@ -7,12 +7,12 @@ use mainstay_model::{backup::Check, build::numbers};
 use serde::{Deserialize, Serialize};
 use std::{cmp::Ordering, collections::BTreeMap};
 
-/// What an upgrade of a node would come to.
+/// The preview of a node's upgrade.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpgradePlan {
-    /// In full, as it is installed.
+    /// The full target version, as it is installed.
     pub version: String,
-    /// Whether a restart of the nodes is all it takes.
+    /// Whether the upgrade only needs a restart of the nodes.
     pub restart_only: bool,
     /// The cluster's settings without those that this version does not know.
     pub settings: BTreeMap<String, String>,
@@ -22,32 +22,30 @@ pub struct UpgradePlan {
 /// The name of a check that found something which works only with the old version.
 pub const BROKEN: &str = "broken_by_upgrade";
 
-/// An upgrade works on a copy: the data that the old version served are only read, so that it can serve them again.
+/// Upgrades that convert the data. They work on a copy and only read the old data, so that the old version can serve it again.
 #[async_trait]
 pub trait Upgrades: Send + Sync {
-    /// What is known to stand in the way, asked of the running primary `node`, one sentence each. `to` is the same node
-    /// with the new version.
+    /// Asks the running primary `node` for known obstacles to the upgrade, one sentence each. `to` is the same node with the new version.
     async fn obstacles(&self, _node: &Node, _to: &Node) -> Result<Vec<String>> {
         Ok(vec![])
     }
 
-    /// Makes `new.paths.data`, which is absent, hold the data of `old` so that the new version starts with them. Nothing
-    /// runs on either; `old` stays as it is. `new.exposure` is `Isolated`, and what is written below `new.paths.run` is
-    /// removed by the caller.
+    /// Creates `new.paths.data` from the data of `old`, converted for the new version. Neither node is running, and `old` is not changed.
+    /// `new.exposure` is `Isolated`, and the caller removes what is written below `new.paths.run`.
     async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()>;
 
-    /// With the isolated instance of the new version running and ready: finishes the upgrade and gathers statistics. A
-    /// check that is absent is a warning for the user.
+    /// Finishes the upgrade and gathers statistics, on the running isolated instance of the new version. Each `Check::absent` in the result
+    /// is a warning for the user.
     async fn finish(&self, node: &Node, progress: &Progress) -> Result<Vec<Check>>;
 
-    /// In a rehearsal only, last: tries what may stop working with the new version, and may change the data for that. What fails
-    /// is an absent check named [`BROKEN`].
+    /// The last step of a trial upgrade: tests what may break with the new version, and may change the data to do so. Each failure is a
+    /// `Check::absent` named [`BROKEN`].
     async fn rehearse(&self, _node: &Node) -> Result<Vec<Check>> {
         Ok(vec![])
     }
 }
 
-/// Whether both versions begin with the same `count` numbers, and `to` is not the older one. With 0 only the latter counts.
+/// Whether both versions begin with the same `count` numbers, and `to` is not older than `from`. A `count` of 0 checks only the order.
 pub fn same_series(from: &str, to: &str, count: usize) -> bool {
     let series = |version: &str| numbers(version).into_iter().take(count).collect::<Vec<_>>();
     series(from) == series(to) && order(from, to) != Ordering::Greater

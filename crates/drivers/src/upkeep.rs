@@ -1,4 +1,4 @@
-//! What can become wrong about a server without anybody changing it.
+//! Routine maintenance of a running server: repairs, drift and changed collations.
 
 use crate::{Result, node::Node, progress::Progress};
 use async_trait::async_trait;
@@ -9,17 +9,18 @@ pub trait Upkeep: Send + Sync {
     /// the server and of the agent, on primaries and replicas.
     async fn repair(&self, node: &Node) -> Result<()>;
 
-    /// Catches up with what users have changed by themselves. Runs about once a minute, on primaries and replicas.
+    /// Adapts to changes that users made directly in the database, for example by updating privileges. Runs about once a minute, on
+    /// primaries and replicas.
     async fn maintain(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
 
-    /// Collations that sort by another version of their rules on this host than the data was sorted by, for people.
+    /// Lists, for display, the collations whose version on this host differs from the version that the data was sorted with.
     async fn changed_collations(&self, _node: &Node) -> Result<Vec<String>> {
         Ok(vec![])
     }
 
-    /// On the running primary: rebuilds the indexes that depend on those, after which none is changed. Returns how many.
+    /// Rebuilds the running primary's indexes that use changed collations, which then no longer count as changed. Returns how many.
     async fn reindex(&self, _node: &Node, _progress: &Progress) -> Result<u64> {
         Ok(0)
     }

@@ -1,66 +1,67 @@
-//! Users and databases that a cluster has besides its own.
+//! Additional database users and databases of a cluster, and its replication slots.
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
 use mainstay_model::db_user::{Database, DbUser, ReplicationSlot};
 
-/// The users are in the plan's accounts. [`AccountKeeper::ensure`](crate::engine::AccountKeeper::ensure) applies all of them to a
-/// served node.
+/// Manages the database users in the plan's accounts. [`AccountKeeper::ensure`](crate::engine::AccountKeeper::ensure) applies all of them
+/// to a served node.
 #[async_trait]
 pub trait Users: Send + Sync {
     /// Whether users are stored with the data, so that replicas and backups have them.
     fn are_in_data(&self) -> bool {
         true
     }
-    /// An error unless the running primary can get this new user.
+    /// Fails unless this user can be created on the running primary.
     async fn check_new(&self, node: &Node, user: &DbUser) -> Result<()>;
-    /// An error unless the running primary can change the user in place. Otherwise what changes besides, a sentence each.
+    /// Fails unless the running primary can change the user in place. Returns the side effects, one sentence each.
     async fn check_change(&self, node: &Node, before: &DbUser, after: &DbUser) -> Result<Vec<String>>;
-    /// The other login that the user needs to have two passwords. `None` if one login can have both.
+    /// The name of the second login that the user needs to have two valid passwords. `None` if one login can have both.
     async fn second_login(&self, _node: &Node, _name: &str) -> Result<Option<String>> {
         Ok(None)
     }
-    /// An error if deleting the user would break something. Otherwise what changes besides, a sentence each.
+    /// Fails if deleting the user would break something. Returns the side effects, one sentence each.
     async fn check_removal(&self, _node: &Node, _name: &str) -> Result<Vec<String>> {
         Ok(vec![])
     }
-    /// On the running primary: the user is as the plan has it, or does not exist if the plan has none of that name.
+    /// Creates or updates the user on the running primary to match the plan, or deletes it if the plan has no such user.
     async fn apply(&self, node: &Node, name: &str) -> Result<()>;
     /// Gives a replication user the rights that an earlier version of Mainstay did not grant. It can run beside any operation: it
     /// changes no login, creates no user, and does nothing on a node that accepts no writes.
     async fn update_replication_rights(&self, _node: &Node, _name: &str) -> Result<()> {
         Ok(())
     }
-    /// On every node, running or not: what does not come with the data. Ends the sessions of a user that is disabled.
+    /// Applies the user's per-node state that is not replicated, such as access rules, and ends its sessions if it is disabled. Called on
+    /// every node, running or not.
     async fn enforce(&self, node: &Node, name: &str) -> Result<()>;
-    /// On every node, running or not: ends the user's sessions, which may keep the rights that they began with.
+    /// Ends the user's sessions, as they may keep the rights that they began with. Called on every node, running or not.
     async fn disconnect(&self, node: &Node, name: &str) -> Result<()>;
 }
 
-/// On the running primary.
+/// Manages the databases of a running primary.
 #[async_trait]
 pub trait Databases: Send + Sync {
-    /// Without the server's own.
+    /// Lists the databases, without the server's system databases.
     async fn list(&self, node: &Node) -> Result<Vec<Database>>;
     /// An error unless a new database can have this name.
     fn check_name(&self, name: &str) -> Result<()>;
-    /// It belongs to the cluster's user. One that exists is left alone.
+    /// Creates the database, owned by the cluster's user, unless it exists.
     async fn create(&self, node: &Node, name: &str) -> Result<()>;
-    /// Ends the sessions that use it. Absent is done.
+    /// Ends the database's sessions and drops it. Succeeds if it does not exist.
     async fn remove(&self, node: &Node, name: &str) -> Result<()>;
 }
 
-/// What the server keeps for consumers of its changes.
+/// Manages the replication slots of change data capture consumers.
 #[async_trait]
 pub trait Slots: Send + Sync {
     /// The settings that a replication user needs.
     fn settings(&self) -> &'static [(&'static str, &'static str)];
-    /// `failover` says only that a slot is to be copied. A replica lists its complete copies.
+    /// Lists the slots. `failover` says only that a slot is marked to be synced to replicas. A replica lists its fully synced slots.
     async fn list(&self, node: &Node) -> Result<Vec<ReplicationSlot>>;
-    /// On the running primary: sets its slots up to follow a promotion, if the version can.
+    /// Marks the running primary's slots for failover, so that they survive a promotion, if the version supports that.
     async fn keep(&self, node: &Node) -> Result<()>;
-    /// On the running primary. Absent is done.
+    /// Drops the slot on the running primary. Succeeds if it does not exist.
     async fn remove(&self, node: &Node, name: &str) -> Result<()>;
-    /// The slots that a running node has copied from a primary, also after its promotion. Asks a replica to copy the others.
+    /// Lists the slots that the running node has synced from a primary, also after its promotion. Prompts a replica to sync the others.
     async fn synced(&self, node: &Node) -> Result<Vec<String>>;
 }

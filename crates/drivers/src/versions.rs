@@ -1,31 +1,31 @@
-//! Buckets that keep what was deleted or overwritten.
+//! Versioned buckets, which keep deleted and overwritten objects.
 
 use mainstay_model::{ClusterId, ProjectId, Time};
 use serde::{Deserialize, Serialize};
 
-/// What the catalogue has in one repository.
+/// What the catalogue expects one repository to hold.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Expected {
     pub project: ProjectId,
     pub cluster: ClusterId,
     pub snapshots: Vec<String>,
-    /// When the oldest backup that is damaged there was complete.
+    /// When the oldest backup whose copy in this repository is damaged was finished.
     pub damaged: Option<Time>,
 }
 
-/// Objects of a repository were deleted or overwritten, and it does not look like Mainstay's own work.
+/// A finding that objects of a repository were deleted or overwritten, apparently not by Mainstay.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Deletion {
     pub cluster: ClusterId,
-    /// For people, such as "the config was deleted".
+    /// A description for users, such as "the config was deleted".
     pub what: String,
-    /// When it began, by the server's clock.
+    /// When the deletion began, by the server's clock.
     pub at: Time,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Undeleted {
     pub objects: u64,
-    /// Repositories that were left alone, as a new one was made in their place.
+    /// Repositories that were skipped, because a new one was created at the same path.
     pub skipped: Vec<String>,
 }

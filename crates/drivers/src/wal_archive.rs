@@ -1,9 +1,8 @@
-//! The log an engine writes beside its data, kept outside of it as it is written, and replayed onto a
-//! backup up to a moment.
+//! WAL archiving and point-in-time recovery. "WAL" also stands for other engines' logs, such as the binary log.
 //!
-//! The engine knows how its log is taken over and what of it is complete; the agent runs the process
-//! that does, stores the pieces, and brings them back. A place in the log is a number that only
-//! grows within one history, whatever the engine counts: bytes, or files and bytes in them.
+//! The engine knows how its WAL is received into a local directory (the spool), and how much of it is complete. The agent runs the
+//! receiver, stores the segments as parts (one snapshot each), and fetches them for a restore. A WAL position is a number that only grows
+//! within one history, whatever the engine counts: bytes, or files and offsets in them.
 
 pub use crate::found::FoundLog;
 use crate::{
@@ -18,11 +17,11 @@ use mainstay_model::{BackupId, ClusterId, Time, backup::Check, node::Position};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// What lies below the directory of a part in a snapshot and in what was fetched of it.
+/// The directory that holds the segments, in a part's snapshot and in its fetched copy.
 pub const PIECES: &str = "log";
 
-/// What the facts of a part are called: where it begins, up to when it is everything, its first and last
-/// piece, its line, and how many pieces it has.
+/// The keys in a part's facts: its start position, the time up to which it is complete, its first and last segment, its WAL chain, and its
+/// number of segments.
 pub const FROM: &str = "from";
 pub const UNTIL: &str = "until";
 pub const FIRST: &str = "first";
@@ -31,7 +30,7 @@ pub const LINE: &str = "line";
 pub const COUNT: &str = "pieces";
 
 impl FoundLog {
-    /// `None` where it does not say what a part has to say, or says two different things.
+    /// Parses a part's metadata. `None` if it is incomplete or inconsistent.
     pub fn of(snapshot: &Snapshot, d: &Described, cluster: &ClusterId) -> Option<FoundLog> {
         let names = &d.facts.names;
         let to = d.facts.stop.as_ref()?;
@@ -54,12 +53,12 @@ impl FoundLog {
     }
 }
 
-/// All parts of the cluster's log in its repository. What is no part of it, or is known to be damaged, is left out.
+/// Lists the parts of the cluster's WAL archive in its repository, without invalid parts and those known to be damaged.
 pub async fn found_in(storage: &dyn Storage, cluster: &ClusterId) -> Result<Vec<FoundLog>> {
     found_with_damage(storage, cluster).await.map(|(found, _)| found)
 }
 
-/// The same, and for each damaged part when it was stored and what is wrong with it.
+/// Like `found_in`, and also returns when each damaged part was stored and what is wrong with it.
 pub async fn found_with_damage(storage: &dyn Storage, cluster: &ClusterId) -> Result<(Vec<FoundLog>, Vec<(Time, String)>)> {
     let parts: Vec<Snapshot> = storage.list().await?.into_iter().filter(|s| s.label.kind == LOG).collect();
     let ids: Vec<String> = parts.iter().map(|part| part.id.clone()).collect();
@@ -71,11 +70,11 @@ pub async fn found_with_damage(storage: &dyn Storage, cluster: &ClusterId) -> Re
     Ok((all, parts.iter().filter_map(|part| Some((part.label.created_at, damaged.get(&part.id)?.clone()))).collect()))
 }
 
-/// Where a replay stops.
+/// The recovery target of a WAL replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplayGoal {
     pub until: Time,
-    /// Whether `until` only stands for the end of the archive, which it is after.
+    /// Whether the target is the end of the archive. `until` is then just some time after that end.
     pub is_end: bool,
 }
 
@@ -87,52 +86,49 @@ impl std::fmt::Display for ReplayGoal {
 
 #[async_trait]
 pub trait WalArchive: Send + Sync {
-    /// Makes the running primary hold its log until it is in `spool`, and says what process takes it
-    /// over there, for the agent to run; `None` where the engine needs none. Called again and again,
-    /// also after another node became primary. With `fresh` nothing of before is gone on with.
+    /// Makes the running primary retain its WAL until it is in `spool`, and returns the receiver process for the agent to run; `None` if
+    /// the engine needs none. Called repeatedly, also after another node became primary. `fresh` discards the earlier state.
     async fn keep(&self, node: &Node, spool: &Path, fresh: bool) -> Result<Option<Keeper>>;
 
-    /// How far the log in `spool` reaches, asked of the running primary and waited for a moment.
+    /// Reports how far the WAL in `spool` reaches. Asks the running primary, and briefly waits for the spool to catch up.
     async fn reach(&self, node: &Node, spool: &Path) -> Result<Reach>;
 
-    /// What in `spool` holds anything of the log after `from` and up to `to`, oldest first.
+    /// Lists the segments in `spool` that hold any WAL after `from` and up to `to`, oldest first.
     fn pieces(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<Piece>>;
 
-    /// The running replica keeps its log from this place on, for when it becomes the primary. Most engines keep it long enough anyway.
+    /// Makes the running replica retain its WAL from this position, in case it is promoted. Most engines keep it long enough anyway.
     async fn retain(&self, _node: &Node, _from: u64) -> Result<()> {
         Ok(())
     }
 
-    /// Prepares the empty `spool`, so that the log of this new primary continues what was archived of an earlier one. Says why if that
-    /// is not possible; [`WalArchive::reach`] may also find that out later.
+    /// Prepares the empty `spool`, so that this new primary's WAL continues the archive of an earlier primary. Returns the reason if that
+    /// is not possible; [`WalArchive::reach`] may also detect that later.
     async fn resume(&self, _node: &Node, _spool: &Path, _after: &Archived) -> Result<Option<String>> {
         Ok(Some("this engine cannot continue its archive from another node".into()))
     }
 
-    /// The running node holds no log for keeping any more. It need not be a primary.
+    /// Stops the running node from retaining WAL for the archive. The node need not be a primary.
     async fn release(&self, node: &Node) -> Result<()>;
 
-    /// After [`crate::engine::Backups::prepare`], before the isolated instance starts: takes over the
-    /// pieces in `fetched` (a directory for each part, `0`, `1`, ..., oldest first, each with what was
-    /// stored of it) so that the instance replays all that was acknowledged until `until` and nothing
-    /// after, and then ends recovery. A log that notes only seconds is replayed to the next full one.
-    /// Removes `fetched`.
+    /// Sets up the replay, after [`crate::engine::Backups::prepare`] and before the isolated instance starts. `fetched` has one directory
+    /// per part (`0`, `1`, ..., oldest first), and is removed. The instance will replay all writes acknowledged up to `until` and no later
+    /// ones, and then end recovery. A WAL with timestamps in whole seconds is replayed to the next full second.
     async fn replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()>;
 
-    /// With the isolated instance running: replays, or waits until it has, and says where that stopped.
+    /// Runs the replay on the running isolated instance, or waits for it to finish, and reports where it stopped.
     async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check>;
 }
 
-/// Where an archive ends.
+/// The end of a WAL archive.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Archived {
-    /// Its text is empty if an earlier version has stored the last part.
+    /// Its `text` is empty if an earlier version of Mainstay stored the last part.
     pub position: Position,
-    /// The name of the last piece.
+    /// The name of the last segment.
     pub last: String,
 }
 
-/// What takes the log over.
+/// The WAL receiver: the process that writes the primary's WAL to the spool.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Keeper {
     /// Written before the start.
@@ -140,27 +136,27 @@ pub struct Keeper {
     pub spec: InstanceSpec,
 }
 
+/// How far the WAL in a spool reaches.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Reach {
-    /// All of the log up to here is in the spool, on the disk.
+    /// All WAL up to this position is on disk in the spool.
     pub position: Position,
-    /// Everything acknowledged until then is before `position`; `None` where the spool is behind.
+    /// Every write acknowledged up to this time is before `position`. `None` if the spool lags behind.
     pub at: Option<Time>,
-    /// Why it does not go on from where it was, and never will.
+    /// Why the WAL can never continue from where the spool ended.
     pub broken: Option<String>,
 }
 
-/// One file of the log.
+/// One WAL segment, or another file in the spool.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Piece {
     pub name: String,
     pub path: PathBuf,
-    /// Where it lies when it was completed meanwhile.
+    /// The path to which a partial segment is renamed if it is completed in the meantime.
     pub completed: Option<PathBuf>,
-    /// The part of the log in it; `None` for what goes along with any part, like the file that tells
-    /// how histories descend from each other.
+    /// The WAL positions that the file covers. `None` for a file that goes with every part, such as a timeline history file.
     pub range: Option<(u64, u64)>,
-    /// How many bytes of the file are log; it is stored in its whole size, the rest as zeros.
+    /// How many bytes of the file are valid WAL. It is stored at its full `size`, with zeros for the rest.
     pub valid: u64,
     pub size: u64,
 }
