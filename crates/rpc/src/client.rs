@@ -1,4 +1,4 @@
-//! The control plane's side.
+//! The RPC client, with which the control plane calls an agent.
 
 use crate::{
     CONNECTION_WINDOW, Io, MAX_MESSAGE, PING, SILENCE, Verb,
@@ -24,12 +24,12 @@ use tonic_prost::ProstCodec;
 #[derive(Clone)]
 pub struct Agent {
     inner: Grpc<Channel>,
-    /// What callers are told when the connection fails.
+    /// The error message for a failed connection.
     silent: Arc<str>,
     claim: SharedClaim,
 }
 
-/// A claim that may change while connections send it.
+/// The control plane's claim, shared by its connections, so that a change applies to all their later calls.
 #[derive(Clone, Default)]
 pub struct SharedClaim(Arc<Mutex<Claim>>);
 
@@ -46,10 +46,11 @@ impl SharedClaim {
 /// Makes a connection to another host.
 pub type Dial = Arc<dyn Fn() -> BoxFuture<'static, std::io::Result<Box<dyn Io>>> + Send + Sync>;
 
+/// The bytes that a streaming verb returns.
 pub type Chunks = Pin<Box<dyn Stream<Item = Result<Bytes>> + Send>>;
 
 impl Agent {
-    /// Connects lazily: an agent that is not there yet is an error of the first call.
+    /// A client for the local agent. Connects lazily: if the agent is not there yet, the first call fails.
     pub fn on_socket(path: PathBuf) -> Result<Self> {
         let connect = tower::service_fn(move |_: Uri| {
             let path = path.clone();
@@ -59,31 +60,30 @@ impl Agent {
         Ok(Self::over(endpoint.connect_with_connector_lazy(connect)))
     }
 
-    /// An agent on another host. `silent` is the error where it cannot be reached.
+    /// A client for an agent on another host. `silent` is the error message if it cannot be reached.
     pub fn dialing(dial: Dial, silent: &str) -> Self {
         Self::over(channel(dial)).when_silent(silent)
     }
 
-    /// With another error for an agent that cannot be reached.
+    /// Sets the error message for an unreachable agent.
     pub fn when_silent(self, silent: &str) -> Self {
         Agent { silent: silent.into(), ..self }
     }
 
-    /// Every call carries this claim.
+    /// Makes every call carry this claim.
     pub fn with_claim(self, claim: &SharedClaim) -> Self {
         Agent { claim: claim.clone(), ..self }
     }
 
-    /// Over any channel; tests use one in memory.
+    /// A client over any channel; tests use one in memory.
     pub fn over(channel: Channel) -> Self {
         let inner = Grpc::new(channel).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE);
         let silent = "the agent on this host does not answer; databases keep running, and Mainstay will retry".into();
         Agent { inner, silent, claim: SharedClaim::default() }
     }
 
-    /// Performs a verb that changes something, for `operation` at `generation`, telling `progress`
-    /// how far it is. Dropping the future does not stop the agent: an effect runs to its end and
-    /// the same call, made again, waits for it or finds it done.
+    /// Calls a verb as part of `operation`, fenced by `generation`, and reports its progress to `progress`. Dropping the future does not
+    /// stop the agent: the verb runs to its end, and a repeated call waits for it or finds it done.
     pub async fn perform<V: Verb>(
         &self,
         operation: &str,
@@ -94,7 +94,7 @@ impl Agent {
         read(&self.reply(request(operation, generation, verb)?, &mut progress).await?)
     }
 
-    /// Boxed and the same for all verbs, or the compiler would go through all of gRPC once more for each caller.
+    /// Boxed and not generic over verbs, so that the gRPC code is not compiled again for each caller.
     fn reply<'a>(&'a self, request: Request, progress: &'a mut (dyn FnMut(Snapshot) + Send)) -> BoxFuture<'a, Result<String>> {
         Box::pin(async move {
             let mut events = self.events(request, None).await?;
@@ -110,17 +110,17 @@ impl Agent {
         })
     }
 
-    /// Looks at something; changes nothing.
+    /// Calls a verb outside any operation: at generation 0 and without progress. Despite the name, the verb may change or delete data.
     pub async fn look<V: Verb>(&self, verb: &V) -> Result<V::Reply> {
         self.perform("", 0, verb, |_| {}).await
     }
 
-    /// A verb that answers with bytes. The stream ends with an error if the verb did.
+    /// Calls a verb that streams bytes. The stream ends with an error if the verb fails.
     pub async fn chunks<V: Verb>(&self, verb: &V) -> Result<Chunks> {
         self.stream(request("", 0, verb)?, None, Progress::default()).await
     }
 
-    /// The same for a verb that may take bytes too. `progress` shows how far it is while the stream is read.
+    /// Like `chunks`, and also streams `input` to the verb. `progress` is updated while the returned stream is read.
     pub async fn exchange<V: Verb>(&self, verb: &V, input: Option<mpsc::Receiver<Vec<u8>>>, progress: &Progress) -> Result<Chunks> {
         self.stream(request("", 0, verb)?, input, progress.clone()).await
     }
@@ -182,7 +182,7 @@ fn read<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
     serde_json::from_str(json).map_err(|e| Error::internal(format!("the agent's reply is not readable: {e}")))
 }
 
-/// Transport trouble says nothing about whether the effect happened.
+/// The error for a transport failure, after which it is unknown whether the verb ran.
 fn lost(silent: &str, why: &(dyn std::error::Error + 'static)) -> Error {
     let first = std::iter::successors(Some(why), |e| e.source()).last().unwrap_or(why);
     Error::unavailable(ErrorCode::AgentUnreachable, silent).with_inside(first)

@@ -1,7 +1,7 @@
-//! What goes over the wire: gRPC with one method. The arguments and replies are the JSON of the typed verbs in
-//! `verbs/`; around them is what proxies, logs and fencing read without knowing the verb.
+//! The wire format: gRPC with one method. Arguments and replies are the JSON of the typed verbs in `verbs/`. The envelope has the fields
+//! that proxies, logs and fencing read without knowing the verb.
 //!
-//! Written by hand: a compiler for a description of these few fields took longer to build than the rest of this crate.
+//! Written by hand: a protobuf compiler for these few fields took longer to build than the rest of this crate.
 
 pub const SERVICE: &str = "mainstay.agent.v1.Agent";
 pub const PERFORM: &str = "/mainstay.agent.v1.Agent/Perform";
@@ -12,13 +12,13 @@ pub struct Request {
     pub verb: String,
     #[prost(string, tag = "2")]
     pub arguments: String,
-    /// The operation this effect belongs to; empty for looks that change nothing.
+    /// The operation that this call belongs to; empty for calls outside an operation.
     #[prost(string, tag = "3")]
     pub operation: String,
     /// The fencing number: an agent refuses one lower than it has seen for the node.
     #[prost(int64, tag = "4")]
     pub generation: i64,
-    /// Bytes for the verb, in the requests that follow the first.
+    /// Streamed input for the verb, in the requests that follow the first.
     #[prost(bytes, tag = "5")]
     pub input: Vec<u8>,
     /// The claim of the caller's control plane. Older hosts neither send nor read it.
@@ -26,7 +26,7 @@ pub struct Request {
     pub claim: String,
 }
 
-/// Any number of progress notes and chunks and, last, one reply or one error.
+/// One message of a response stream: any number of progress updates and chunks, then one reply or one error.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Event {
     #[prost(oneof = "Kind", tags = "1, 2, 3, 4")]

@@ -1,4 +1,4 @@
-//! The agent's side.
+//! The RPC server, which runs in the agent.
 
 use crate::{
     CONNECTION_WINDOW, Io, MAX_MESSAGE, PING, SILENCE, Verb,
@@ -33,7 +33,7 @@ use tonic::{
 };
 use tonic_prost::ProstCodec;
 
-/// One call as it came in.
+/// One incoming call, with its arguments still as JSON.
 #[derive(Debug, Clone)]
 pub struct Call {
     pub verb: String,
@@ -44,18 +44,18 @@ pub struct Call {
 }
 
 impl Call {
-    /// The arguments as the verb they must be.
+    /// Parses the arguments as the verb `V`.
     pub fn read<V: Verb>(&self) -> Result<V> {
         serde_json::from_str(&self.arguments).map_err(|e| Error::malformed(format!("the arguments of {} are not readable: {e}", V::NAME)))
     }
 }
 
-/// Where a performer puts bytes, and gets those of its caller. Slow readers slow it down; a reader that went away is an
-/// error.
+/// The byte streams of one call: its output, and the caller's input. A slow reader applies backpressure; writing to one that has
+/// disconnected is an error.
 #[derive(Clone)]
 pub struct Out(mpsc::Sender<Result<Event, Status>>, Arc<tokio::sync::Mutex<Option<Streaming<message::Request>>>>);
 
-/// Where a performer's bytes come out, without a transport in between.
+/// The reading end of `Out::pair`, which receives a performer's output without a transport.
 pub struct Heard(mpsc::Receiver<Result<Event, Status>>);
 
 impl Heard {
@@ -74,7 +74,7 @@ impl Out {
         let (tx, rx) = mpsc::channel(8);
         (Out(tx, Arc::default()), Heard(rx))
     }
-    /// The caller's next bytes. `None` at their end, and if the caller is gone: what they say must tell which.
+    /// The caller's next bytes. `None` both at the end of the input and if the caller is gone, so the payload must mark its own end.
     pub async fn input(&self) -> Option<Vec<u8>> {
         Some(self.1.lock().await.as_mut()?.message().await.ok()??.input)
     }
@@ -97,7 +97,7 @@ impl Out {
 pub trait Performer: Send + Sync + 'static {
     async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String>;
 
-    /// Whether its caller may ask for this verb at all.
+    /// Whether the caller is allowed to call this verb.
     fn admits(&self, _verb: &str) -> bool {
         true
     }
@@ -108,7 +108,7 @@ struct Service {
     running: Arc<Running>,
 }
 
-/// Effects under way, so that they can be asked to stop.
+/// The running calls with their operations, so that they can be cancelled.
 #[derive(Default)]
 struct Running(Mutex<Vec<(String, Progress, watch::Receiver<bool>)>>);
 
@@ -121,7 +121,7 @@ impl Running {
         done
     }
 
-    /// Asks all effects of `operation` to stop and waits until they ended, however they did.
+    /// Cancels all running calls of `operation`, and waits until they have ended, successfully or not.
     async fn cancel(&self, operation: &str) {
         let mine: Vec<_> = {
             let all = self.0.lock();
@@ -144,7 +144,7 @@ impl Service {
         let claim = Claim::decode(&r.claim).unwrap_or_default();
         let call = Call { verb: r.verb, arguments: r.arguments, operation: r.operation, generation: r.generation, claim };
         let (tx, rx) = mpsc::channel(8);
-        // A task of its own: an effect goes on to its end although the caller went away.
+        // A separate task, so that the verb runs to its end even if the caller disconnects.
         tokio::spawn(run(performer, self.running, call, Out(tx, Arc::new(Some(input).into()))));
         Ok(Response::new(Box::pin(ReceiverStream::new(rx))))
     }
@@ -218,8 +218,8 @@ async fn run(performer: Arc<dyn Performer>, running: Arc<Running>, call: Call, o
     let _ = tx.send(Ok(Event { kind: Some(kind) })).await;
 }
 
-/// Serves `performer` on a Unix socket (0600) until `shutdown` resolves. Calls under way go on to
-/// their end in the background; the process decides how long it waits for them.
+/// Serves `performer` on a Unix socket (0600) until `shutdown` resolves. Running calls continue in the background; the process decides how
+/// long it waits for them.
 pub async fn serve(socket: &Path, performer: Arc<dyn Performer>, shutdown: impl Future<Output = ()> + Send) -> Result<()> {
     use std::os::unix::fs::PermissionsExt;
     let _ = std::fs::remove_file(socket);
@@ -235,7 +235,7 @@ pub async fn serve(socket: &Path, performer: Arc<dyn Performer>, shutdown: impl 
     }
 }
 
-/// Serves connections of other hosts until there are no more, each with the performer that is for its caller.
+/// Serves connections from other hosts until the channel closes. Each connection comes with the performer for its caller.
 pub async fn serve_connections(connections: mpsc::Receiver<(Box<dyn Io>, Arc<dyn Performer>)>) -> Result<()> {
     let connections = ReceiverStream::new(connections).map(|(io, performer)| Ok::<_, std::io::Error>(Connection(io, performer)));
     let server = Server::builder().http2_keepalive_interval(Some(PING)).http2_keepalive_timeout(Some(SILENCE));

@@ -10,7 +10,7 @@ use tokio::{sync::mpsc, time::timeout};
 
 const CHUNK: usize = 64 << 10;
 
-/// For the line `stalled` it reads nothing and sends without end. For others it sends its input back.
+/// If `line` is `stalled`, reads nothing and sends without end. Otherwise echoes its input.
 struct Echo;
 
 #[async_trait]

@@ -1,7 +1,6 @@
-//! Every verb that an agent performs, with its arguments and its reply.
+//! Every verb (RPC request) that an agent performs, with its arguments and its reply.
 //!
-//! Verbs that change something can be repeated without a further effect. They contain the whole plan of the node, so
-//! that the agent depends only on its own disk.
+//! Verbs that change something are idempotent. They contain the node's whole plan, so that the agent depends only on its own disk.
 
 mod data;
 
@@ -15,18 +14,19 @@ pub trait Verb: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     const NAME: &'static str;
     type Reply: Serialize + DeserializeOwned + Send;
 
-    /// The node whose host performs it. Without one it is the first host, unless the caller names another.
+    /// The node whose host performs the verb. With `None` it is the first host, unless the caller names another.
     fn node(&self) -> Option<&NodeId> {
         None
     }
 
-    /// The repositories that the node's host works in, and what it does there.
+    /// The repositories that the node's host needs for this verb, and the rights that it needs in them.
     fn repositories(&mut self) -> (Vec<&mut RepositoryRef>, Rights) {
         (vec![], Rights::default())
     }
 }
 
-/// `on` names the node whose host performs the verb, `using` the function that finds its repositories.
+/// Declares verbs as `Name { arguments } -> Reply`. `on` names the node whose host performs the verb, and `using` the function that returns
+/// its repositories.
 macro_rules! verbs {
     ($($(#[$doc:meta])* $name:ident { $($(#[$fdoc:meta])* $field:ident : $ty:ty),* $(,)? } -> $reply:ty
         $(where on $($node:ident).+ $(, using $using:ident)?)?;)*) => {
@@ -68,7 +68,7 @@ pub use {
     polling::*, recovery::*, restore::*, shards::*, upgrade::*, users::*, wal::*,
 };
 
-/// The verbs that a dry run may ask: they change nothing.
+/// The verbs that a dry run may call, because they change nothing.
 pub const READ_ONLY: &[&str] = &[
     BuildLacks::NAME,
     CheckAssertions::NAME,
@@ -125,7 +125,7 @@ pub const READ_ONLY: &[&str] = &[
     VerifyBuild::NAME,
 ];
 
-/// The [`crate::PROTOCOL`] from which hosts perform this verb.
+/// The first [`crate::PROTOCOL`] version in which hosts support this verb.
 pub fn since(verb: &str) -> u32 {
     match verb {
         AllowRewind::NAME | RewindNode::NAME | StartRewound::NAME => 4,
@@ -145,7 +145,7 @@ pub fn since(verb: &str) -> u32 {
     }
 }
 
-/// Names of all verbs of the control plane; an agent's test enumerates them.
+/// The names of all verbs that the control plane sends; a test of the agent enumerates them.
 pub fn all() -> Vec<&'static str> {
     [
         host::NAMES,
@@ -171,8 +171,7 @@ pub fn all() -> Vec<&'static str> {
     .concat()
 }
 
-/// Asks the effects of an operation to stop, and returns when they have. Performed by the server of
-/// the contract itself, not by the agent behind it; not `ensure`-shaped verbs but the way out of one.
+/// Cancels the running calls of an operation, and returns when they have ended. The RPC server handles it, not the agent behind it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Cancel {
     pub operation: String,

@@ -1,4 +1,4 @@
-//! Verbs for what a recovery leaves behind: a replaced control plane, and nodes that the recovered one does not know.
+//! Verbs for the aftermath of a recovery: a replaced control plane, and nodes that the recovered one does not know.
 
 use super::{Done, Verb};
 use mainstay_model::{ClusterId, NodeId, Secret, claim::Claim, node::NodeRole};
@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
 verbs! {
-    /// The highest claim that this host knows. A replaced control plane may ask for it too.
+    /// Returns the highest claim that this host knows. A replaced control plane may call this too.
     ShowClaim {} -> Claim;
-    /// The nodes of this host that other hosts may have to reach.
+    /// Lists the nodes of this host that other hosts may have to reach.
     ListHostedNodes {} -> Vec<HostedNode>;
-    /// From the command line on this host: starts the node with this name or ID unless it runs.
+    /// Starts the node with this name or ID unless it runs, and returns its address and login. Sent by this host's command line.
     OpenNode { name: String } -> OpenedNode;
-    /// From the command line on this host. A control plane that wants the node to run starts it again.
+    /// Stops the node with this name or ID. Sent by this host's command line. A control plane that wants the node running restarts it.
     CloseNode { name: String } -> Done;
 }
 
@@ -22,7 +22,7 @@ pub struct HostedNode {
     pub cluster: ClusterId,
     pub engine: String,
     pub address: SocketAddr,
-    /// Whether its cluster is sharded or has several primaries.
+    /// Whether the node's cluster is sharded or multi-primary, so that the engine fails over by itself.
     pub has_own_failover: bool,
 }
 

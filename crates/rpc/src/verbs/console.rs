@@ -6,11 +6,9 @@ use mainstay_model::NodeId;
 use serde::{Deserialize, Serialize};
 
 verbs! {
-    /// A console on the running node, for as long as somebody reads: each chunk is one [`ConsoleSaid`] as
-    /// JSON. `console` is drawn by the caller and known to nobody else. Whoever stops reading ends it, and
-    /// with it what runs in it and its open transaction.
-    ///
-    /// [`ConsoleSaid`]: mainstay_model::console::ConsoleSaid
+    /// Opens a console session on the running node, and streams its output: each chunk is one `ConsoleSaid` as JSON. `console` is a session
+    /// ID that the caller generates and keeps secret. When the caller stops reading, the session ends, and with it the running statement
+    /// and any open transaction.
     OpenConsole {
         plan: NodePlan,
         console: String,
@@ -21,8 +19,8 @@ verbs! {
         #[serde(default)]
         full: bool,
     } -> Done where on plan.id;
-    /// One more line. Taken when it is replied to, not yet done.
+    /// Queues one line of input. The reply means that it was accepted, not that it has run.
     TellConsole { console: String, line: String } -> Done;
-    /// Ends the statement that runs, in the engine too.
+    /// Cancels the running statement, in the server too.
     InterruptConsole { console: String } -> Done;
 }

@@ -17,11 +17,11 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
-/// An earlier good backup that a new one may be built on.
+/// An earlier good backup to use as the base of an incremental one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuildOn {
     pub backup: BackupId,
-    /// Its snapshot in each of the repositories that are written to, in their order.
+    /// The backup's snapshot in each of the target repositories, in their order.
     pub snapshots: Vec<Option<String>>,
 }
 
@@ -34,59 +34,64 @@ pub struct ShardSource {
     pub host: Option<HostId>,
 }
 
-/// When a replica that is read from is left alone for a while.
+/// The replication lag at which a backup from a replica pauses.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LagLimits {
-    /// What it follows.
+    /// The replica's primary.
     pub primary: NodePlan,
-    /// How far it may be behind. It is read from again at half of that.
+    /// The largest allowed lag. Reading resumes at half of it.
     pub lag_bytes: u64,
     pub lag_seconds: f64,
-    /// How long a pause lasts at most.
+    /// The longest time that one pause may last.
     pub wait_seconds: u64,
 }
 
-/// Captures that have one point together.
+/// The barrier that gives several captures one common point in time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupBarrier {
     pub id: String,
     /// How many captures there are.
     pub members: usize,
-    /// How long the first waits at most for the last to begin.
+    /// How long the first capture waits at most for the last one to begin.
     pub gather_ms: u64,
     /// How long writes may be held at most.
     pub hold_ms: u64,
 }
 
-/// What is asked of a throw-away instance beside what every restore is checked for.
+/// The options of a restore test: what is checked in addition to the checks of every restore.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Drill {
     pub assertions: Vec<Assertion>,
 }
 
-/// The log a restore replays.
+/// The WAL to replay in a point-in-time restore.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Replay {
+    /// The recovery target time.
     pub until: Time,
-    /// Whether `until` only stands for the end of the archive.
+    /// Whether the target is the end of the archive, for which `until` is only a stand-in.
     #[serde(default)]
     pub is_end: bool,
-    /// Where the parts lie; it need not be where the backup does.
+    /// The repository of the WAL archive, which may differ from that of the backup.
     pub repository: RepositoryRef,
-    /// Their snapshots, oldest first.
+    /// The snapshots of the archive's parts, oldest first.
     pub parts: Vec<String>,
     pub bytes: u64,
 }
 
+/// The state of a cluster's WAL spool.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct KeptLog {
+    /// All WAL up to this position is in the spool.
     pub position: Position,
-    /// Up to when `position` is everything; `None` where the spool is behind.
+    /// Every write acknowledged up to this time is before `position`. `None` if the spool lags behind.
     pub at: Option<Time>,
+    /// Why the WAL can never continue from where the spool ended.
     pub broken: Option<String>,
     pub spool_bytes: u64,
 }
 
+/// A stored part of a WAL archive. The fields are those of `FoundLog`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StoredLog {
     pub stored: Stored,
@@ -96,32 +101,33 @@ pub struct StoredLog {
     pub first: String,
     pub last: String,
     pub pieces: u64,
-    /// `None` where the garbage is still to be removed.
+    /// The result of deleting the superseded parts. `None` if that failed and is still to be done.
     #[serde(default)]
     pub garbage: Option<Deleted>,
 }
 
-/// What became of a deletion that did not fail.
+/// The result of a deletion that did not fail.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deleted {
-    /// Why the storage refused the deletion.
+    /// Why the storage refused the deletion; `None` if it succeeded.
     #[serde(default)]
     pub stays: Option<String>,
 }
 
-/// A copy of the control plane.
+/// A stored backup of the control plane.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StoredCopy {
     pub stored: Stored,
-    /// Why older ones than are kept stay.
+    /// Why the storage refused to delete the expired backups.
     #[serde(default)]
     pub stays: Option<String>,
 }
 
-/// The reply of verbs whose success says it all.
+/// The empty reply of verbs that return only success.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Done {}
 
+/// The reply of `Describe`: an agent's version, host and engines.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Description {
     pub version: String,
@@ -133,7 +139,7 @@ pub struct Description {
     pub host_name: String,
     pub host: HostFacts,
     pub engines: Vec<EngineEntry>,
-    /// `127.A.B.0`: the block node and endpoint addresses are drawn from.
+    /// `127.A.B.0`: the address block from which nodes and endpoints get their addresses.
     pub block: IpAddr,
     pub runtime: String,
     pub storage_kinds: Vec<String>,
@@ -141,18 +147,18 @@ pub struct Description {
     pub facts: BTreeMap<String, EngineFacts>,
 }
 
-/// Of hosts that do not name theirs.
+/// The protocol version of hosts that report none.
 pub(super) fn first_protocol() -> u32 {
     1
 }
 
-/// What a host needs to send the alert that the first host is silent.
+/// What a host needs to send the alert that the first host is unreachable.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Watch {
-    /// The names of the first host and of this one.
+    /// The name of the first host. `own` is that of this host.
     pub first: String,
     pub own: String,
-    /// The other host that watches, and whether that one sends first.
+    /// The other host that watches the first host, and whether it sends the alert before this host does.
     pub partner: Option<(HostId, bool)>,
     pub channels: Vec<WatchChannel>,
 }
@@ -161,18 +167,19 @@ pub struct Watch {
 pub struct WatchChannel {
     pub project: ProjectId,
     pub spec: NotifierSpec,
+    /// Whether the channel is also notified when the alert is resolved.
     pub wants_resolved: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HostReport {
-    /// For how long the control plane has not called, at most since the agent started.
+    /// The time since the control plane last called, or since the agent started if that is shorter.
     pub first_host_silent_seconds: u32,
     /// `None` without an etcd.
     pub etcd_answers: Option<bool>,
     pub nodes: Vec<ReportedNode>,
     pub primaries: Vec<ReportedPrimary>,
-    /// The host's address, while this machine lacks it.
+    /// The host's configured address, if this machine does not currently have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_address: Option<IpAddr>,
 }
@@ -189,20 +196,20 @@ pub struct ReportedNode {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReportedPrimary {
     pub name: String,
-    /// Of its host.
+    /// The address of the primary's host.
     pub address: Option<IpAddr>,
-    /// False during a failover.
+    /// Whether the primary accepts writes; `false` during a failover.
     pub is_open: bool,
-    /// The primaries that it has replaced, as far as the control plane has not dealt with them.
+    /// The former primaries that this one replaced, and that the control plane has not dealt with yet.
     pub replaced: Vec<String>,
 }
 
-/// What the control plane needs to know of an engine and users do not see.
+/// The properties of an engine that the control plane needs and users do not see.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct EngineFacts {
     pub chunking: Chunking,
     pub url_scheme: String,
-    /// As the engine has it; empty where an older agent does not say.
+    /// As in `Info`; empty if the agent is too old to report it.
     #[serde(default)]
     pub tls_url: String,
     /// As in [`mainstay_drivers::engine::Info`].
@@ -211,7 +218,7 @@ pub struct EngineFacts {
     /// As in [`mainstay_drivers::engine::Info`].
     #[serde(default)]
     pub needs_tls: bool,
-    /// Whether its nodes speak TLS with clients themselves, and so need certificates.
+    /// Whether the engine's nodes terminate TLS themselves, and so need certificates.
     #[serde(default)]
     pub has_node_certificates: bool,
     #[serde(default)]
@@ -219,7 +226,7 @@ pub struct EngineFacts {
     /// As in [`mainstay_drivers::engine::Info`].
     #[serde(default)]
     pub public_url_setting: Option<String>,
-    /// What follows a URL with several hosts, if the engine's clients accept one.
+    /// The suffix of a URL with several hosts, if the engine's clients accept such a URL.
     #[serde(default)]
     pub multi_host_options: Option<String>,
     #[serde(default)]
@@ -231,26 +238,26 @@ pub struct EngineFacts {
     /// The settings that a replication user needs.
     #[serde(default)]
     pub replication_settings: BTreeMap<String, String>,
-    /// Settings that all nodes must have alike.
+    /// Settings that must have the same value on all nodes.
     #[serde(default)]
     pub shared_settings: Vec<String>,
-    /// Whether its point can be decided together with others'.
+    /// Whether the engine has a write barrier, so that it can be backed up at one point with the other members of a group.
     pub consistent: bool,
-    /// Whether no node of a cluster serves before a majority runs.
+    /// Whether the engine needs a quorum: no node of a cluster serves before a majority runs.
     #[serde(default)]
     pub votes: bool,
-    /// Whether it has declared its ports between nodes, so that they can be on different hosts in every mode.
+    /// Whether the engine declares its ports between nodes, so that nodes can be on different hosts in every mode.
     #[serde(default)]
     pub has_peer_ports: bool,
     /// As in [`mainstay_drivers::engine::Info`].
     #[serde(default)]
     pub partitions_data: bool,
-    /// What a user's question about the data is, for people; nothing where none can be asked.
+    /// Describes the syntax of assertion queries for users. `None` if the engine has none.
     #[serde(default)]
     pub questions: Option<String>,
     #[serde(default)]
     pub clients: mainstay_drivers::engine::Clients,
-    /// Whether a backup is restored only with the very version that made it.
+    /// Whether a backup can be restored only with exactly the version that made it.
     #[serde(default)]
     pub pinned: bool,
     /// As in [`mainstay_drivers::engine::Info`].
@@ -271,10 +278,10 @@ pub struct EngineFacts {
     /// As in [`mainstay_drivers::engine::Info`].
     #[serde(default)]
     pub end_of_life: BTreeMap<String, String>,
-    /// Other engines whose backups it restores too.
+    /// Other engines whose backups this engine can restore.
     #[serde(default)]
     pub reads_backups_of: Vec<String>,
-    /// Of an attached engine: how many completed and how many failed backups a new cluster keeps.
+    /// For an attached engine: how many completed and how many failed backups a new cluster keeps.
     #[serde(default)]
     pub keeps: Option<u32>,
 }
@@ -288,14 +295,15 @@ pub struct AccountNames {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundPort {
     pub port: u16,
+    /// The name and pid of the process that uses the requested port, if that port is taken.
     pub holder: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ActedLast {
-    /// The highest generation that acted on a node.
+    /// The highest generation that the agent has seen for a node or a backup.
     pub generation: i64,
-    /// The nodes there are: their names by their ids.
+    /// The names of the host's nodes, by ID.
     pub nodes: BTreeMap<String, String>,
 }
 
@@ -309,19 +317,20 @@ pub struct NodeUsageReply {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Disk {
-    /// Where it is mounted.
+    /// The mount point.
     pub path: PathBuf,
     pub total_bytes: u64,
     /// What users other than root can still write.
     pub free_bytes: u64,
-    /// Whose data lie on it.
+    /// The nodes whose data is on this disk.
     pub nodes: Vec<NodeId>,
-    /// Of the directories that were asked for.
+    /// Those of the requested directories that are on this disk.
     pub places: Vec<PathBuf>,
-    /// Kept aside on it, and not counted as free.
+    /// The size of the agent's reserve file on this disk, which does not count as free.
     pub reserve_bytes: u64,
 }
 
+/// How much of the disk reserve was released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Given {
     pub bytes: u64,
@@ -332,10 +341,10 @@ pub struct Measured {
     #[serde(default = "first_protocol")]
     pub protocol: u32,
     pub nodes: BTreeMap<String, NodeMeasured>,
-    /// The machine, with the file system of the agent's own data.
+    /// The host's resources. The disk figures are for the file system of the agent's data directory.
     #[serde(default)]
     pub host: Option<HostFacts>,
-    /// Through this host's gateway, by the address of the node.
+    /// The traffic through this host's gateway, by node address.
     #[serde(default)]
     pub traffic: BTreeMap<String, mainstay_model::route::Traffic>,
 }
@@ -352,7 +361,7 @@ pub struct FoundQueries {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeMeasured {
     pub usage: Usage,
-    /// Of the machine it runs on and of the file system that its data lie on.
+    /// The resources of the node's host. The disk figures are for the file system of the node's data.
     pub host: HostFacts,
     #[serde(default)]
     pub rates: mainstay_model::workload::Rates,
@@ -360,6 +369,7 @@ pub struct NodeMeasured {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Locked {
+    /// When the lock ends; `None` if the storage cannot lock.
     pub until: Option<Time>,
 }
 
@@ -368,6 +378,7 @@ pub struct Verified {
     pub bytes: u64,
 }
 
+/// The result of a restore or upgrade into a staging directory.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RestoredBeside {
     pub checks: Vec<Check>,
@@ -376,11 +387,10 @@ pub struct RestoredBeside {
     pub seconds: f64,
     /// From the start of the isolated engine until it answered.
     pub start_seconds: f64,
-    /// Of a drill: what the engine's own tools, its log and the user's assertions say. Those that failed
-    /// are among them.
+    /// The additional checks of a restore test, failed ones included: the engine's own tools, its server log and the user's assertions.
     #[serde(default)]
     pub proof: Vec<Check>,
-    /// Of the drill of a shard: its answers to the assertions that name no key, by their names.
+    /// For the restore test of a shard: its results for the assertions that name no key, by assertion name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub answers: BTreeMap<String, String>,
     /// `None` unless the restore began with existing files.
@@ -390,18 +400,18 @@ pub struct RestoredBeside {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct EtcdHealth {
-    /// On this host.
+    /// Whether etcd is installed on this host.
     pub is_installed: bool,
     /// Whether each member answers this host, and is part of a majority.
     pub members: BTreeMap<String, bool>,
-    /// Why the first one that does not answer does not.
+    /// The error of the first member that does not answer.
     pub silence: Option<String>,
-    /// Whether a member has older data than it had.
+    /// Whether a member has gone back to older data.
     #[serde(default)]
     pub is_set_back: bool,
-    /// Why it cannot be relied on though it answers.
+    /// Why etcd cannot be relied on although it answers.
     pub doubt: Option<String>,
-    /// The life of etcd that this host is in. An older host does not say.
+    /// The incarnation of etcd that this host knows, which grows each time etcd is rebuilt. Older hosts do not report it.
     #[serde(default)]
     pub life: Option<i64>,
 }

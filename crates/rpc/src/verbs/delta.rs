@@ -10,11 +10,11 @@ use mainstay_model::{NodeId, backup::Facts, restore::DeltaBytes};
 use serde::{Deserialize, Serialize};
 
 verbs! {
-    /// With `facts`, it is an error if the programs of the node cannot read that backup.
+    /// Reports the node's support for delta restores. With `facts`, fails if the node's binaries cannot read that backup.
     CheckDelta { plan: NodePlan, facts: Option<Facts> } -> DeltaSupport where on plan.id;
-    /// Does what `restore` says, but begins with existing files and fetches only what differs from them.
+    /// Performs `restore`, but begins with existing files and fetches only what differs from them.
     RestoreDelta { restore: RestoreBeside, basis: Basis } -> RestoredBeside where on restore.plan.id, using of_delta;
-    /// Makes `upstream` keep its log for the stopped replica from now on.
+    /// Makes `upstream` retain its WAL for the stopped replica from now on.
     ReserveLog { plan: NodePlan, upstream: Upstream } -> Done where on plan.id;
     /// Overwrites the files of a stopped replica with a backup of `upstream` that was made after `ReserveLog`. `JoinNode` then starts
     /// the replica, or copies everything if this verb has not finished.
@@ -26,11 +26,11 @@ verbs! {
 pub enum Basis {
     /// Reflinks of the data of this node of the same host, which may run. What cannot be cloned is fetched.
     Clone(NodeId),
-    /// The data of the stopped node itself. It moves to the label, and stays there if the restore fails.
+    /// The stopped node's own data. It is moved to the staging directory, and stays there if the restore fails.
     Overwrite,
 }
 
-/// The label for [`Basis::Overwrite`]. It is always the same, so that a later restore finds the files of an abandoned one.
+/// The staging directory's label for [`Basis::Overwrite`]. It is fixed, so that a later restore finds the files of an abandoned one.
 pub const OVERWRITTEN: &str = "overwritten";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! Verbs for what takes space on the disks of nodes besides their databases.
+//! Verbs that measure and limit what uses the nodes' disks besides their databases.
 
 use super::Verb;
 use mainstay_drivers::disk_limits::{LimitGoal, LogReader};
@@ -6,9 +6,9 @@ use mainstay_model::{Error, NodeId, disk::DiskUseKind};
 use serde::{Deserialize, Serialize};
 
 verbs! {
-    /// The sizes of the logs, WAL buffers, temporary files and replaced data of these nodes. What takes no space is left out.
+    /// Measures the WAL, WAL spools, temporary files and replaced data of these nodes. Empty categories are left out.
     MeasureDiskUse { nodes: Vec<NodeId> } -> Vec<NodeDiskUse>;
-    /// The logs, WAL buffers and temporary files of these nodes are within the limits that follow from their disks.
+    /// Limits the WAL, WAL spools and temporary files of these nodes according to their disks. This may delete WAL and cancel queries.
     LimitDiskUse { nodes: Vec<NodeReaders>, goal: LimitGoal } -> DiskUseLimited;
 }
 
@@ -19,7 +19,7 @@ pub struct NodeDiskUse {
     pub bytes: u64,
 }
 
-/// A node, and what reads its log.
+/// A node and the consumers of its WAL.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeReaders {
     pub node: NodeId,
@@ -35,11 +35,11 @@ pub struct DiskUseLimited {
     pub failures: Vec<Error>,
 }
 
-/// Something that was still of use, and had to give way.
+/// Something that was still needed, but was deleted or cancelled to free disk space.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Reclaimed {
     pub node: NodeId,
     pub kind: DiskUseKind,
-    /// What was lost, and what follows from that.
+    /// A message that says what was lost, and the consequence.
     pub sentence: String,
 }

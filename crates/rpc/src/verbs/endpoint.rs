@@ -15,12 +15,14 @@ use std::collections::BTreeMap;
 verbs! {
     SetRoute { route: ClusterRoute, #[serde(default)] engine: String } -> RouteStatus;
     RemoveRoute { cluster: ClusterId } -> Done;
-    /// What gateways need to repeat the logins of open sessions. `None` if sessions of this engine cannot move.
+    /// Returns the password verifiers that gateways need to repeat the logins of open sessions. `None` if this engine's sessions cannot
+    /// move.
     SessionVerifiers { plan: NodePlan } -> Option<Verifiers> where on plan.id;
-    /// While new connections are held: open sessions pause where they can, and continue at the route's next target.
+    /// Pauses open sessions where possible, so that they continue at the route's next target. Sent while new connections are held.
     PauseSessions { cluster: ClusterId, verifiers: Verifiers, within_ms: u64 } -> Done;
+    /// Reports how many sessions of the last pause were kept and closed. `None` if there was no pause.
     CountSessions { cluster: ClusterId } -> Option<MovedSessions>;
-    /// A host that answers this can also require TLS.
+    /// Reports the cluster's connections. A host that supports this verb can also require TLS.
     ListConnections { cluster: ClusterId } -> ConnectionReport;
     DescribeGateway {} -> GatewayState;
     /// Closes the cluster's connections that draining gateways hold. A gateway that cannot hand over is replaced if no other cluster
@@ -30,8 +32,9 @@ verbs! {
     ReplaceGateway {} -> Done;
     /// An error unless this host can pool connections of this engine.
     CheckPooler { engine: String } -> Done;
+    /// Reads the primary's logins, in the format of the pooler's user file.
     PoolerUsers { plan: NodePlan } -> Secret where on plan.id;
-    /// The pooler runs so. Without `users` it keeps those that it has. It ends with a route that has no pooled port.
+    /// Starts or reconfigures the cluster's pooler. Without `users` it keeps its current users. A route without a pooled port stops it.
     KeepPooler { cluster: ClusterId, engine: String, version: String, pooling: Pooling, users: Option<Secret> } -> Done;
     RouteStatuses {} -> BTreeMap<String, RouteStatus>;
 }

@@ -12,7 +12,7 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr};
 
-/// `None` is what the host could not find out.
+/// How a host is set up. A field is `None` if the host could not determine it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct HostSetup {
     pub is_clock_synchronized: Option<bool>,
@@ -21,55 +21,55 @@ pub struct HostSetup {
 }
 
 verbs! {
-    /// What this agent is and has.
+    /// Describes the agent, its host and its engines.
     Describe {} -> Description;
-    /// What the cluster's user and database are called for this engine.
+    /// Returns the names that this engine gives the cluster's user and database.
     NameAccounts { engine: String, cluster: ClusterName } -> AccountNames;
-    /// Refuses data that cannot be restored under these names, and says what these settings make of it.
+    /// Fails if the backup cannot be restored under these names. Returns warnings about the effect of these settings on its data.
     CheckTarget { names: AccountNames, settings: BTreeMap<String, String>, facts: Facts } -> Vec<String>;
-    /// Refuses settings that this machine cannot carry, as far as `changed` has a part in it.
+    /// Fails if the settings are invalid, or if one in `changed` contributes to needing more memory or disk than this machine allows.
     CheckSettings { engine: String, version: String, settings: BTreeMap<String, String>, changed: Vec<String> } -> Done;
-    /// What would become of the running node's data with the settings of this plan, if it does not fit them.
+    /// Returns a warning if the running node's data does not fit the settings of this plan. Changes nothing.
     TrySettings { plan: NodePlan } -> Option<String> where on plan.id;
-    /// Settings that suit a node of this plan, or else one of so many nodes on this machine.
+    /// Recommends settings for a node of the size `plan`, or without it for one of `nodes` nodes that share this machine.
     RecommendSettings { engine: String, version: String, nodes: u32, #[serde(default)] plan: Option<SizePlan> } -> Vec<RecommendedSetting>;
-    /// Every listed parameter as the running node has it now.
+    /// Reads the current value of every listed parameter from the running node.
     ShowSettings { plan: NodePlan } -> BTreeMap<String, String> where on plan.id;
-    /// What can be added to the cluster's database on the running primary.
+    /// Lists the extensions for the cluster's database on the running primary.
     ListExtensions { plan: NodePlan } -> Vec<Extension> where on plan.id;
-    /// The extension is there, or is not.
+    /// Creates the extension if `wanted`, and otherwise drops it.
     SetExtension { plan: NodePlan, name: String, wanted: bool } -> Done where on plan.id;
     /// [`ListExtensions`] for another database. An older host would ignore such a field of that verb.
     ListExtensionsIn { plan: NodePlan, database: String } -> Vec<Extension> where on plan.id;
     /// [`SetExtension`] for another database.
     SetExtensionIn { plan: NodePlan, database: String, name: String, wanted: bool } -> Done where on plan.id;
-    /// Rebuilds the indexes of the running primary that were sorted by other rules than its host has. Returns how many.
+    /// Rebuilds the running primary's indexes whose collation version differs from the host's. Returns how many.
     Reindex { plan: NodePlan } -> u64 where on plan.id;
-    /// The first port from `port` upward that can be listened on at `address`; names the holder
-    /// of `port` where it is another one. What `node` itself listens on, or the endpoint of `cluster`, is theirs.
+    /// Finds the first free port at `address`, from `port` upward, and names the process that uses `port` if it is taken. A port that
+    /// `node` or the endpoint of `cluster` already uses counts as free.
     FindPort { address: IpAddr, port: u16, #[serde(default)] node: Option<NodeId>, #[serde(default)] cluster: Option<ClusterId> } -> FoundPort;
-    /// What this agent has done last, by its own records.
+    /// Returns the highest generation and the nodes in this agent's own records.
     LastActs {} -> ActedLast;
-    /// How the machine is set up. An older host refuses it.
+    /// Reports how the machine is set up. Older hosts refuse this verb.
     ExamineHost {} -> HostSetup;
 
-    /// An error unless this version of the engine is installed, or one that serves its data, or this host can install its builds.
+    /// Fails unless this version of the engine or a data-compatible one is installed, or this host can install its builds.
     CheckEngine { engine: String, version: String } -> Done;
-    /// The gateway reaches nodes on other hosts, and lets those reach the nodes here, by this table.
+    /// Replaces the gateway's table of tunnels, through which nodes on this host and on other hosts reach each other.
     SetTunnels { tunnels: Tunnels } -> TunnelProblems;
-    /// The host's renewed certificate and that of the CA, in PEM.
+    /// Installs the host's renewed certificate. `chain` has it and the CA's certificate, in PEM.
     SetCertificate { chain: String } -> Done;
-    /// The host keeps this, or keeps nothing of that kind.
+    /// Stores the data with which this host can take over from the first host, or with `None` deletes it.
     SetStandby { standby: Option<Standby> } -> Done;
-    /// The host tells these channels when the first host is silent, or keeps nothing of that kind.
+    /// Stores the channels that this host alerts when the first host is unreachable, or with `None` deletes them.
     SetWatch { watch: Option<Watch> } -> Done;
-    /// From another host: whether this one hears the first host, or has sent the alert that it does not.
+    /// Whether this host still hears from the first host, or has already sent the alert that it does not. Sent by another host.
     CoversFirstHost {} -> bool;
-    /// What this host knows without the control plane.
+    /// Reports this host's status without the control plane.
     LocalStatus {} -> HostReport;
 
-    /// Space is kept aside where the nodes lie, for when that disk is full. Where there is little, none is taken.
+    /// Allocates a reserve file on the agent's disk, to be released when that disk is full. Does nothing if little space is free.
     KeepReserve {} -> Done;
-    /// So many bytes of it are free again, or all of them; none where nothing is kept.
+    /// Releases this many bytes of the reserve, or with `None` all of it. Returns 0 if there is no reserve.
     GiveReserve { bytes: Option<u64> } -> Given;
 }

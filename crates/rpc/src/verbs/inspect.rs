@@ -1,4 +1,4 @@
-//! Verbs that show what a node does, has and has logged.
+//! Verbs that inspect a node's sessions, queries, data and logs.
 
 use super::{Done, FoundQueries, Verb};
 use mainstay_drivers::engine::NodePlan;
@@ -13,16 +13,17 @@ use serde::{Deserialize, Serialize};
 
 verbs! {
     ListSessions { plan: NodePlan } -> Vec<DbSession> where on plan.id;
-    /// Oldest first.
+    /// Lists the prepared (two-phase) transactions, oldest first.
     ListPrepared { plan: NodePlan } -> Vec<PreparedTransaction> where on plan.id;
     /// Cancels the session's query, or ends the session. `false` if there is no such session.
     EndSession { plan: NodePlan, session: u64, terminates: bool } -> bool where on plan.id;
     /// The queries that took the most time in a period.
     TopQueries { plan: NodePlan, since: Time, until: Time } -> FoundQueries where on plan.id;
+    /// Lists the largest tables or keys.
     ListLargest { plan: NodePlan } -> Largest where on plan.id;
     BrowseItems { plan: NodePlan, request: PageRequest } -> DataItems where on plan.id;
     BrowseRows { plan: NodePlan, request: PageRequest } -> DataRows where on plan.id;
-    /// The newest `limit` entries that match. With the `cursor` of an earlier reply, only of those written since.
+    /// Returns the newest `limit` entries that match. With the `cursor` of an earlier reply, only entries written since then.
     SearchLogs { plan: NodePlan, filter: LogFilter, limit: u64, cursor: Option<String> } -> FoundEntries where on plan.id;
     /// Streams all entries that match as text (chunks).
     DownloadLogs { plan: NodePlan, filter: LogFilter } -> Done where on plan.id;

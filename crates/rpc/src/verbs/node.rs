@@ -1,4 +1,4 @@
-//! Verbs for a node's life and state.
+//! Verbs for the lifecycle and state of nodes.
 
 use super::{Disk, Done, Measured, NodeUsageReply, Verb};
 use mainstay_drivers::engine::{Configured, NodePlan, Upstream};
@@ -11,69 +11,70 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, path::PathBuf};
 
 verbs! {
-    /// Directories and identity file. Refuses a directory that belongs to another node.
+    /// Creates the node's directories and identity file. Refuses a directory that belongs to another node.
     PrepareNode { plan: NodePlan } -> Done where on plan.id;
-    /// Holds the node to these limits, also after a reboot of its host.
+    /// Applies these CPU and memory limits to the node, also after a reboot of its host.
     LimitNode { node: NodeId, limits: mainstay_drivers::runtime::Limits } -> Done where on node;
-    /// A new, empty primary: data, start, readiness, accounts. Where all nodes accept writes, the others join it.
+    /// Creates a new, empty primary: initializes its data, starts it, waits until it is ready, and creates its accounts. In a multi-primary
+    /// cluster, the other nodes then join it.
     BootstrapNode { plan: NodePlan } -> Done where on plan.id;
-    /// A replica of `upstream`, or where all nodes accept writes one more of them: copy, start, and wait until its link is up
-    /// and it has caught up once.
+    /// Makes the node a replica of `upstream`, or a further member of a multi-primary cluster: copies the data, starts the node, and waits
+    /// until it is connected and has caught up once.
     JoinNode {
         plan: NodePlan,
         upstream: Upstream,
-        /// The host of `upstream`, if that is another.
+        /// The host of `upstream`, if it is not the node's own host.
         #[serde(default)] from: Option<HostId>,
     } -> Done where on plan.id;
-    /// Runs and is ready (as what its data directory says: primary or replica).
+    /// Starts the node and waits until it is ready. Its data directory decides whether it is a primary or a replica.
     StartNode { plan: NodePlan } -> Done where on plan.id;
-    /// The stopped node begins the cluster anew with its data, where all nodes accept writes: the others join it then. An
-    /// error if one of them runs.
+    /// Bootstraps a multi-primary cluster again from the stopped node's data, so that the other nodes can join it. Fails if one of them is
+    /// running.
     BeginCluster { plan: NodePlan } -> Done where on plan.id;
-    /// Where the data of the stopped node ends, where all nodes accept writes.
+    /// Returns the last position in the data of a stopped node of a multi-primary cluster.
     LastPosition { plan: NodePlan } -> Position where on plan.id;
-    /// An error if the nodes that vote cannot do without this one now.
+    /// Fails if a quorum-based cluster cannot do without this node now.
     MayStop { plan: NodePlan, purpose: mainstay_drivers::multi_primary::StopFor } -> Done where on plan.id;
-    /// Where nodes vote: what only `absent` has, as the serving node of `plan` sees it. `None` if the others have all of its data.
+    /// In a quorum-based cluster: describes the data that only `absent` has, as the serving node of `plan` sees it. `None` if the other
+    /// nodes have all of its data.
     FindSoleCopies { plan: NodePlan, absent: Upstream } -> Option<String> where on plan.id;
-    /// Where nodes vote: the node moves its data to the others before its removal. It does nothing if it does not serve.
+    /// In a quorum-based cluster: moves the node's data to the other nodes before its removal. Does nothing if the node does not serve.
     EvacuateNode { plan: NodePlan } -> Done where on plan.id;
     /// Undoes `EvacuateNode`.
     EndEvacuation { plan: NodePlan } -> Done where on plan.id;
-    /// Starts the node again if it was running, after a crash or a power failure. A node that was stopped, fenced or
-    /// never complete is not started. So it needs neither a generation nor the cluster's lock.
+    /// Restarts the node after a crash or a power failure, if it was running. A node that was stopped, fenced or never initialized is not
+    /// started, so this verb needs neither a generation nor the cluster's lock.
     ResumeNode { node: NodeId } -> Done where on node;
-    /// Does not run, and will not be started by anything but `StartNode`.
+    /// Stops the node. It is not restarted automatically, only by `StartNode`.
     StopNode { node: NodeId } -> Done where on node;
-    /// A stopped node that runs as the user of its package gets the user of its cluster. For a running node, that user is only created.
+    /// Moves a stopped node from its package's OS user to its cluster's own OS user. For a running node, that user is only created.
     TakeOwnUser { plan: NodePlan } -> Done where on plan.id;
-    /// Killed, not asked, and not started again by anything before its data was replaced: another node takes
-    /// its role, and what it holds may be more than that one has.
+    /// Kills the node, and keeps it from starting until its data is replaced: another node takes over its role, and may lack some of its
+    /// writes.
     FenceNode { node: NodeId } -> Done where on node;
     /// Undoes `FenceNode`, but starts nothing.
     ReleaseFence { node: NodeId } -> Done where on node;
-    /// Stops it and removes everything of it from this host.
+    /// Stops the node and deletes everything of it from this host, including its data.
     RemoveNode { node: NodeId } -> Done where on node;
-    /// At the primary: forget `leaving`.
+    /// Makes the primary forget the node `leaving`: its slots, ACLs or membership.
     LeaveNode { primary: NodePlan, leaving: Upstream } -> Done where on primary.id;
-    /// Settings of the plan take effect, by reload where that is enough.
+    /// Applies the plan's settings, by a reload if that is enough.
     ConfigureNode { plan: NodePlan } -> Configured where on plan.id;
-    /// The node shows this chain to new clients, without a restart. `pem` has its key too.
+    /// Installs the certificate for new connections, without a restart. `pem` has the chain and its private key.
     SetNodeCertificate { node: NodeId, pem: Secret } -> Done where on node;
-    /// The plan's accounts exist with today's passwords.
+    /// Creates or updates the plan's accounts, with their current passwords.
     EnsureAccounts { plan: NodePlan } -> Done where on plan.id;
-    /// The node's own port is closed to clients, also to those that do not come through the endpoint. Undone by
-    /// `EnsureAccounts`.
+    /// Closes the node's own port to clients, including those that bypass the endpoint. `EnsureAccounts` undoes it.
     RefuseClients { plan: NodePlan } -> Done where on plan.id;
 
-    /// Looks at these nodes at once; each answer is bounded in time and never missing.
+    /// Probes these nodes concurrently. Every node gets a result, within a time limit.
     Probe { plans: Vec<NodePlan> } -> BTreeMap<String, Observed>;
-    /// Tables of the running primary whose rows no replica and no backup has.
+    /// Lists the running primary's tables whose rows no replica and no backup has.
     UnloggedTables { plan: NodePlan } -> Vec<UnloggedTable> where on plan.id;
     NodeUsage { node: NodeId } -> NodeUsageReply where on node;
-    /// What these nodes use, at once; one that does not run, or cannot be looked at, is not in the answer.
+    /// Measures the resource usage of these nodes concurrently. Nodes that are stopped or cannot be measured are left out.
     Measure { nodes: Vec<NodeId>, #[serde(default)] with_traffic: bool } -> Measured;
     NodeLogs { node: NodeId, lines: u64 } -> Vec<String> where on node;
-    /// The file systems that nodes, these directories and the agent itself lie on. What does not answer is left out.
+    /// Lists the file systems of the nodes, of the directories `places` and of the agent itself. Unresponsive ones are left out.
     Disks { places: Vec<PathBuf> } -> Vec<Disk>;
 }

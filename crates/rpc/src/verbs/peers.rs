@@ -1,4 +1,4 @@
-//! What other machines ask of the first host. All but [`Join`] only for hosts of the installation.
+//! Verbs that other machines send to the first host. All but [`Join`] are only for hosts of the installation.
 
 use super::{Done, GroupBarrier, Verb};
 use mainstay_drivers::{
@@ -10,25 +10,25 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
 verbs! {
-    /// The caller becomes a host. With the key of a host that is known, it stays that one.
+    /// Registers the caller as a host. A caller with the key of a known host stays that host.
     Join { secret: Secret, public_key: String, name: String, address: IpAddr, #[serde(default)] listen_address: Option<IpAddr>, has_nodes: bool, #[serde(default = "super::first_protocol")] protocol: u32 } -> Joined;
-    /// The caller is about to shut down: replicas on other hosts take over from its primaries. The reply says what happened.
+    /// Switches the caller's primaries over to replicas on other hosts, as the caller is about to shut down. The reply says what happened.
     HandOver {} -> Vec<String>;
-    /// The caller has the identity of a host, but not its address. The reply says whether that host runs elsewhere.
+    /// Reports that the caller has a host's identity but not its address. Returns whether that host runs elsewhere.
     ReportMissingAddress {} -> bool;
-    /// Work in the repository that the ticket stands for. Input and chunks are the frames of the agent's `relay`.
+    /// Performs `work` in the ticket's repository on behalf of the caller. Input and chunks are frames of the agent's `relay`.
     UseRepository { ticket: Secret, work: RepositoryWork, #[serde(default)] compress_reply: bool } -> Done;
-    /// A capture on another host takes part in a group's barrier, for as long as its input is open.
+    /// Joins a capture on another host to a group's barrier, for as long as the call's input is open.
     Meet { barrier: GroupBarrier, waits_for_transactions: bool } -> Done;
-    /// The entry of a build. With `install`, the first host installs it first, and then has its packages.
+    /// Returns a build's catalogue entry. With `install`, the first host installs the build first, so that it has its packages.
     ProvideBuild { id: String, install: bool } -> Build;
-    /// The chunks are a package of a build.
+    /// Streams the package of a build that has this checksum (chunks).
     SendPackage { sha256: String } -> Done;
 }
 
 pub const ALL: &[&str] = NAMES;
 
-/// What hosts may ask of each other, the first one or not.
+/// The verbs that a host may send to any other host, not only to the first.
 pub const OF_EVERY_HOST: [&str; 5] =
     [super::Promise::NAME, super::Seal::NAME, super::ReplicasData::NAME, super::CopyNode::NAME, super::CoversFirstHost::NAME];
 
@@ -36,10 +36,11 @@ pub const OF_EVERY_HOST: [&str; 5] =
 pub struct Joined {
     pub host: HostId,
     pub name: String,
-    /// Its certificate and that of the CA, in PEM.
+    /// The host's certificate and that of the CA, in PEM.
     pub chain: String,
 }
 
+/// A call of a `Storage` method that the first host performs for another host.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum RepositoryWork {
     /// The reply is [`Opened`].
@@ -64,7 +65,7 @@ pub enum RepositoryWork {
         snapshot: String,
         #[serde(default)]
         compress: bool,
-        /// These files need not be sent. An older host sends them all the same.
+        /// Files that need not be sent. An older host sends them anyway.
         #[serde(default)]
         skipped: Vec<std::path::PathBuf>,
     },
@@ -76,7 +77,7 @@ pub enum RepositoryWork {
         label: SnapshotLabel,
         base: Option<String>,
         expected_bytes: Option<u64>,
-        /// The input offers its chunks first. This needs a rule in [`Opened`].
+        /// Whether the input offers its chunks before it sends them. This needs a `chunk_rule` in [`Opened`].
         #[serde(default)]
         deduplicate: bool,
     },
@@ -88,19 +89,19 @@ pub enum RepositoryWork {
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Opened {
-    /// Whether the storage has bases. The reply if either host is too old to compress.
+    /// Whether the storage supports incremental backups. This is the reply if either host is too old to compress.
     Plain(bool),
-    /// The first host takes compressed frames.
+    /// The first host accepts compressed frames.
     Compressed {
         has_bases: bool,
-        /// It is missing if the storage needs all bytes, or the first host is too old to deduplicate.
+        /// `None` if the storage needs all bytes, or the first host is too old to deduplicate.
         #[serde(default)]
         chunk_rule: Option<ChunkRule>,
     },
 }
 
-/// What a ticket allows. Only the first host can read it, so no other host ever has a storage's login or a repository's
-/// key. It takes the place of the repository's own key in verbs for other hosts.
+/// Temporary access to one repository. In verbs for other hosts it replaces the repository's own key. Only the first host can decrypt it,
+/// so no other host ever has a storage's credentials or a repository's key.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Ticket {
     pub repository: RepositoryRef,
@@ -109,7 +110,7 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// What it is sealed as, for its host.
+    /// The kind under which a ticket is encrypted for its host.
     pub const KIND: &str = "ticket";
 }
 

@@ -1,4 +1,4 @@
-//! Verbs that the control plane asks about all clusters every few seconds. Neither side sends what the other one has already.
+//! Verbs with which the control plane polls all clusters every few seconds. Neither side resends what the other already has.
 
 use super::Verb;
 use mainstay_drivers::engine::NodePlan;
@@ -15,12 +15,12 @@ use std::{
 };
 
 verbs! {
-    /// Probes nodes with the plans of these versions; the results have their order. The reply is `None` if the host lacks one of the
-    /// plans. The caller then repeats the call with all `plans`, in the same order.
+    /// Probes the nodes with the host's cached plans of these versions, and returns the results in the same order. The reply is `None` if
+    /// the host lacks one of the plans. The caller then repeats the call with all `plans`, in the same order.
     PollNodes { versions: Vec<(NodeId, u64)>, plans: Vec<NodePlan> } -> Option<Vec<Observed>>;
-    /// The keys as last seen, or `None` if they have this digest. The renewal of a lease does not change the digest.
+    /// Returns the leader keys as last seen, or `None` if they still have this digest. Renewing a lease does not change the digest.
     PollKeys { digest: Option<u64> } -> Option<Polled<Versioned>>;
-    /// The states of the routes, or `None` if they have this digest.
+    /// Returns the states of the routes, or `None` if they still have this digest.
     PollRoutes { digest: Option<u64> } -> Option<Polled<RouteState>>;
 }
 
@@ -41,7 +41,7 @@ pub struct RouteState {
 }
 
 impl<T> Polled<T> {
-    /// The reply to a caller that has the values with this digest.
+    /// Returns `None` if the caller's `digest` shows that it already has these values.
     pub fn unless_known(self, digest: Option<u64>) -> Option<Self> {
         (Some(self.digest) != digest).then_some(self)
     }

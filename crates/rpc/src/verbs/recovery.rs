@@ -10,23 +10,24 @@ use mainstay_model::{Secret, Time};
 use serde::{Deserialize, Serialize};
 
 verbs! {
-    /// What lies in the place, asked with nothing but a recovery key.
+    /// Lists the repositories and backups in the storage, using only a recovery key.
     DiscoverStorage { storage: StorageSpec, recovery: Secret } -> Vec<FoundRepository>;
-    /// What somebody deleted or overwrote in the `expected` repositories, or in all. `None` if the place keeps no versions.
+    /// Searches for foreign deletions and overwrites in the `expected` repositories, or in all. `None` if the storage keeps no versions.
     FindDeletions { storage: StorageSpec, expected: Option<Vec<Expected>> } -> Option<Vec<Deletion>>;
-    /// Makes the objects of that time current again.
+    /// Makes the object versions of `as_of` current again.
     UndeleteObjects { storage: StorageSpec, as_of: Time } -> Undeleted;
-    /// Opens the repository with a recovery key, lets its own keys open it from now on (none is
-    /// removed), and says what it holds: a backup whose structure is damaged carries an error.
+    /// Opens the repository with a recovery key, adds this installation's keys without removing any, and lists its contents. A backup with
+    /// a damaged structure carries an error.
     AdoptRepository { repository: RepositoryRef, recovery: Secret } -> FoundRepository;
-    /// Opens the repository anew with its own key, as one would who has nothing else.
+    /// Tests `keys.own` by opening the repository afresh with only that key.
     CheckKey { repository: RepositoryRef } -> Done;
-    /// What the repository's format has a person keep besides a key, if it does. With `of_log`, for the repository of the WAL archive.
+    /// Exports what users must keep besides a key, if the repository's format needs it (Borg). With `of_log`, for the WAL archive's
+    /// repository.
     ExportKey { repository: RepositoryRef, #[serde(default)] of_log: bool } -> Option<Secret>;
-    /// Stores the copy of the control plane that lies in `control-plane/<backup id>` of this agent's
-    /// data directory, and keeps the newest `keep` of the repository as far as the place lets the others go.
+    /// Stores the control plane's backup from `control-plane/<backup id>` in this agent's data directory, and deletes all but the newest
+    /// `keep` backups in the repository, if the storage allows it.
     StoreControlPlane { repository: RepositoryRef, label: SnapshotLabel, keep: u64 } -> StoredCopy;
-    /// Keeps what restore tests have shown in the repository of the backups they were made of, in place of what
-    /// was kept there before. `label.backup` makes it one record however often it is asked for.
+    /// Stores the results of restore tests in the repository of the tested backups, replacing the earlier record. Idempotent for the same
+    /// `label.backup`.
     StoreTests { repository: RepositoryRef, label: SnapshotLabel, engine: String, engine_version: String, tests: Tests } -> Done;
 }

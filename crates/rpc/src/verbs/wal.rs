@@ -9,26 +9,24 @@ use mainstay_model::{ClusterId, NodeId, Time, node::Position};
 use serde::{Deserialize, Serialize};
 
 verbs! {
-    /// The log of the running primary is taken over as it is written, for this line; another line begins
-    /// anew. What lies before `trim_before` is removed from the spool, and the oldest of it where it
-    /// takes more than `limit_bytes`.
-    /// Those of `others` that run hold no log for it.
+    /// Keeps the running primary's WAL flowing into the spool, for the WAL chain `line`; a different chain starts with an empty spool.
+    /// Deletes spooled WAL before `trim_before`, and the oldest WAL while the spool exceeds `limit_bytes`. The running nodes in `others`
+    /// stop retaining WAL for the archive.
     KeepLog { plan: NodePlan, others: Vec<NodePlan>, line: String, trim_before: u64, limit_bytes: u64 } -> KeptLog where on plan.id;
-    /// Stores what the spool of this line holds after `from` and up to `to`, read back before it counts.
-    /// `label.backup` makes it one part however often it is asked for. `garbage` is removed after that, where that can be done.
+    /// Stores the spooled WAL of the chain `line` after `from` and up to `to` as one part, which counts only once it was read back.
+    /// Idempotent for the same `label.backup`. Then deletes the superseded snapshots in `garbage`, if possible.
     StoreLog { plan: NodePlan, line: String, repository: RepositoryRef, label: SnapshotLabel, from: u64, to: Position, until: Time, garbage: Vec<String> } -> StoredLog where on plan.id, using of_log;
-    /// Nothing of the cluster's log is taken over any more and the spool is gone; those of `nodes` that
-    /// run hold no log for it.
+    /// Stops the cluster's WAL archiving on this host and deletes the spool. The running nodes in `nodes` stop retaining WAL for it.
     ReleaseLog { cluster: ClusterId, nodes: Vec<NodePlan> } -> Done;
-    /// Those of the replicas that run hold their log from there on, for when one of them becomes the primary. The primary is on another
-    /// host, so nothing is taken over here.
+    /// Makes the running replicas retain their WAL from `from`, in case one is promoted. The primary is on another host, so a spool that is
+    /// left on this host is deleted.
     HoldLog { cluster: ClusterId, replicas: Vec<NodePlan>, from: u64 } -> Done;
-    /// The spool of this line begins anew with the log of a new primary, after what was archived of an earlier one. The reply says why
-    /// that is not possible.
+    /// Starts a new spool for the chain `line` with a new primary's WAL, continuing the archive of an earlier primary. Returns the reason
+    /// if that is not possible.
     ResumeLog { plan: NodePlan, line: String, after: mainstay_drivers::wal_archive::Archived } -> Option<String> where on plan.id;
-    /// Ends the taking over of the log here, and streams the spool of this line (chunks).
+    /// Stops the WAL receiver on this host, and streams the spool of the chain `line` (chunks).
     SendSpool { cluster: ClusterId, line: String } -> Done;
-    /// What `SendSpool` streamed (input) is the spool of this line here from now on.
+    /// Replaces this host's spool of the chain `line` with the input, which `SendSpool` streamed.
     ReceiveSpool { plan: NodePlan, line: String } -> Done where on plan.id;
 }
 
