@@ -1,5 +1,4 @@
-//! What people may decide about an operation: cancel it while it can be undone, and retry, skip
-//! or abandon once it is stuck.
+//! A user's decisions about an operation: cancel it while it can be undone, and retry, skip or abandon it once it is stuck.
 
 use crate::{
     extent::Extent,
@@ -21,18 +20,18 @@ use mainstay_model::{Error, ErrorCode, OperationId, Result, text::operation_titl
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// The code of an operation's error that a person gave up.
+/// The error code of an abandoned operation.
 const ABANDONED: ErrorCode = ErrorCode::Abandoned;
 
-/// What may be decided about an operation now.
+/// The actions that are allowed on an operation now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Choices {
     pub may_cancel: bool,
     pub may_retry: bool,
     pub may_abandon: bool,
-    /// Whether another operation could take its place if it were stuck.
+    /// Whether the operation, if stuck, would be abandoned automatically for another one that needs its lock.
     pub would_give_way: bool,
-    /// Whether it or a part of it has left roles or data that differ from the records.
+    /// Whether the operation or an active descendant has left node roles or data that differ from what is stored.
     pub is_diverged: bool,
 }
 
@@ -56,7 +55,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         })
     }
 
-    /// Asks for the operation to be undone. A second time it changes nothing.
+    /// Requests a rollback, without waiting for it. Repeating the request changes nothing.
     pub async fn cancel(&self, id: &OperationId, requested_by: &str) -> Result<View> {
         let (wanted, by) = (id.clone(), requested_by.to_string());
         self.write(move |tx| {
@@ -75,7 +74,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         self.changed(id).await
     }
 
-    /// Runs the stuck step, or undo, again; with it what is stuck among its children.
+    /// Runs the stuck step or undo again, and retries the stuck children too.
     pub async fn retry(&self, id: &OperationId, requested_by: &str) -> Result<View> {
         let by = requested_by.to_string();
         self.choose(id, move |me, tx, record| {
@@ -122,8 +121,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         self.replace(tx, r.generation, &r).await
     }
 
-    /// Gives a stuck operation up, and what is stuck among its children: it ends as failed, leaves the world
-    /// as it is, and its lock is free.
+    /// Gives up a stuck operation and its stuck children. It ends as failed and releases its lock, and no step is undone.
     pub async fn abandon(&self, id: &OperationId, requested_by: &str) -> Result<View> {
         let by = requested_by.to_string();
         let view = self
@@ -166,8 +164,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Ok(view)
     }
 
-    /// After a choice about `child`: its parent, where it was stuck with it, waits for it again; where the child
-    /// was given up it turns back, or stays stuck where there is no way back.
+    /// Updates a parent that was stuck because of `child`, after a decision about the child. The parent waits for the child again. If the
+    /// child was abandoned, the parent rolls back, or stays stuck if it is past its point of no return.
     fn join_again<'a>(&'a self, tx: &'a mut crate::Tx, parent: &'a OperationId, child: &'a Record) -> BoxFuture<'a, Result<()>> {
         async move {
             let mut r = read(tx, parent).await?;
@@ -232,6 +230,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         }
     }
 
+    /// Saves the record. An error if the stored generation is no longer `generation`.
     pub(crate) async fn replace(&self, tx: &mut crate::Tx, generation: i64, record: &Record) -> Result<()> {
         let saved = journal::save(tx, generation, record).await.map_err(|e| self.write_error(e))?;
         saved.map(|_| ()).ok_or_else(|| Error::unavailable(journal::BUSY, "the operation was changed by another request; try again"))
@@ -241,6 +240,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         self.world().ok_or_else(|| Error::unavailable(ErrorCode::Stopping, "Mainstay is starting or stopping; try again"))
     }
 
+    /// A context for hooks that run outside a step. It reports no progress and cannot start children.
     pub(crate) fn bare_cx(&self, record: &Record, plan: &[Step]) -> Result<Cx<W>> {
         Ok(Cx {
             world: self.require_world()?,
@@ -258,6 +258,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         })
     }
 
+    /// Notifies watchers, wakes the runner, and returns the current view.
     pub(crate) async fn changed(&self, id: &OperationId) -> Result<View> {
         self.publish(id);
         self.wake();
@@ -270,7 +271,7 @@ pub(crate) async fn read(tx: &mut crate::Tx, id: &OperationId) -> Result<Record>
     found.ok_or_else(|| Error::not_found("operation", id.as_str()))
 }
 
-/// The operation and all of its parts that have not ended.
+/// The operation and all its descendants that have not ended.
 pub(crate) async fn with_descendants(tx: &mut crate::Tx, record: Record) -> Result<Vec<Record>> {
     let mut family = vec![record];
     let mut next = 0;
@@ -287,7 +288,8 @@ async fn stuck_children(tx: &mut crate::Tx, id: &OperationId) -> Result<Vec<Reco
     Ok(all.into_iter().filter(|c| c.status == Status::Stuck).collect())
 }
 
-/// While it was stuck others that share its cluster were let in. They end first.
+/// An error if another operation blocks this one's exclusive lock. Operations with a shared lock may have started while it was stuck, and
+/// must end first.
 async fn has_its_lock(tx: &mut crate::Tx, record: &Record) -> Result<()> {
     let mut top = record.clone();
     while let Some(above) = &top.parent {
@@ -298,7 +300,7 @@ async fn has_its_lock(tx: &mut crate::Tx, record: &Record) -> Result<()> {
     other.map_or(Ok(()), |other| Err(held_by(&other)))
 }
 
-/// For a parent that is stuck, or about to be, with a child that no longer is.
+/// Updates a parent that is stuck, or about to be, because of a child that is no longer stuck.
 pub(crate) fn rejoin(r: &mut Record, child: &Record) {
     if r.ending.is_none() && child.error.as_ref().is_some_and(|e| e.code == ABANDONED) {
         let why = Error::failed(ErrorCode::ChildAbandoned, format!("{} ({}) was abandoned", child.kind, child.id));
@@ -313,8 +315,8 @@ pub(crate) fn rejoin(r: &mut Record, child: &Record) {
     go_on(r, format!("continuing: {} ({}) is no longer stuck", child.kind, child.id));
 }
 
-/// What a child is being undone for is its parent's failure too, whether the child ends before the parent looks
-/// at it or after. Where there is no way back the parent tries again.
+/// Makes the parent roll back if its child does, whether or not the child has ended before the parent reads it. A parent past its point of
+/// no return tries again instead.
 fn turn_back_with(parent: &mut Record, child: &Record) {
     let goes_forward = parent.ending.is_none() && parent.cancelled_by.is_none() && !parent.past_return;
     if child.ending.is_some() && goes_forward {
@@ -338,6 +340,7 @@ fn stuck(r: Record) -> Result<Record> {
     Err(Error::conflict(ErrorCode::NotStuck, why))
 }
 
+/// An error with the reason unless the operation can be cancelled now.
 pub(crate) fn cancellable(r: &Record) -> Result<()> {
     let name = format!("{} ({})", r.kind, r.id);
     let interrupt = format!("to interrupt it where it is, run `mainstay operation cancel {} --force`", r.id);

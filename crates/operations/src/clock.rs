@@ -1,4 +1,4 @@
-//! Time as an argument: leases and generations follow this clock, so that tests can turn it.
+//! The clock for leases and generations. It is a trait so that tests can set the time.
 
 use mainstay_model::Time;
 

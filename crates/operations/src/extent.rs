@@ -1,4 +1,4 @@
-//! How far an operation has changed the world, by the journal's record and the operation's table.
+//! Computes which changes an operation may have made so far, from the journal's record and the operation's table.
 
 use crate::{next::left_something, operation::Step, record::Record, view::StepStatus};
 
@@ -6,11 +6,11 @@ use crate::{next::left_something, operation::Step, record::Record, view::StepSta
 pub(crate) struct Extent {
     /// Steps that may have had an effect that was not undone.
     pub begun: Vec<&'static str>,
-    /// Steps that are behind an operation that goes forward.
+    /// Steps that are done or skipped. Empty once the rollback has begun.
     pub passed: Vec<&'static str>,
     /// Whether a step that disrupts clients was ever started.
     pub has_disrupted: bool,
-    /// Whether roles or data may differ from the records.
+    /// Whether node roles or data may differ from what is stored.
     pub is_diverged: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The sentence about an operation that did not succeed. The command line, the dashboard, events and alerts all show this one.
+//! The message about an operation that did not succeed. The command line, the dashboard, events and alerts all show it.
 
 use crate::{Status, View};
 use mainstay_model::{Kind, text::operation_title};
@@ -78,7 +78,7 @@ impl View {
         Some(format!("{}: {}{outlook}", what_failed(&self.kind, name, is_damage), self.reason()))
     }
 
-    /// How an operation that did not succeed has ended, to follow a subject such as "the backup of shop".
+    /// Describes the outcome of an operation that did not succeed, as text to follow a subject such as "the backup of shop".
     pub fn ending(&self) -> String {
         match self.status {
             Status::Cancelled => "was cancelled".into(),

@@ -1,11 +1,12 @@
-//! Fault injection: the runner asks at every place where a process may die or a write may fail.
+//! Fault injection: the runner calls a hook at every point where a process may die or a write may fail.
 //!
-//! In production the answer is always [`Verdict::Go`]. Tests answer otherwise, one place at a
-//! time, and see to it that every operation still ends as it must.
+//! In production the answer is always [`Verdict::Go`]. Tests inject a fault at one point after the other, and check that every operation
+//! still ends correctly.
 
 use async_trait::async_trait;
 use mainstay_model::{Error, OperationId};
 
+/// The moment within a step or a journal write at which a fault can be injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum When {
     /// A step, or its undo, is about to run.
@@ -17,6 +18,7 @@ pub enum When {
     AfterCommit,
 }
 
+/// A point in an operation's run at which a fault can be injected.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Point {
     pub operation: OperationId,
@@ -28,7 +30,7 @@ pub struct Point {
 }
 
 impl Point {
-    /// A runner takes the operation.
+    /// A runner adopts the operation.
     pub const ADOPT: &'static str = "(adopt)";
     /// A step submits a child operation; the point names the parent.
     pub const CHILD: &'static str = "(child)";
@@ -36,23 +38,26 @@ impl Point {
     pub const FINISH: &'static str = "(finish)";
 }
 
+/// The fault to inject at a point.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Verdict {
+    /// No fault.
     Go,
     /// The step fails with this error, or the commit does.
     Fail(Error),
-    /// The runner stops dead: nothing of it runs or writes any more.
+    /// Simulates a crash: the runner runs and writes nothing any more.
     Crash,
-    /// What was asked for happens, but the runner is told that it failed for a passing reason.
+    /// The effect or commit succeeds, but the runner sees a transient error.
     LoseReply,
 }
 
+/// Decides which fault is injected at each point.
 #[async_trait]
 pub trait Faults: Send + Sync + 'static {
     async fn at(&self, point: Point) -> Verdict;
 }
 
-/// The faults of production: none.
+/// Injects no faults. Used in production.
 pub struct NoFaults;
 
 #[async_trait]

@@ -1,4 +1,4 @@
-//! What a running step can say to its runner, and ask of it.
+//! The calls from a running step to its runner: progress, cancellation, children and locking.
 
 use crate::{
     operation::Handle,
@@ -16,9 +16,9 @@ pub(crate) struct StepHandle<W> {
     pub runner: Runner<W>,
     pub operation: OperationId,
     pub progress: Arc<Progress>,
-    /// Never cancelled where there is no way back.
+    /// Never cancelled if the operation can no longer roll back.
     pub cancel: CancellationToken,
-    /// `db` steps and `finished` run inside a write; a child would wait for that very write.
+    /// False for `db` steps and `finished`: they run inside a write transaction, for which a child would wait forever.
     pub may_have_children: bool,
 }
 
@@ -74,8 +74,7 @@ impl<W: Send + Sync + 'static> Handle for StepHandle<W> {
 }
 
 impl<W: Send + Sync + 'static> StepHandle<W> {
-    /// Waits for a child and passes on what it says. It has its own deadline, so while it lives
-    /// the parent is not stalled.
+    /// Waits for a child, and reports its progress as the parent's. The child has its own timeout, so the parent does not stall.
     async fn follow(&self, child: &OperationId) -> Result<serde_json::Value> {
         let mut views = Box::pin(self.runner.watch(child));
         let mut asked = false;
@@ -111,18 +110,19 @@ impl<W: Send + Sync + 'static> StepHandle<W> {
     }
 }
 
-/// Why a parent turns back with its child: one without an error of its own was cancelled.
+/// The parent's error for a child that did not succeed. A child without an error was cancelled.
 pub(crate) fn child_failed(kind: &str, id: &OperationId, error: Option<Error>) -> Error {
     let cancelled = || Error::conflict(ErrorCode::ChildCancelled, format!("{} ({id}) was cancelled", operation_title(kind)));
     error.map_or_else(cancelled, |e| e.context(format!("{} failed", operation_title(kind))))
 }
 
+/// The child's progress message, as its parent shows it.
 pub(crate) fn said_by(child: &View) -> String {
     let title = operation_title(&child.kind);
     if child.sentence.is_empty() { title } else { format!("{title}: {}", child.sentence) }
 }
 
-/// The code of an operation's error that waits for a choice about a part of it.
+/// The error code of an operation that is stuck because a child is.
 pub(crate) const CHILD_STUCK: ErrorCode = ErrorCode::ChildStuck;
 
 pub(crate) fn child_stuck(child: &View) -> Error {

@@ -1,11 +1,10 @@
-//! The loops every operation must survive.
+//! The fault tests that every operation must pass.
 //!
-//! Each loop plays an operation again and again on a fresh stage, with one thing going wrong at
-//! one place after the other, and compares the world at the end with what it must be: that of an
-//! undisturbed run, or the clean slate from before. The places are those the runner asks about
-//! ([`crate::faults`]), so a loop finds them all without knowing the operation.
+//! Each test runs the operation repeatedly in a fresh environment, with a fault at one point after the other. The final state must equal
+//! that after a run without faults, or that from before the operation. The runner reports its fault points ([`crate::faults`]), so a test
+//! finds them all without knowing the operation.
 //!
-//! A loop that finds nothing wrong says how many places it tried; one that does names the place.
+//! A test that passes reports how many points it tried. A test that fails names the point.
 
 mod places;
 
@@ -28,48 +27,47 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// One way of submitting one operation. Its futures need not be `Send`: proving that would be most of the compile of the tests.
+/// A test case: one operation with its setup. Its futures need not be `Send`, as proving that would dominate the tests' compile time.
 #[async_trait(?Send)]
 pub trait Scenario: Send + Sync {
     type World: Send + Sync + 'static;
 
     fn kind(&self) -> &'static str;
 
-    /// A fresh world with everything the operation needs, and nothing of it done. Two fresh
-    /// stages have equal snapshots.
+    /// Creates a fresh environment with everything that the operation needs. Two fresh environments have equal snapshots.
     async fn stage(&self) -> Result<Box<dyn Stage<Self::World>>>;
 }
 
-/// One world, with its journal. It outlives the runners that are started and die in it.
+/// One test environment with its journal. It outlives the runners that start and crash in it.
 #[async_trait(?Send)]
 pub trait Stage<W>: Send + Sync {
-    /// What a started process builds: a new runner over the same journal and the same world
-    /// outside. It is not started yet; `options` are taken as they are.
+    /// Simulates a process start: builds a new runner on the same journal and environment, with `options` unchanged. Does not start it.
     async fn boot(&self, options: RunnerOptions) -> Result<Booted<W>>;
 
     async fn submit(&self, runner: &Runner<W>) -> Result<OperationId>;
 
-    /// The world outside, and the rows that matter, as text that can be compared: without ids,
-    /// times and what else differs from run to run.
+    /// The environment's state and the relevant rows as comparable text, without IDs, times and other values that differ between runs.
     async fn snapshot(&self) -> Result<String>;
 }
 
+/// A runner that is not started yet, with its services.
 pub struct Booted<W> {
     pub runner: Runner<W>,
-    /// Kept alive as long as the runner works; the runner itself only holds it weakly.
+    /// Keeps the services alive, as the runner has only a weak reference to them.
     pub world: Arc<W>,
 }
 
-/// What a loop did.
+/// The result of one fault test that passed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
     pub kind: &'static str,
+    /// The name of the fault test.
     pub check: &'static str,
-    /// Places at which something went wrong, one after the other.
+    /// How many fault points were tried.
     pub points: usize,
 }
 
-/// Every loop, one after the other.
+/// Runs all fault tests.
 pub async fn all<S: Scenario>(scenario: &S) -> Result<Vec<Report>> {
     let calm = undisturbed(scenario).await?;
     Ok(vec![
@@ -81,8 +79,8 @@ pub async fn all<S: Scenario>(scenario: &S) -> Result<Vec<Report>> {
     ])
 }
 
-/// Each step fails, once before it did anything and once after. Before the point of no return the
-/// slate is clean afterwards; in it and after it the operation is stuck, and a retry ends it well.
+/// Fails each step, before it runs and, for an effect, also after it. Before the point of no return, the initial state must come back. From
+/// that point on, the operation must get stuck, and a retry must succeed.
 pub async fn fail_each_step<S: Scenario>(scenario: &S, reference: &Reference) -> Result<Report> {
     let mut points = 0;
     for (at, step) in reference.plan.iter().enumerate() {
@@ -105,7 +103,7 @@ pub async fn fail_each_step<S: Scenario>(scenario: &S, reference: &Reference) ->
     Ok(reference.report("fail_each_step", points))
 }
 
-/// Every effect, and then every undo, happens twice in a row, and the end is the same.
+/// Runs every effect twice in a row, and then every undo. The final state must be the same.
 pub async fn run_twice<S: Scenario>(scenario: &S, reference: &Reference) -> Result<Report> {
     let mut play = Play::begin(scenario, Script::new(twice)).await?;
     let view = play.finish("run_twice: forward").await?;
@@ -123,24 +121,22 @@ pub async fn run_twice<S: Scenario>(scenario: &S, reference: &Reference) -> Resu
     Ok(reference.report("run_twice", points))
 }
 
-/// The runner dies at every place, forward and, with the last step that can fail, back; a new one must
-/// reach the same end. An operation that this one submits has a scenario of its own for each of its places,
-/// so here it is one for each of its steps.
+/// Crashes the runner at every point, both forward and in a rollback from the last step that can be undone. A new runner must reach the
+/// same final state. Child operations have scenarios of their own, so they are crashed only after commits.
 pub async fn crash_everywhere<S: Scenario>(scenario: &S, reference: &Reference) -> Result<Report> {
     let counts = |p: &Place, kind: &str| p.kind == kind || p.when == When::AfterCommit;
     let points = places::each(scenario, reference, "crash_everywhere", &Verdict::Crash, counts).await?;
     Ok(reference.report("crash_everywhere", points))
 }
 
-/// Each effect, undo and commit of the operation happens but is reported as failed; the end is the same.
+/// Lets each effect, undo and commit succeed but reports it as failed. The final state must be the same.
 pub async fn lost_reply<S: Scenario>(scenario: &S, reference: &Reference) -> Result<Report> {
     let counts = |p: &Place, kind: &str| p.kind == kind && matches!(p.when, When::AfterEffectBeforeRecord | When::AfterCommit);
     let points = places::each(scenario, reference, "lost_reply", &Verdict::LoseReply, counts).await?;
     Ok(reference.report("lost_reply", points))
 }
 
-/// Each undo in turn does not work: the operation is stuck, visibly, with its lock, and a retry
-/// cleans the slate.
+/// Fails each undo in turn. The operation must get stuck and keep its lock, and a retry must restore the initial state.
 pub async fn undo_fails<S: Scenario>(scenario: &S, reference: &Reference) -> Result<Report> {
     let mut points = 0;
     let Some(deep) = reference.deepest() else { return Ok(reference.report("undo_fails", 0)) };
@@ -180,7 +176,7 @@ fn twice(p: &Point, times: usize) -> Verdict {
     if p.when == When::AfterEffectBeforeRecord && times == 0 { Verdict::LoseReply } else { Verdict::Go }
 }
 
-/// The last step whose failure is undone: everything that can be undone then is.
+/// The last step before the point of no return. Failing it exercises every undo that can run.
 #[derive(Debug, Clone, Copy)]
 struct Deepest {
     kind: &'static str,
@@ -198,12 +194,12 @@ impl Deepest {
     }
 }
 
-/// The undisturbed run.
+/// The result of a run without faults, with which the other runs are compared.
 pub struct Reference {
     kind: &'static str,
-    /// What it came by.
+    /// The fault points that the run passed.
     way: Vec<Place>,
-    /// The steps that had something to do.
+    /// The steps that were not skipped.
     plan: Vec<Step>,
     before: String,
     after: String,
@@ -221,9 +217,10 @@ impl Reference {
     }
 }
 
+/// Runs the operation without faults.
 pub async fn undisturbed<S: Scenario>(scenario: &S) -> Result<Reference> {
     let (kind, stage) = (scenario.kind(), scenario.stage().await?);
-    // The clean slate: the world before the operation was even submitted.
+    // The initial state, before the operation is submitted.
     let before = stage.snapshot().await?;
     let mut play = Play::on(kind, stage, Script::new(|_, _| Verdict::Go)).await?;
     let view = play.finish("undisturbed").await?;
@@ -243,7 +240,7 @@ fn mismatch(kind: &str, place: &str, what: impl std::fmt::Display) -> Error {
 
 type Rule = Box<dyn Fn(&Point, usize) -> Verdict + Send + Sync>;
 
-/// Faults by a rule over the point and how often it has come by.
+/// Injects faults by a rule, which gets the point and how often it was passed before.
 struct Script {
     rule: Mutex<Rule>,
     seen: Mutex<Vec<Point>>,
@@ -282,10 +279,10 @@ impl Faults for Script {
     }
 }
 
-/// How long one play may take before it counts as hanging.
+/// How long one run may take before it counts as hanging.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// One operation on one stage, through as many runners as it takes.
+/// One run of an operation in one environment, with a new runner after each crash.
 struct Play<W> {
     kind: &'static str,
     stage: Box<dyn Stage<W>>,
@@ -329,7 +326,7 @@ impl<W: Send + Sync + 'static> Play<W> {
         mismatch(self.kind, place, what)
     }
 
-    /// Until the operation has ended or is stuck, with a new runner whenever one died.
+    /// Runs until the operation has ended or is stuck, with a new runner after each crash.
     async fn finish(&mut self, place: &str) -> Result<View> {
         match tokio::time::timeout(PATIENCE, self.play()).await {
             Ok(view) => view,
@@ -398,7 +395,7 @@ impl<W: Send + Sync + 'static> Play<W> {
 }
 
 impl<W> Drop for Play<W> {
-    /// A play that went wrong leaves no runner behind.
+    /// Stops the runner, also after a failed test.
     fn drop(&mut self) {
         self.shutdown.cancel();
     }

@@ -6,7 +6,7 @@ use crate::{
 };
 use mainstay_model::{Result, Time};
 
-/// How many are deleted in one write, which all other writes wait for.
+/// How many operations are deleted in one transaction, which blocks all other writes.
 const BATCH: i64 = 500;
 
 impl<W: Send + Sync + 'static> Runner<W> {

@@ -11,7 +11,7 @@ use crate::{
 use mainstay_model::{Error, Result, Time};
 
 impl Journal {
-    /// Ends all open operations as failed because of `why`; says how many. No runner may be at work.
+    /// Ends all unfinished operations as failed with `why`, and returns their number. No runner may be running.
     pub async fn interrupt_all(&self, why: &Error, now: Time) -> Result<u64> {
         let mut tx = self.begin().await?;
         let text = "SELECT id FROM operations WHERE finished_at IS NULL ORDER BY id";

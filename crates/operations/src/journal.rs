@@ -1,8 +1,7 @@
-//! The journal: what was begun, how far it is and who works on it, in SQL.
+//! The journal: the SQL table with each operation's state, progress and owner.
 //!
-//! Every write of a run is one `UPDATE … WHERE generation = mine`. A runner that lost an operation
-//! to another one therefore cannot write about it any more, however late its write comes; the
-//! lease only decides when others may take over, never whether a write is good.
+//! Every write of a run is one `UPDATE … WHERE generation = mine`. So a runner that has lost an operation to another one cannot change it
+//! any more, however late its write arrives. The lease only decides when others may take over, never whether a write is valid.
 
 use crate::{lock::Lock, record::Record, schema, view::Filter};
 use async_trait::async_trait;
@@ -10,16 +9,15 @@ use mainstay_model::{Error, ErrorCode, Kind, OperationId, Result, Time};
 use sqlx::{Any, AnyConnection, Row, Transaction, error::ErrorKind};
 use std::sync::Arc;
 
-/// The store as the journal needs it.
+/// The database that holds the journal.
 #[async_trait]
 pub trait Database: Send + Sync {
     fn pool(&self) -> &sqlx::AnyPool;
-    /// Starts a write: immediate on SQLite, serializable on PostgreSQL. What shared and exclusive
-    /// locks promise each other rests on this.
+    /// Begins a write transaction: immediate on SQLite, serializable on PostgreSQL. Shared and exclusive locks rely on this isolation.
     async fn begin_write(&self) -> Result<Transaction<'static, Any>>;
 }
 
-/// What an error of the store means for the transaction it ended.
+/// The class of a database error, by its consequence for the transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Trouble {
     /// Another write came first; nothing happened and the whole transaction may be done again.
@@ -28,10 +26,9 @@ pub(crate) enum Trouble {
     Constraint,
     /// No space; nothing happened.
     NoSpace,
-    /// Not known whether it happened.
+    /// The outcome of the transaction is unknown.
     Broken,
-    /// The disk under the store failed. What was acknowledged before may not be there any more,
-    /// and a second fsync that succeeds would prove nothing.
+    /// The database's disk failed. Acknowledged writes may be lost, and a second fsync that succeeds would prove nothing.
     Fatal,
 }
 
@@ -86,31 +83,32 @@ macro_rules! columns {
 
 type Sql<T> = std::result::Result<T, sqlx::Error>;
 
-/// The result of [`Journal::save`]: the operation is still ours, and whether it should be cancelled.
+/// The result of a `save` that succeeded: who has cancelled the operation, if anybody.
 pub(crate) struct Saved {
     pub cancelled_by: Option<String>,
 }
 
-/// An operation that can be worked on.
+/// An operation that this runner may adopt.
 pub(crate) struct Ready {
     pub id: OperationId,
     pub is_child: bool,
     pub is_cancelled: bool,
 }
 
-/// What a heartbeat learns of an operation this runner owns.
+/// An operation whose lease a heartbeat has extended.
 pub(crate) struct Owned {
     pub id: OperationId,
     pub is_cancelled: bool,
 }
 
+/// The durable record of all operations.
 #[derive(Clone)]
 pub struct Journal {
     db: Arc<dyn Database>,
 }
 
 impl Journal {
-    /// Creates or upgrades the tables; refuses, unchanged, those of a newer version.
+    /// Creates or migrates the tables. An error, without any change, if a newer version wrote them.
     pub async fn open(db: Arc<dyn Database>) -> Result<Journal> {
         schema::migrate(&*db).await?;
         Ok(Journal { db })
@@ -129,7 +127,7 @@ impl Journal {
         load(&mut connection, id).await.map_err(store_error)
     }
 
-    /// Who holds the key's lock; the exclusive holder where there is one.
+    /// The operation that holds the lock on `key`: the exclusive holder, else the oldest shared one.
     pub(crate) async fn holder(&self, key: &str) -> Result<Option<Record>> {
         let text = concat!(
             "SELECT ",
@@ -150,7 +148,7 @@ impl Journal {
         row.try_get("value").map_err(store_error)
     }
 
-    /// Operations that can be worked on: free ones, our own, and those whose runner is gone.
+    /// The operations that `me` may run: those without an owner, its own, and those whose lease has expired.
     pub(crate) async fn ready(&self, me: &str, now: Time) -> Result<Vec<Ready>> {
         let text = "SELECT id, parent, cancelled_by FROM operations
             WHERE finished_at IS NULL AND status <> 'stuck' AND (owner IS NULL OR owner = $1 OR lease_until < $2)
@@ -164,7 +162,7 @@ impl Journal {
         rows.iter().map(read).collect::<Sql<_>>().map_err(store_error)
     }
 
-    /// Extends the leases of everything `me` owns, and says what that is.
+    /// Extends the leases of the operations that `me` owns, and returns them.
     pub(crate) async fn beat(&self, me: &str, until: Time) -> Result<Vec<Owned>> {
         let mut tx = self.begin().await?;
         let text = "UPDATE operations SET lease_until = $2 WHERE owner = $1 AND finished_at IS NULL RETURNING id, cancelled_by";
@@ -177,7 +175,7 @@ impl Journal {
         rows.iter().map(read).collect::<Sql<_>>().map_err(store_error)
     }
 
-    /// Gives up what `me` owns (`others`: what everybody else owns), so that it may be adopted at once.
+    /// Releases the operations of `me`, or with `others` those of all other runners, so that they can be adopted at once.
     pub(crate) async fn release(&self, me: &str, others: bool) -> Result<u64> {
         let mut tx = self.begin().await?;
         let text = match others {
@@ -189,7 +187,7 @@ impl Journal {
         Ok(done.rows_affected())
     }
 
-    /// Notes how far a running step is. `false`: the operation is no longer of this generation.
+    /// Saves the progress of a running step. Returns `false` if the operation has another generation by now.
     pub(crate) async fn progress(&self, id: &OperationId, generation: i64, percent: u8, sentence: &str) -> Result<bool> {
         let mut tx = self.begin().await?;
         let text = "UPDATE operations SET percent = $3, sentence = $4 WHERE id = $1 AND generation = $2";
@@ -199,7 +197,7 @@ impl Journal {
         Ok(done.rows_affected() > 0)
     }
 
-    /// Newest first, those before `before`.
+    /// Lists the operations older than `before`, newest first.
     pub(crate) async fn list(&self, filter: &Filter, before: Option<&OperationId>, limit: usize) -> Result<Vec<Record>> {
         macro_rules! select {
             ($first:literal) => {
@@ -235,7 +233,7 @@ impl Journal {
     }
 }
 
-/// Those that have not ended.
+/// The children that have not ended.
 pub(crate) async fn children(tx: &mut AnyConnection, parent: &OperationId) -> Sql<Vec<Record>> {
     let text = concat!("SELECT ", columns!(), " FROM operations WHERE parent = $1 AND finished_at IS NULL ORDER BY id");
     sqlx::query_as(text).bind(parent.as_str()).fetch_all(tx).await
@@ -259,8 +257,8 @@ pub(crate) async fn load(tx: &mut AnyConnection, id: &OperationId) -> Sql<Option
     sqlx::query_as(text).bind(id.as_str()).fetch_optional(tx).await
 }
 
-/// An active operation besides `own` that does not let `lock` be taken on `key`; one that works before
-/// one that is stuck, which is in the way of exclusive ones only.
+/// An active operation other than `own` that prevents taking `lock` on `key`. A stuck one is returned last, and counts only if both locks
+/// are exclusive.
 pub(crate) async fn blocker(tx: &mut AnyConnection, key: &str, lock: Lock, own: Option<&OperationId>) -> Sql<Option<Record>> {
     let besides_shared = i64::from(lock == Lock::Joining);
     let text = concat!(
@@ -275,7 +273,7 @@ pub(crate) async fn blocker(tx: &mut AnyConnection, key: &str, lock: Lock, own: 
     sqlx::query_as(text).bind(key).bind(lock.as_str()).bind(own.map_or("", |id| id.as_str())).bind(besides_shared).fetch_optional(tx).await
 }
 
-/// The parent's child of that key that lives or succeeded.
+/// The parent's child with this key, unless it failed or was cancelled.
 pub(crate) async fn child(tx: &mut AnyConnection, parent: &OperationId, key: &str) -> Sql<Option<OperationId>> {
     let text = "SELECT id FROM operations WHERE parent = $1 AND child_key = $2 AND status NOT IN ('failed', 'cancelled')";
     let row = sqlx::query(text).bind(parent.as_str()).bind(key).fetch_optional(tx).await?;
@@ -308,8 +306,7 @@ pub(crate) async fn insert(tx: &mut AnyConnection, r: &Record) -> Sql<()> {
     Ok(())
 }
 
-/// Writes everything that changes in an operation's life, if it is still of `generation`; `None`
-/// where it is not. Whether it is cancelled is not written here but read.
+/// Saves the mutable columns if the row still has `generation`, else returns `None`. `cancelled_by` is read, not written.
 pub(crate) async fn save(tx: &mut AnyConnection, generation: i64, r: &Record) -> Sql<Option<Saved>> {
     let text = "UPDATE operations SET status = $3, ending = $4, past_return = $5, state = $6, steps = $7, percent = $8, sentence = $9,
             finished_at = $10, error = $11, stuck_error = $12, output = $13, generation = $14, owner = $15, lease_until = $16
@@ -342,13 +339,14 @@ pub(crate) async fn set_cancelled(tx: &mut AnyConnection, id: &OperationId, by: 
     Ok(())
 }
 
+/// Changes the operation's lock to exclusive.
 pub(crate) async fn lock_alone(tx: &mut AnyConnection, id: &OperationId) -> Sql<()> {
     sqlx::query("UPDATE operations SET lock_kind = 'exclusive' WHERE id = $1").bind(id.as_str()).execute(tx).await?;
     Ok(())
 }
 
-/// The next generation: above every one given out, and above every one an older copy of the
-/// store could have given out, because it is never below the clock.
+/// Assigns the next generation. It is never below the clock, so it also exceeds those assigned before the database was restored from an
+/// older copy.
 pub(crate) async fn next_generation(tx: &mut AnyConnection, now: Time) -> Sql<i64> {
     let text = "UPDATE operation_counters SET value = CASE WHEN value + 1 > $1 THEN value + 1 ELSE $1 END
         WHERE name = 'generation' RETURNING value";

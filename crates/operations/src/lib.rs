@@ -1,9 +1,8 @@
 //! Durable operations: an ordered list of named steps that survives a crash at any point.
 //!
-//! This crate knows nothing of clusters. It keeps a journal in SQL, runs the steps of whatever
-//! [`Operation`]s were registered, adopts what a dead runner left, unwinds what failed before its
-//! point of no return and holds, visibly, what failed after it. `docs/development/adding-an-operation.md`
-//! shows how one is written.
+//! This crate knows nothing of clusters. It keeps a journal in SQL, runs the steps of the registered [`Operation`]s, and adopts the
+//! operations of a runner that has died. A failure before the point of no return rolls the operation back. After that point it leaves the
+//! operation stuck until a user decides. `docs/development/adding-an-operation.md` shows how to write an operation.
 
 pub mod operation;
 

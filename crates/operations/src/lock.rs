@@ -1,36 +1,34 @@
-//! Locks: who may work on a cluster beside whom.
+//! Locks: which operations may work on a cluster at the same time.
 //!
-//! A lock is not a thing of its own but a column of the operation that holds it, from the
-//! transaction that submits it to the one that ends it. Two exclusive holders are ruled out by a
-//! partial unique index; shared beside exclusive by looking first, in a transaction that is
-//! serial to all others. Children work under their parent's lock and hold none. An operation that begins with long
-//! preparations takes its lock when they are over ([`crate::Cx::lock_alone`]).
+//! A lock is a column of the operation's row, held from the transaction that submits the operation to the one that ends it. A partial
+//! unique index prevents two exclusive holders. A query in a serializable transaction prevents a shared holder next to an exclusive one.
+//! Children work under their parent's lock and hold none. An operation that begins with long preparations takes its lock after them
+//! ([`crate::Cx::lock_alone`]).
 //!
-//! What is stuck does nothing, so it keeps out only what would work against a later retry: other
-//! exclusive ones. Backups go on beside it, and one that gives way ([`crate::Operation::GIVES_WAY`])
-//! is abandoned for the next operation that wants its lock, such as the one that mends the trouble.
+//! A stuck operation does nothing, so it blocks only other exclusive ones, which would interfere with a later retry. Backups continue. With
+//! [`crate::Operation::GIVES_WAY`], it is abandoned for the next operation that needs its lock, such as a repair.
 
 use crate::{record::Record, run::ways_out, view::Status};
 use mainstay_model::{Error, ErrorCode, text::operation_title};
 
-/// What an operation is about: the project it belongs to and the cluster it may lock.
+/// The project that an operation belongs to, and the cluster that it may lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
     pub project: String,
-    /// The name that is shown.
+    /// The cluster's name, for display.
     pub cluster: String,
-    /// What is locked: the cluster's id.
+    /// The lock key: the cluster's ID.
     pub key: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lock {
     None,
-    /// Beside other shared ones, never beside an exclusive one: backups.
+    /// Compatible with other shared locks, but not with an exclusive one. Used for backups.
     Shared,
     Exclusive,
-    /// As exclusive, but it begins although shared ones are under way: what does a backup no harm, like a start or a
-    /// new allow-list.
+    /// An exclusive lock that can be taken while shared ones are held. For operations that do not harm a running backup, such as a start or
+    /// a new allow-list.
     Joining,
 }
 
@@ -47,7 +45,7 @@ impl Lock {
     }
 }
 
-/// What a second one is told: who holds it, how that stands, and what to do.
+/// The error for a request that finds the cluster locked. It names the holder, its status, and what the user can do.
 pub(crate) fn held_by(holder: &Record) -> Error {
     let cluster = holder.cluster.as_deref().filter(|name| !name.is_empty()).unwrap_or("it");
     let out = ways_out(&holder.id);

@@ -1,7 +1,6 @@
-//! What a run does next: a pure function of the journal's record and the operation's table.
+//! Decides what a run does next, as a pure function of the journal's record and the operation's table.
 //!
-//! Nothing else decides it, so a run that was adopted after a crash goes on exactly where an
-//! undisturbed one would have been.
+//! Nothing else decides it, so an operation that is adopted after a crash continues exactly as it would have without the crash.
 
 use crate::{
     operation::{Step, StepKind, Undo},
@@ -11,7 +10,7 @@ use crate::{
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// The operation was cancelled and can still be undone.
+    /// Start the rollback: the operation was cancelled before its point of no return.
     TurnBack,
     Do(usize),
     Undo(usize),
@@ -28,7 +27,7 @@ pub(crate) fn next(record: &Record, plan: &[Step]) -> Next {
     to_do(record).map_or(Next::End, Next::Do)
 }
 
-/// The first step that is not behind us.
+/// The first step that is neither done nor skipped.
 pub(crate) fn to_do(record: &Record) -> Option<usize> {
     record.steps.iter().position(|s| !matches!(s.status, StepStatus::Done | StepStatus::Skipped))
 }
@@ -38,8 +37,8 @@ pub(crate) fn to_undo(record: &Record, plan: &[Step]) -> Option<usize> {
     record.steps.iter().zip(plan).rposition(|(seen, step)| step.undo == Undo::With && left_something(seen.status, step.kind))
 }
 
-/// An effect that failed or was interrupted may have happened, in part or whole; a `db` step that
-/// failed was rolled back.
+/// Whether a step may have left changes. A failed or interrupted effect may have happened partly or fully; a failed `db` step was rolled
+/// back.
 pub(crate) fn left_something(status: StepStatus, kind: StepKind) -> bool {
     match status {
         StepStatus::Done | StepStatus::Undoing => true,

@@ -1,4 +1,4 @@
-//! What an operation is: a kind, a table of steps, and one function for each way of running them.
+//! The contract of an operation: its kind, its table of steps, and the methods that run and undo them.
 
 use crate::{
     extent::Extent,
@@ -10,28 +10,27 @@ use mainstay_model::{Error, OperationId, Result};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The transaction a `db` step runs in: the journal's own, so that what the step writes and the
-/// note that it ran are committed together.
+/// The transaction in which a `db` step runs. It is the journal's own, so the step's writes and the record that it ran commit together.
 pub type Tx = sqlx::AnyConnection;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepKind {
-    /// Runs in the journal's own transaction: exactly once.
+    /// Runs in the journal's own transaction, so it commits exactly once.
     Db,
-    /// Touches the world: at least once, idempotent, never inside a transaction.
+    /// Changes something outside the database. Runs at least once, never inside a transaction, and must be idempotent.
     Effect,
 }
 
+/// How a step is rolled back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Undo {
     /// [`Operation::undo`] (or [`Operation::undo_db`] for a `db` step) is called with the step.
     With,
-    /// Nothing is to be undone, and why.
+    /// The step has no undo. The text gives the reason.
     Nothing(&'static str),
 }
 
-/// One row of an operation's table. Shown to people before it runs, so the name is theirs to read:
-/// `stop_writes`, `wait_for_position`.
+/// One step of an operation. Users see it before it runs, so give it a readable name: `stop_writes`, `wait_for_position`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Step {
     pub name: &'static str,
@@ -41,7 +40,8 @@ pub struct Step {
     pub point_of_no_return: bool,
     /// From this step on, clients may be paused or refused. [`Operation::check`] runs just before the first such step.
     pub disrupts: bool,
-    /// One of the consecutive steps between which roles or data differ from the records.
+    /// Marks a run of consecutive steps. From the start of the first to the end of the last, node roles or data may differ from what the
+    /// control plane has stored.
     pub diverges: bool,
     /// What the step does, for `--dry-run`.
     pub title: &'static str,
@@ -54,6 +54,7 @@ impl Step {
     pub const fn effect(name: &'static str, title: &'static str, undo: Undo) -> Self {
         Step { name, kind: StepKind::Effect, undo, point_of_no_return: false, disrupts: false, diverges: false, title }
     }
+    /// Marks the step as the point of no return.
     pub const fn no_return(mut self) -> Self {
         self.point_of_no_return = true;
         self
@@ -68,47 +69,51 @@ impl Step {
     }
 }
 
-/// A durable operation over the services `W` (its world).
+/// A durable operation: an ordered list of steps that continues after a crash.
 ///
-/// Without `async_trait`, for whose every method the compiler proves again that all it calls is `Send`.
+/// It does not use `async_trait`, which makes the compiler prove again for each method that everything it calls is `Send`.
 pub trait Operation: Send + Sync + 'static {
+    /// The shared services that steps use, as `cx.world`.
     type World: Send + Sync + 'static;
-    /// What was asked for and what the steps found out: the only thing carried between steps.
-    /// It is stored after each step.
+    /// The request and the results of earlier steps. It is the only data passed between steps, and is stored after each one.
     type State: Serialize + DeserializeOwned + Send + Sync + 'static;
     /// The enum that [`steps!`](crate::steps) defines, or a [`Chain`](crate::Chain) of two.
     type Steps: StepTable;
 
+    /// The operation's name in the journal and the registry.
     const KIND: &'static str;
-    /// Bumped when steps change their meaning; a journal entry of another version is stuck, never
-    /// guessed at.
+    /// Increase it when steps change their meaning. An unfinished operation of another version becomes stuck instead of continuing.
     const VERSION: i64 = 1;
     const STEPS: &'static [Step] = <Self::Steps as StepTable>::ALL;
-    /// What it locks when a person asks for it.
+    /// The lock that the operation takes on its subject by default. As a child it takes none.
     const LOCK: Lock = Lock::Exclusive;
-    /// Whether another operation that needs the lock may take its place while it is stuck, which abandons it. It never does
-    /// while roles or data differ from the records ([`Step::diverges`]).
+    /// Whether the operation, while stuck, is abandoned automatically for another one that needs its lock. That never happens while node
+    /// roles or data differ from what is stored ([`Step::diverges`]).
     const GIVES_WAY: bool = false;
 
-    /// An error if the operation could not finish now. It changes nothing, and runs before clients are disturbed.
+    /// Checks preconditions: an error if the operation could not finish now. Changes nothing. Runs before clients are disrupted.
     fn check(&self, world: &Self::World, state: &Self::State) -> impl Future<Output = Result<()>> + Send {
         const { assert!(!any_disrupts(Self::STEPS), "an operation that disrupts clients must implement `check`") };
         let _ = (world, state);
         std::future::ready(Ok(()))
     }
 
+    /// Runs an `effect` step. It may be repeated after a crash or an error, so it must be idempotent.
     fn effect(&self, step: EffectOf<Self>, cx: &Cx<Self::World>, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send;
 
+    /// Runs a `db` step in the journal's transaction.
     fn db(&self, step: DbOf<Self>, cx: &Cx<Self::World>, tx: &mut Tx, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send {
         let _ = (cx, tx, state);
         without_steps(step)
     }
 
+    /// Undoes an `effect` step, also one that failed or was interrupted halfway. Must be idempotent.
     fn undo(&self, step: UndoEffectOf<Self>, cx: &Cx<Self::World>, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send {
         let _ = (cx, state);
         without_steps(step)
     }
 
+    /// Undoes a committed `db` step in the journal's transaction.
     fn undo_db(
         &self,
         step: UndoDbOf<Self>,
@@ -120,9 +125,8 @@ pub trait Operation: Send + Sync + 'static {
         without_steps(step)
     }
 
-    /// Runs in the transaction that ends the operation, whatever the end: `succeeded`, `failed`
-    /// (after everything was undone), `cancelled`, `stuck` or `abandoned`. The place for "the
-    /// backup's row says failed and why".
+    /// Runs in the transaction that records the outcome: succeeded, failed (after the rollback), cancelled, stuck or abandoned. Use it, for
+    /// example, to mark a backup's row as failed. It runs again when a stuck operation gets its next outcome.
     fn finished(
         &self,
         end: End<'_>,
@@ -134,8 +138,7 @@ pub trait Operation: Send + Sync + 'static {
         std::future::ready(Ok(()))
     }
 
-    /// Whether there is anything to do in this step for what was asked. One that is not needed is never shown as
-    /// work: it is skipped from the beginning.
+    /// Whether this request needs the step. Asked at submission: a step that is not needed is skipped from the start.
     fn needs(&self, step: Self::Steps, state: &Self::State) -> bool {
         let _ = (step, state);
         true
@@ -147,7 +150,7 @@ pub trait Operation: Send + Sync + 'static {
         names.filter(|name| <Self::Steps as StepEnum>::parse(name).is_some_and(|step| !self.needs(step, state))).collect()
     }
 
-    /// What a waiting caller gets: the id of the finished object, say.
+    /// The result for a caller that waits for the operation, for example the ID of the new object.
     fn output(&self, state: &Self::State) -> impl Serialize {
         let _ = state;
         serde_json::Value::Null
@@ -172,15 +175,16 @@ const fn any_disrupts(steps: &[Step]) -> bool {
     }
 }
 
+/// The outcome of an operation.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum End<'a> {
     Succeeded,
     /// Failed and fully undone.
     Failed(&'a Error),
     Cancelled,
-    /// Failed past the point of no return, or an undo failed: a person must choose.
+    /// Failed past the point of no return, failed in an undo, or was interrupted. A user must retry, skip or abandon it.
     Stuck(&'a Error),
-    /// A person gave it up while it was stuck.
+    /// Given up while it was stuck.
     Abandoned,
 }
 
@@ -199,57 +203,57 @@ impl End<'_> {
     }
 }
 
-/// An operation as it ends or gets stuck, for the [`Listener`].
+/// An operation that ends or gets stuck, as the [`Listener`] sees it.
 #[derive(Debug, Clone, Copy)]
 pub struct Ended<'a> {
     pub id: &'a OperationId,
     pub kind: &'a str,
-    /// Of its subject, where it has one.
+    /// `project`, `cluster` and `key` are those of the operation's subject, if it has one.
     pub project: Option<&'a str>,
     pub cluster: Option<&'a str>,
     pub key: Option<&'a str>,
-    /// The operation it was a part of.
+    /// The parent, if this is a child operation.
     pub parent: Option<&'a OperationId>,
     pub requested_by: &'a str,
     pub state: &'a serde_json::Value,
     pub end: End<'a>,
 }
 
-/// An operation that has disturbed clients, and of which a user or another operation has skipped a step or given up the rest.
+/// An operation that has disrupted clients and did not run all its steps: a user skipped one, or the operation was abandoned.
 #[derive(Debug, Clone, Copy)]
 pub struct Unfinished<'a> {
     pub kind: &'a str,
-    /// Of its subject, where it has one.
+    /// The lock key of the operation's subject, if it has one.
     pub key: Option<&'a str>,
-    /// Whether it has ended and has no parent, so that no operation works on the subject any more.
+    /// Whether the operation has no parent, so that no operation works on the subject any more.
     pub is_last: bool,
-    /// Whether it has ended while roles or data differed from the records.
+    /// Whether the operation was abandoned while node roles or data differed from what is stored.
     pub is_diverged: bool,
 }
 
-/// Told of every end there is, beside the operation itself.
+/// Hooks that run for operations of every kind, in addition to each operation's own `finished`.
 #[async_trait]
 pub trait Listener<W>: Send + Sync + 'static {
-    /// Runs after [`Operation::finished`] in the same transaction, so that what is noted here and the
-    /// end itself are committed together. An error is the end's error: only what must not be lost
-    /// belongs here.
+    /// Runs after [`Operation::finished`] in the same transaction, except for an abandoned operation. An error fails that transaction, so
+    /// write only what must not be lost.
     async fn ended(&self, ended: &Ended<'_>, world: &W, tx: &mut Tx) -> Result<()>;
 
-    /// Runs in the transaction of the skip, or in that of the abandonment after [`Operation::finished`].
+    /// Runs after [`Operation::finished`] in the transaction that ends the operation, if it is `Unfinished`.
     async fn left_unfinished(&self, _unfinished: &Unfinished<'_>, _world: &W, _tx: &mut Tx) -> Result<()> {
         Ok(())
     }
 
-    /// The running steps of these operations were dropped. What they have started elsewhere should be stopped too.
+    /// Called after a forced cancel has dropped the running steps of these operations. Stop the work that they started elsewhere.
     async fn interrupted(&self, _operations: &[OperationId], _world: &W) {}
 }
 
-/// What a step is given besides its state.
+/// The context of a running step: the shared services, and the calls to its runner.
 pub struct Cx<W> {
+    /// The shared services. In the control plane, this is the `App`.
     pub world: Arc<W>,
     pub operation: OperationId,
-    /// Grows with every adoption of any operation, across restarts and even an older store: the
-    /// fencing number that goes with every effect.
+    /// The fencing token to send with every effect. It grows each time a runner adopts any operation, also across restarts and after the
+    /// database was restored from an older copy.
     pub generation: i64,
     pub requested_by: String,
     pub(crate) handle: Arc<dyn Handle>,
@@ -270,16 +274,16 @@ impl<W> Clone for Cx<W> {
 }
 
 impl<W> Cx<W> {
-    /// Says how far the running step is (0 to 1, where known) in one sentence. Also the heartbeat:
-    /// a step that says something is not stalled. Cheap to call often.
+    /// Reports the step's progress: the fraction done (0 to 1, if known) and a message. This is also the heartbeat that keeps the step from
+    /// counting as stalled. Cheap to call often.
     pub fn progress(&self, part: Option<f64>, sentence: &str) {
         self.handle.progress(part, sentence);
     }
-    /// What programs need to know of the running step, so that they do not read its sentence. Set it before that.
+    /// Sets machine-readable details of the running step, so that clients need not parse its message. Call it before `progress`.
     pub fn set_facts(&self, facts: impl Serialize) {
         self.handle.set_facts(serde_json::to_value(facts).unwrap_or_default());
     }
-    /// The error for a wait that has seen no progress for too long. The step is not tried again, as it would only wait again.
+    /// Marks the step as stalled and returns the timeout error for it. The step is not retried, as it would only wait again.
     pub fn stalled(&self, sentence: impl Into<String>) -> Error {
         self.handle.set_stalled();
         Error::timed_out(sentence)
@@ -288,7 +292,7 @@ impl<W> Cx<W> {
     pub fn has_begun(&self, step: impl StepEnum) -> bool {
         self.extent.begun.contains(&step.name())
     }
-    /// Whether the step has completed or was skipped, and the operation has not turned back.
+    /// Whether the step has completed or was skipped, and the operation is not rolling back.
     pub fn has_passed(&self, step: impl StepEnum) -> bool {
         self.extent.passed.contains(&step.name())
     }
@@ -300,20 +304,19 @@ impl<W> Cx<W> {
     pub async fn cancelled(&self) {
         self.handle.cancelled().await
     }
-    /// While the returned value exists, the operation does not count towards the limit of operations that run at once.
-    /// For waiting.
+    /// Frees the operation's slot in `max_parallel` until the returned guard is dropped. Use it during long waits.
     pub fn aside(&self) -> Aside {
         self.handle.set_aside(true);
         Aside(self.handle.clone())
     }
-    /// Runs another operation to its end under this one's lock and returns its output. `key` makes
-    /// it one child however often the step is run: a child that is already there is waited for.
-    /// A child that failed is this step's error; with one that is stuck this operation is stuck too.
+    /// Runs a child operation under this one's lock, waits for its end, and returns its output. `key` makes the call idempotent: a child
+    /// with that key is reused unless it failed or was cancelled. A failed child is this step's error, and a stuck child makes this
+    /// operation stuck too.
     pub async fn child(&self, key: &str, kind: &str, state: serde_json::Value) -> Result<serde_json::Value> {
         self.handle.child(key, kind, state).await
     }
-    /// From here to its end, an operation that was submitted without a lock works on its subject alone. Waits for all others
-    /// that work on it. An error if one of them is stuck.
+    /// Takes the exclusive lock for an operation that was submitted without one, and holds it to the end. Waits for the other operations on
+    /// the subject. An error if the holder is stuck and cannot be abandoned automatically.
     pub async fn lock_alone(&self) -> Result<()> {
         self.handle.lock_alone().await
     }
@@ -341,7 +344,7 @@ pub(crate) trait Handle: Send + Sync {
     async fn lock_alone(&self) -> Result<()>;
 }
 
-/// Every operation there is, by kind. Tests enumerate it, so that no operation escapes its loops.
+/// All operations, by kind. The fault tests enumerate it, so none is left untested.
 pub struct Registry<W> {
     entries: BTreeMap<&'static str, Arc<dyn Erased<W>>>,
     listener: Option<Arc<dyn Listener<W>>>,
@@ -354,11 +357,12 @@ impl<W: Send + Sync + 'static> Default for Registry<W> {
 }
 
 impl<W: Send + Sync + 'static> Registry<W> {
+    /// Registers the operation under its kind.
     pub fn with<O: Operation<World = W>>(mut self, operation: O) -> Self {
         self.entries.insert(O::KIND, Arc::new(Typed(operation)));
         self
     }
-    /// In place of the one there.
+    /// Sets the listener, replacing any earlier one.
     pub fn heard_by(mut self, listener: impl Listener<W>) -> Self {
         self.listener = Some(Arc::new(listener));
         self
@@ -380,7 +384,7 @@ impl<W: Send + Sync + 'static> Registry<W> {
     }
 }
 
-/// An operation with its state as JSON, so that a registry can hold all of them.
+/// An `Operation` with its types erased and its state as JSON, so that one registry can hold all kinds.
 #[async_trait]
 pub(crate) trait Erased<W>: Send + Sync {
     fn version(&self) -> i64;
@@ -396,7 +400,7 @@ pub(crate) trait Erased<W>: Send + Sync {
 
 struct Typed<O>(O);
 
-/// The names in the journal were compared with the operation's table when it was adopted.
+/// The step names in the journal were checked against the operation's table at adoption, so an unknown one is a bug.
 fn parse<S: StepEnum>(step: &str) -> Result<S> {
     S::parse(step).ok_or_else(|| Error::internal(format!("the operation has no code for its step {step}")))
 }

@@ -1,7 +1,7 @@
-//! How far a run is, from second to second.
+//! The live progress of a run.
 //!
-//! Kept in memory and shown at once; the journal gets it now and then, so that a runner elsewhere,
-//! or this one after a restart, shows about the same.
+//! It is kept in memory and shown at once. It is also saved to the journal periodically, so that another process, or this one after a
+//! restart, shows about the same.
 
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -18,8 +18,9 @@ struct Inner {
     part: f64,
     sentence: String,
     facts: Value,
-    /// Something was said that the journal does not have yet.
+    /// Whether there is progress that the journal does not have yet.
     fresh: bool,
+    /// The time of the last heartbeat.
     said: Instant,
 }
 
@@ -31,7 +32,7 @@ pub(crate) struct Progress {
     stalled: AtomicBool,
 }
 
-/// One look at it.
+/// A snapshot of the progress.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Seen {
     pub step: String,
@@ -42,7 +43,7 @@ pub(crate) struct Seen {
 impl Inner {
     fn seen(&self) -> Seen {
         let percent = (self.done as f64 + self.part) * 100.0 / self.total.max(1) as f64;
-        // 100 is for the end alone.
+        // 100 is reserved for an operation that has succeeded.
         Seen { step: self.step.clone(), percent: percent.clamp(0.0, 99.0) as u8, sentence: self.sentence.clone() }
     }
 }
@@ -76,7 +77,7 @@ impl Progress {
         self.forget_failures();
     }
 
-    /// `part` never goes back within a step.
+    /// Reports progress, which is also a heartbeat. `part` is the fraction of the step that is done, and never decreases in an attempt.
     pub fn say(&self, part: Option<f64>, sentence: &str) {
         let mut inner = self.inner.lock();
         if let Some(part) = part.filter(|p| p.is_finite()) {
@@ -96,7 +97,7 @@ impl Progress {
         self.inner.lock().facts.clone()
     }
 
-    /// The same step is tried once more.
+    /// Resets the progress for another attempt of the same step.
     pub fn again(&self) {
         let mut inner = self.inner.lock();
         (inner.part, inner.said) = (0.0, Instant::now());
@@ -118,12 +119,12 @@ impl Progress {
         self.stalled.load(Ordering::Relaxed)
     }
 
-    /// A sign of life without news.
+    /// Records a heartbeat without new progress.
     pub fn touch(&self) {
         self.inner.lock().said = Instant::now();
     }
 
-    /// How long ago the last sign of life was.
+    /// The time since the last heartbeat.
     pub fn idle(&self) -> Duration {
         self.inner.lock().said.elapsed()
     }
@@ -132,13 +133,13 @@ impl Progress {
         self.inner.lock().seen()
     }
 
-    /// What the journal does not have yet.
+    /// Returns the progress if it has changed since the last call, and marks it as saved.
     pub fn take(&self) -> Option<Seen> {
         let mut inner = self.inner.lock();
         std::mem::take(&mut inner.fresh).then(|| inner.seen())
     }
 
-    /// The step's error is that of a child, which had its own retries.
+    /// Records that the step's error comes from a child, which had its own retries.
     pub fn set_child_failed(&self) {
         self.child_failed.store(true, Ordering::Relaxed);
     }
@@ -146,7 +147,7 @@ impl Progress {
         self.child_failed.load(Ordering::Relaxed)
     }
 
-    /// A child operation needs a decision of the user, so this one waits.
+    /// Records that a child is stuck, so that this operation waits for the user's decision too.
     pub fn set_child_stuck(&self) {
         self.child_stuck.store(true, Ordering::Relaxed);
     }

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use sqlx::{Row, any::AnyRow};
 
-/// How an operation that turned back will end.
+/// The final status that an operation gets after its rollback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ending {
     Failed,
@@ -39,30 +39,33 @@ pub(crate) struct Record {
     pub parent: Option<OperationId>,
     pub child_key: Option<String>,
     pub status: Status,
-    /// Set from the moment the operation turns back.
+    /// Set from the moment the rollback begins.
     pub ending: Option<Ending>,
+    /// Whether the point of no return was reached.
     pub past_return: bool,
     /// Who cancelled the operation. Only the runner reads it.
     pub cancelled_by: Option<String>,
     pub state: Value,
     pub steps: Vec<StepView>,
     pub percent: u8,
+    /// The latest progress message.
     pub sentence: String,
     pub requested_by: String,
     pub created_at: Time,
     pub finished_at: Option<Time>,
-    /// Why it turned back.
+    /// The error that caused the rollback.
     pub error: Option<Error>,
-    /// Why it is stuck.
+    /// The error that made the operation stuck.
     pub stuck_error: Option<Error>,
     pub output: Value,
     pub generation: i64,
+    /// The ID of the runner that holds the lease.
     pub owner: Option<String>,
     pub lease_until: Time,
 }
 
 impl Record {
-    /// Finished steps in a hundred; what was undone counts as not done.
+    /// The percentage of steps that are done or skipped. Undone steps do not count.
     pub fn percent_done(&self) -> u8 {
         let done = self.steps_done();
         (done * 100 / self.steps.len().max(1)) as u8
@@ -70,12 +73,12 @@ impl Record {
     pub fn steps_done(&self) -> usize {
         self.steps.iter().filter(|s| matches!(s.status, StepStatus::Done | StepStatus::Skipped)).count()
     }
-    /// The child whose choice by a person it waits for.
+    /// The stuck child because of which this operation is stuck, if any.
     pub fn stuck_with(&self) -> Option<OperationId> {
         let error = self.stuck_error.as_ref().filter(|e| self.status == Status::Stuck && e.code == CHILD_STUCK)?;
         error.operation.as_deref().and_then(OperationId::parse)
     }
-    /// Marks the operation as free.
+    /// Clears the owner and the lease, so that any runner can adopt the operation.
     pub fn release(&mut self) {
         self.owner = None;
         self.lease_until = Time::default();
@@ -85,7 +88,7 @@ impl Record {
         let named = self.steps.iter().find(runs).or_else(|| self.steps.iter().rev().find(|s| s.error.is_some()));
         named.filter(|_| self.status != Status::Succeeded).map(|s| s.name.clone())
     }
-    /// The view without what is only for the log.
+    /// The view for callers. Errors lose their internal details, which are only for the log.
     pub fn view(&self) -> View {
         let outside = |e: &Error| Error { inside: None, ..e.clone() };
         let mut steps = self.steps.clone();

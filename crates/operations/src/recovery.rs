@@ -22,8 +22,8 @@ use tokio::{task::JoinHandle, time::MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 impl<W: Send + Sync + 'static> Runner<W> {
-    /// Adopts what was left, then runs what comes, until `shutdown`. Steps that do not end within
-    /// the grace are dropped unfinished, for the next runner to adopt.
+    /// Starts the runner's task: it adopts unfinished operations and runs new ones until `shutdown`. Steps that do not end within `grace`
+    /// are then dropped, and the next runner adopts their operations.
     pub async fn start(&self, shutdown: CancellationToken) -> JoinHandle<()> {
         let runner = self.clone();
         self.inner.tasks.spawn(async move {
@@ -71,7 +71,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Ok(())
     }
 
-    /// Starts a run if there is room. Cancelled ones need none: they only have to end.
+    /// Starts a run if `max_parallel` allows it. Children and cancelled operations are exempt; the latter only have to end.
     fn take(&self, ready: Ready) {
         let mut local = self.inner.local.lock();
         let now = Instant::now();
@@ -112,12 +112,12 @@ impl<W: Send + Sync + 'static> Runner<W> {
             Ok(entry) => entry,
             Err(e) => return self.stuck_unread(&mut record, e).await,
         };
-        // Nothing is run without a world: the process is starting or ending.
+        // Without the shared services nothing can run: the process is starting or stopping.
         let world = self.world().ok_or_else(|| Error::unavailable(ErrorCode::Stopping, "there is no world to run operations in"))?;
         Run { runner: self.clone(), entry, world, record, progress, cancel, settled: false }.drive().await
     }
 
-    /// Makes the operation this runner's, under a new generation. `None`: it is not to be had.
+    /// Takes ownership of the operation under a new generation. `None` if it has ended, is stuck, or another runner has it.
     async fn adopt(&self, id: &OperationId) -> Result<Option<Record>, Stop> {
         for _ in 0..WRITES {
             let mut tx = self.inner.journal.begin().await?;
@@ -158,7 +158,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Ok(saved.is_some())
     }
 
-    /// Holds an operation that this code cannot read; none of its own code is called.
+    /// Marks an operation as stuck that this version cannot read. None of the operation's own code is called.
     async fn stuck_unread(&self, record: &mut Record, e: Error) -> Result<(), Stop> {
         tracing::error!(operation = %record.id, kind = record.kind, error = %e, "operation is stuck");
         for _ in 0..WRITES {
@@ -190,7 +190,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Err(Stop::Journal(Error::unavailable(journal::BUSY, "Mainstay's database is busy")))
     }
 
-    /// Tidies up after a run, and decides when the operation may be taken again.
+    /// Cleans up after a run, and sets a delay before the next one if the journal could not be written.
     fn ran(&self, id: &OperationId, ended: Result<(), Stop>) {
         let mut paused = self.inner.paused.lock();
         match ended {
@@ -210,7 +210,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         self.wake();
     }
 
-    /// Keeps what is ours, notices what is not any more, and hears of cancels from elsewhere.
+    /// Extends this runner's leases, stops the runs whose operation it has lost, and passes on cancels from other processes.
     async fn beat(&self) {
         let mine: Vec<OperationId> = self.inner.local.lock().iter().filter(|(_, l)| l.is_claimed).map(|(id, _)| id.clone()).collect();
         if mine.is_empty() {
@@ -253,7 +253,7 @@ fn adoption(record: &Record) -> Point {
     Point { operation, kind, step: Point::ADOPT.into(), undo: false, when: When::BeforeCommit }
 }
 
-/// The code that wrote the record, or why there is none: a guess could do harm.
+/// The operation's code, if its kind, version, steps and state match the record. Otherwise an error, as a guess could do harm.
 pub(crate) fn fitting<W>(record: &Record, entry: Option<Arc<dyn Erased<W>>>) -> Result<Arc<dyn Erased<W>>> {
     let unfit = |why: String| {
         let mend = "start the Mainstay version that started it and let it finish there, or abandon it";

@@ -1,9 +1,8 @@
 //! A run: one runner's work on one operation, from its adoption until it ends, is stuck, or is
 //! left to be adopted again.
 //!
-//! The loop asks [`next`] what to do, does it, writes it down, and asks again. What the journal
-//! holds is copied into `record` only after the commit, so the two never differ, and a write that
-//! may or may not have happened ends the run: the next one starts from what the journal says.
+//! The loop asks [`next`] what to do, does it, and records it in the journal. `record` is updated only after the commit, so it never
+//! differs from the journal. A write with an unknown outcome ends the run, and the next run starts from what the journal holds.
 
 use crate::{
     faults::{Point, Verdict, When},
@@ -23,28 +22,29 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) struct Run<W> {
     pub runner: Runner<W>,
+    /// The operation's code from the registry.
     pub entry: Arc<dyn Erased<W>>,
     pub world: Arc<W>,
     pub record: Record,
     pub progress: Arc<Progress>,
     pub cancel: CancellationToken,
-    /// No child is alive that would work against what is being undone.
+    /// Whether all children have ended, so that none interferes with the rollback.
     pub settled: bool,
 }
 
-/// How an attempt, or a write, came out.
+/// The result of an attempt or a journal write.
 #[derive(Debug)]
 pub(crate) enum Outcome {
     Done,
     /// Nothing was written; for an effect, it is not known how much of it happened.
     Failed(Error),
-    /// The same, and a child is stuck: nothing is tried again or undone before a person has chosen.
+    /// Failed because a child is stuck. Nothing is retried or undone until a user decides.
     Held(Error),
     /// Nothing was written, because the operation was cancelled first.
     Cancelled,
 }
 
-/// What happens in the same transaction as a journal write.
+/// The work that runs in the same transaction as a journal write.
 #[derive(Clone, Copy)]
 pub(crate) enum Work<'a> {
     Nothing,
@@ -53,11 +53,11 @@ pub(crate) enum Work<'a> {
         undo: bool,
     },
     Finished(End<'a>),
-    /// Takes a new generation, so that an effect that was dropped, but perhaps not ended, is fenced.
+    /// Takes a new generation, to fence an effect that was dropped but may still be running.
     Renew,
 }
 
-/// Where a write belongs: a step's name, and whether it is being undone.
+/// The step that a journal write belongs to, and whether it is being undone.
 #[derive(Clone, Copy)]
 pub(crate) struct Spot {
     pub step: &'static str,
@@ -67,11 +67,12 @@ pub(crate) struct Spot {
 pub(crate) const FINISH: Spot = Spot { step: Point::FINISH, undo: false };
 
 impl<W: Send + Sync + 'static> Run<W> {
+    /// Runs steps or undos until the operation ends, is stuck or is released.
     pub async fn drive(mut self) -> Result<(), Stop> {
         if self.record.cancelled_by.is_some() && !self.record.past_return {
             self.cancel.cancel();
         }
-        // Released while it is to go on: the next run takes it up.
+        // An operation that was released before its end is continued by the next run.
         while self.record.owner.is_some() && matches!(self.record.status, Status::Running | Status::Unwinding) {
             if self.runner.inner.stopping.is_cancelled() {
                 return Err(Stop::Shutdown);
@@ -96,7 +97,7 @@ impl<W: Send + Sync + 'static> Run<W> {
         self.entry.steps()
     }
 
-    /// Whether the operation can still turn back while this step runs.
+    /// Whether the operation can still roll back while this step runs.
     pub fn may_turn_back(&self, step: &Step) -> bool {
         self.record.ending.is_none() && !self.record.past_return && !step.point_of_no_return
     }
@@ -125,7 +126,7 @@ impl<W: Send + Sync + 'static> Run<W> {
             other => other,
         };
         match outcome {
-            // Cancelled: the next decision turns back.
+            // After a cancel, the next iteration starts the rollback.
             Outcome::Done | Outcome::Cancelled => Ok(()),
             Outcome::Held(e) => self.stuck(Some(at), e).await,
             Outcome::Failed(e) if self.record.past_return || step.point_of_no_return => self.stuck(Some(at), e).await,
@@ -133,8 +134,8 @@ impl<W: Send + Sync + 'static> Run<W> {
         }
     }
 
-    /// Why the operation must not begin to disrupt clients, if this is the step that would. Much time may have passed since the
-    /// request was checked.
+    /// Runs the operation's `check` if this is the first step that disrupts clients, and returns its error. Much time may have passed since
+    /// the request was checked.
     async fn refusal_before(&self, at: usize) -> Result<Option<Error>, Stop> {
         let is_first =
             self.plan().iter().zip(&self.record.steps).position(|(step, seen)| step.disrupts && seen.status != StepStatus::Skipped);
@@ -186,7 +187,7 @@ impl<W: Send + Sync + 'static> Run<W> {
         }
     }
 
-    /// From here on everything is undone. `failed` is the step at fault, or none for a cancel.
+    /// Starts the rollback. `failed` is the failed step with its error, or `None` for a cancel.
     async fn turn_back(&mut self, failed: Option<(usize, Error)>) -> Result<(), Stop> {
         let cancelled = failed.is_none() || self.is_cancelled();
         let ending = if cancelled { Ending::Cancelled } else { Ending::Failed };
@@ -209,7 +210,7 @@ impl<W: Send + Sync + 'static> Run<W> {
         self.write_surely(spot, Work::Nothing, edit).await
     }
 
-    /// Neither forward nor back: a person must choose. The lock stays.
+    /// Marks the operation as stuck until a user decides. It keeps its lock.
     pub async fn stuck(&mut self, at: Option<usize>, e: Error) -> Result<(), Stop> {
         let spot = at.map_or(FINISH, |at| Spot { step: self.plan()[at].name, undo: self.record.ending.is_some() });
         tracing::error!(operation = %self.record.id, kind = self.record.kind, step = spot.step, error = %e, inside = e.inside, "operation is stuck");
@@ -256,7 +257,7 @@ impl<W: Send + Sync + 'static> Run<W> {
         }
     }
 
-    /// A check or the last note has failed, and the way back is open.
+    /// Starts the rollback after `check` or the final journal write has failed.
     async fn fail_between_steps(&mut self, e: Error) -> Result<(), Stop> {
         let edit = |r: &mut Record| {
             (r.status, r.ending, r.error) = (Status::Unwinding, Some(Ending::Failed), Some(e.clone()));
@@ -287,12 +288,11 @@ impl<W: Send + Sync + 'static> Run<W> {
         Ok(outcome)
     }
 
-    /// Cancels the children that still live and waits for their end: nothing may work on while
-    /// its work is being undone, or after its parent has let go of the lock. An error names one that is
-    /// stuck: it has no end before a person has chosen.
+    /// Cancels the active children and waits for them: no child may run during the rollback, or after its parent has released the lock.
+    /// Returns an error that names a stuck child, which cannot end until a user decides.
     async fn settle(&mut self) -> Result<Option<Error>, Stop> {
         for child in self.runner.inner.journal.active_children(&self.record.id).await? {
-            // One that cannot be cancelled any more is waited for all the same.
+            // A child that can no longer be cancelled is waited for too.
             let _ = self.runner.cancel(&child.id, "its parent").await;
             let mut views = Box::pin(self.runner.watch(&child.id));
             loop {
@@ -312,7 +312,7 @@ impl<W: Send + Sync + 'static> Run<W> {
         Ok(None)
     }
 
-    /// Notes that a step is behind us, one way or the other.
+    /// Returns an edit that marks the step as done or undone.
     pub fn passed(&self, at: usize, undo: bool) -> impl Fn(&mut Record) + Send + Sync + use<W> {
         let (now, step) = (self.runner.now(), self.plan()[at]);
         move |r: &mut Record| {
@@ -336,7 +336,7 @@ pub(crate) fn stuck_sentence(id: &OperationId, spot: Spot, e: &Error) -> String 
     format!("stuck{at}: {e}; {}", ways_out(id))
 }
 
-/// What to type about an operation that is stuck.
+/// The hint that names the commands to retry or abandon a stuck operation.
 pub fn ways_out(id: &OperationId) -> String {
     format!("to try again, run `mainstay operation retry {id}`; to give up, run `mainstay operation abandon {id}`")
 }
@@ -345,7 +345,7 @@ fn cancelled_sentence(record: &Record) -> String {
     format!("cancelled by {}", record.cancelled_by.as_deref().unwrap_or("a user"))
 }
 
-/// The final touch of every write: numbers that follow from the steps.
+/// Updates the record's percentage and extends its lease. Called before a run saves the record.
 pub(crate) fn count(r: &mut Record, lease_until: Time) {
     r.percent = match r.status {
         Status::Succeeded => 100,

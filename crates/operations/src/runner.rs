@@ -1,4 +1,4 @@
-//! The runner: takes operations in, works on them, and tells how far they are.
+//! The runner: accepts operations, runs them, and reports their progress.
 
 use crate::{
     clock::Clock,
@@ -19,10 +19,10 @@ use std::{
 use tokio::sync::{Notify, broadcast};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How often, and how soon, a step that failed is tried again.
+/// The retry policy for failed steps: exponential backoff with jitter.
 #[derive(Debug, Clone, Copy)]
 pub struct Retry {
-    /// Tries in all, the first included.
+    /// The number of attempts, including the first.
     pub tries: u32,
     /// The wait after the first failure; it doubles with each further one.
     pub base: Duration,
@@ -36,7 +36,7 @@ impl Default for Retry {
 }
 
 impl Retry {
-    /// The wait after the `failures`-th failure: between half and all of the doubled base.
+    /// The wait after failure number `failures`: a random 50 to 100 percent of the exponential delay.
     pub(crate) fn delay(&self, failures: u32) -> Duration {
         let full = self.base.saturating_mul(1 << failures.saturating_sub(1).min(20)).min(self.max);
         full.mul_f64(rand::random_range(0.5..=1.0))
@@ -45,23 +45,22 @@ impl Retry {
 
 #[derive(Clone)]
 pub struct RunnerOptions {
+    /// Fault injection for tests.
     pub faults: Arc<dyn Faults>,
-    /// Operations worked on at once. Children do not count, for their parents wait for them, nor do those
-    /// that wait for their turn.
+    /// How many operations run at once. Children do not count, as their parents wait for them. Nor do operations that wait in `Cx::aside`.
     pub max_parallel: usize,
     pub retry: Retry,
-    /// How long an operation stays with a runner that gives no sign of life.
+    /// How long a runner keeps an operation without a heartbeat. After that, another runner may adopt it.
     pub lease: Duration,
-    /// This is the store's only runner: at its start it takes over everything at once, without
-    /// waiting for leases.
+    /// Whether this is the database's only runner. If so, it adopts all operations at its start without waiting for their leases.
     pub exclusive: bool,
-    /// A step that neither says anything nor ends for so long has timed out.
+    /// A step times out if it reports no progress for this long.
     pub stall: Duration,
     /// How long a step may go on after a cancel before it is dropped.
     pub cancel_grace: Duration,
     /// How long steps may go on after a shutdown before they are dropped, to be adopted later.
     pub grace: Duration,
-    /// How often to look for what other processes did.
+    /// How often the journal is read for changes by other processes.
     pub poll: Duration,
 }
 
@@ -87,10 +86,9 @@ pub(crate) enum Stop {
     /// Another runner has taken over the operation.
     Lost,
     Shutdown,
-    /// The journal cannot be written, or it is not known whether it was. Nothing is assumed: the
-    /// operation is read anew later.
+    /// A journal write failed, or its outcome is unknown. The operation is read again from the journal later.
     Journal(Error),
-    /// The disk under the journal failed: nothing more may be acknowledged by this process.
+    /// The journal's disk failed. This process must not acknowledge any more writes.
     Fatal(Error),
 }
 
@@ -114,11 +112,11 @@ fn fatal(e: sqlx::Error) -> Error {
     Error::failed(ErrorCode::StoreFailed, why).with_inside(e)
 }
 
-/// How a commit did not happen.
+/// Why a commit did not succeed.
 pub(crate) enum NotCommitted {
-    /// Surely not, and the whole transaction may be done again.
+    /// A conflict with another writer. Nothing was committed, and the transaction can be retried.
     Again,
-    /// Surely not, and it was the fault of what was written.
+    /// A constraint violation. Nothing was committed.
     Refused(Error),
     Stop(Stop),
 }
@@ -126,12 +124,14 @@ pub(crate) enum NotCommitted {
 /// A run in this process.
 pub(crate) struct Local {
     pub progress: Arc<Progress>,
+    /// Asks the operation to roll back.
     pub cancel: CancellationToken,
+    /// Drops the run at once.
     pub stop: CancellationToken,
     pub is_child: bool,
-    /// It waits for its turn.
+    /// Whether the operation is waiting, and so does not count towards `max_parallel`.
     pub is_aside: bool,
-    /// The journal says that it is ours.
+    /// Whether the journal records this runner as the owner.
     pub is_claimed: bool,
 }
 
@@ -147,21 +147,24 @@ pub(crate) struct Inner<W> {
     pub registry: Registry<W>,
     pub clock: Arc<dyn Clock>,
     pub options: RunnerOptions,
-    /// This runner among all that ever were.
+    /// This runner's unique ID, stored as the owner of its operations.
     pub me: String,
     pub world: RwLock<Weak<W>>,
     pub changes: broadcast::Sender<OperationId>,
+    /// Wakes the loop that looks for operations to run.
     pub nudge: Notify,
     pub local: Mutex<HashMap<OperationId, Local>>,
     pub paused: Mutex<HashMap<OperationId, Paused>>,
+    /// Cancelled after a fatal error or an injected crash.
     pub dead: CancellationToken,
     pub fatal: Mutex<Option<Error>>,
     pub stopping: CancellationToken,
-    /// What an earlier runner left was adopted.
+    /// Cancelled once the operations of an earlier runner were adopted.
     pub recovered: CancellationToken,
     pub tasks: TaskTracker,
 }
 
+/// Runs the operations of one journal. `W` holds the services that their steps use. Clones share the same runner.
 pub struct Runner<W> {
     pub(crate) inner: Arc<Inner<W>>,
 }
@@ -194,7 +197,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Ok(Runner { inner: Arc::new(inner) })
     }
 
-    /// What the steps get as their world. Weak, because the world holds the runner.
+    /// Sets the shared services that steps get as `cx.world`. The reference is weak because the services own the runner.
     pub fn set_world(&self, world: Weak<W>) {
         *self.inner.world.write() = world;
     }
@@ -203,12 +206,12 @@ impl<W: Send + Sync + 'static> Runner<W> {
         self.inner.world.read().upgrade()
     }
 
-    /// The highest generation that was ever drawn, as far as the store knows.
+    /// The highest generation that was assigned so far, according to the database.
     pub async fn last_generation(&self) -> Result<i64> {
         self.inner.journal.last_generation().await
     }
 
-    /// The steps of a kind, before any of it runs.
+    /// The steps of an operation of this kind. `None` if the kind is not registered.
     pub fn plan(&self, kind: &str) -> Option<&'static [Step]> {
         self.inner.registry.steps(kind)
     }
@@ -217,7 +220,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         self.inner.registry.kinds()
     }
 
-    /// Looks for work now; to be called after the commit of a [`Runner::submit_in`].
+    /// Makes the runner look for work now. Call it after committing a [`Runner::submit_in`].
     pub fn wake(&self) {
         self.inner.nudge.notify_one();
     }
@@ -244,7 +247,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Ok(self.inner.journal.holder(key).await?.map(|r| self.live(r.view())))
     }
 
-    /// The active operation that would refuse another one this lock of `key`.
+    /// The active operation that prevents taking `lock` on `key`, if any.
     pub async fn blocker(&self, key: &str, lock: crate::Lock) -> Result<Option<View>> {
         Ok(self.inner.journal.blocker(key, lock).await?.map(|r| self.live(r.view())))
     }
@@ -255,7 +258,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Ok(self.inner.journal.get(id).await?.is_some_and(|r| r.lock != crate::Lock::None))
     }
 
-    /// The view with what the running step said last.
+    /// Adds the running step's latest progress from memory to the view.
     fn live(&self, mut view: View) -> View {
         let seen = self.inner.local.lock().get(&view.id).filter(|l| l.is_claimed).map(|l| (l.progress.seen(), l.progress.facts()));
         if let Some((seen, facts)) =
@@ -268,8 +271,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
         view
     }
 
-    /// Resolves when the runner has stopped dead, with the reason where it was not a test's crash.
-    /// The process should then end: a store whose disk fails must not be trusted any further.
+    /// Resolves when the runner has stopped after a fatal error, and returns that error; `None` after a crash injected by a test. The
+    /// process should then exit, as a database whose disk fails cannot be trusted.
     pub async fn died(&self) -> Option<Error> {
         self.inner.dead.cancelled().await;
         self.inner.fatal.lock().clone()
@@ -280,11 +283,12 @@ impl<W: Send + Sync + 'static> Runner<W> {
         self.inner.recovered.is_cancelled()
     }
 
-    /// Resolves when nothing of this runner runs any more, after a shutdown or its death.
+    /// Resolves when all tasks of this runner have ended, after a shutdown or a fatal error.
     pub async fn stopped(&self) {
         self.inner.tasks.wait().await;
     }
 
+    /// Stops the runner at once and for good, and keeps the first fatal error.
     pub(crate) fn die(&self, why: Option<Error>) {
         if let Some(e) = &why {
             tracing::error!(error = %e, inside = e.inside, "the operations' journal failed; stopping");
@@ -316,7 +320,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         self.inner.registry.get(kind)
     }
 
-    /// Ids of operations that moved. Who is slow misses some: the journal is the truth.
+    /// Subscribes to the IDs of operations that have changed. A slow receiver misses some, so read their state from the journal.
     pub fn changes(&self) -> broadcast::Receiver<OperationId> {
         self.inner.changes.subscribe()
     }
@@ -327,7 +331,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         let _ = self.inner.changes.send(id.clone());
     }
 
-    /// Asks for a fault. A crash never comes back.
+    /// Asks the fault injector what happens at this point. Never returns after a crash.
     pub(crate) async fn verdict(&self, point: Point) -> Verdict {
         let verdict = self.inner.options.faults.at(point).await;
         if verdict == Verdict::Crash {
@@ -372,7 +376,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         }
     }
 
-    /// Does a write again as long as others come first. `write` gets a fresh transaction each time.
+    /// Runs `write` in a transaction and commits it. After a conflict with another writer, it is retried in a new transaction.
     pub(crate) async fn write<T>(
         &self,
         write: impl for<'a> Fn(&'a mut crate::Tx) -> futures::future::BoxFuture<'a, Result<T>> + Send + Sync,
@@ -401,10 +405,10 @@ impl<W: Send + Sync + 'static> Runner<W> {
     }
 }
 
-/// How often a write is done again when others come first.
+/// How many times a write is attempted if it conflicts with other writers.
 pub(crate) const WRITES: u32 = 20;
 
-/// Waits a moment, so that two writers do not meet again at once.
+/// Sleeps for a short random time, so that two writers do not conflict again.
 pub(crate) async fn collision() {
     tokio::time::sleep(Duration::from_millis(rand::random_range(1..20))).await
 }

@@ -1,8 +1,7 @@
 //! The journal's tables and their versions.
 //!
-//! One text for SQLite and PostgreSQL, so only TEXT and BIGINT columns: times are microseconds in
-//! UTC, documents are JSON text. An operation is one row, its steps a document in it: every
-//! journal write is then one compare-and-set update that either happened or did not.
+//! SQLite and PostgreSQL share the same SQL, so there are only TEXT and BIGINT columns: times are microseconds in UTC, and documents are
+//! JSON text. An operation is one row that includes its steps, so every journal write is one atomic compare-and-set update.
 //!
 //! "Not ended" is `finished_at IS NULL`. The exclusive lock is a partial unique index over it, so
 //! that no code path, and no second control plane, can get around it.
@@ -11,7 +10,7 @@ use crate::journal::{Database, store_error};
 use mainstay_model::{Error, ErrorCode, Result};
 use sqlx::Row;
 
-/// Statements of each version. What was released is never edited, only added to.
+/// The statements of each schema version. Never edit a released version; add a new one.
 const MIGRATIONS: &[&[&str]] = &[&[
     "CREATE TABLE operations (
         id TEXT PRIMARY KEY,
@@ -78,7 +77,7 @@ pub(crate) async fn migrate(db: &dyn Database) -> Result<()> {
     tx.commit().await.map_err(store_error)
 }
 
-/// The usual start writes nothing. Any error says no more than that there is something to do.
+/// Lets a normal start avoid any write. An error only means that the migration has to run.
 async fn is_current(db: &dyn Database) -> bool {
     let row = sqlx::query("SELECT version FROM operation_schema").fetch_one(db.pool()).await;
     row.is_ok_and(|r| r.try_get("version").is_ok_and(|v: i64| v == VERSION))

@@ -1,4 +1,4 @@
-//! Running one step, or its undo, until it is done or has failed for good, and writing it down.
+//! Runs one step or its undo, with retries, and records the result in the journal.
 
 use crate::{
     choices::rejoin,
@@ -34,9 +34,8 @@ enum Dropped {
 }
 
 impl<W: Send + Sync + 'static> Run<W> {
-    /// Tries a step until it is done, or it does not make sense to try again. Where there is no
-    /// way back every failure is tried again, otherwise only those that may pass by themselves.
-    /// A step that has made no progress is never tried again.
+    /// Runs a step or its undo, with retries up to the limit. While a rollback is still possible, only transient errors are retried;
+    /// otherwise all are. A stalled step is never retried.
     pub async fn attempts(&mut self, at: usize, undo: bool) -> Result<Outcome, Stop> {
         let step = self.plan()[at];
         let back = self.may_turn_back(&step);
@@ -88,7 +87,7 @@ impl<W: Send + Sync + 'static> Run<W> {
         self.write(spot, Work::Nothing, false, note).await
     }
 
-    /// Waits before the next try and says why.
+    /// Waits before the next attempt, and reports the error as progress.
     pub async fn pause(&self, failures: u32, e: &Error, may_cancel: bool) -> Result<(), Stop> {
         let retry = self.runner.options().retry;
         tracing::warn!(operation = %self.record.id, kind = self.record.kind, step = self.progress.seen().step, failures, error = %e, inside = e.inside, "trying again");
@@ -101,8 +100,7 @@ impl<W: Send + Sync + 'static> Run<W> {
         }
     }
 
-    /// Runs the effect under watch. The state that comes back is the one before where the effect
-    /// did not return.
+    /// Runs the effect under the watchdog. If the effect panics or is dropped, the state from before the attempt is returned.
     async fn perform(&mut self, at: usize, spot: Spot) -> Result<(Result<()>, Value), Stop> {
         let step = self.plan()[at];
         let may_cancel = self.may_turn_back(&step);
@@ -132,7 +130,7 @@ impl<W: Send + Sync + 'static> Run<W> {
         Error::timed_out(format!("{} made no progress for {stall:?} and was interrupted", step.name))
     }
 
-    /// Looks after a running effect: passes on its progress, and says when it must be dropped.
+    /// Saves the progress of a running effect to the journal. Returns when the effect must be dropped.
     async fn watchdog(&self, may_cancel: bool) -> Dropped {
         let options = self.runner.options();
         let tick = Duration::from_millis(500).min(options.stall / 4).min(options.cancel_grace / 2).max(Duration::from_millis(5));
@@ -174,7 +172,7 @@ impl<W: Send + Sync + 'static> Run<W> {
         }
     }
 
-    /// A write that cannot be refused by what it carries.
+    /// Like `write`, but a cancel does not prevent the write, and any failure stops the run.
     pub async fn write_surely(&mut self, spot: Spot, work: Work<'_>, edit: impl Fn(&mut Record) + Send + Sync) -> Result<(), Stop> {
         match self.write(spot, work, false, edit).await? {
             Outcome::Failed(e) | Outcome::Held(e) => Err(Stop::Journal(e)),
@@ -182,8 +180,7 @@ impl<W: Send + Sync + 'static> Run<W> {
         }
     }
 
-    /// Does `work` and writes the record, edited, in one transaction. With `yields`, a cancel that
-    /// came first wins over the write.
+    /// Runs `work` and saves the edited record in one transaction. With `yields`, nothing is written if a cancel came first.
     pub async fn write(
         &mut self,
         spot: Spot,
@@ -247,8 +244,8 @@ impl<W: Send + Sync + 'static> Run<W> {
         journal::save(tx, self.record.generation, next).await
     }
 
-    /// Nothing is lost yet while a write cannot even begin, so what an effect brought is held until
-    /// the store is back, rather than the effect repeated.
+    /// Begins a write, and waits while the database is unavailable. The result of a finished effect stays in memory meanwhile, so the
+    /// effect need not be repeated.
     async fn begin(&self) -> Result<Transaction<'static, sqlx::Any>, Stop> {
         for failures in 1.. {
             let e = match self.runner.inner.journal.begin().await {
@@ -315,7 +312,7 @@ enum Caught {
     Panicked(Error),
 }
 
-/// A panic is a bug of one step, not the end of the runner.
+/// Turns a panic into an error of the step, so that the runner survives it.
 async fn caught(step: &str, work: impl Future<Output = Result<()>>) -> Caught {
     match AssertUnwindSafe(work).catch_unwind().await {
         Ok(result) => Caught::Returned(result),
@@ -327,6 +324,7 @@ fn panic_text(panic: &(dyn Any + Send)) -> &str {
     panic.downcast_ref::<&str>().copied().or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
 }
 
+/// Runs `work` with `stall` as its timeout, and turns a panic into an error.
 pub(crate) async fn within(stall: Duration, step: &str, work: impl Future<Output = Result<()>>) -> Result<()> {
     match tokio::time::timeout(stall, caught(step, work)).await {
         Ok(Caught::Returned(result)) => result,

@@ -13,6 +13,7 @@ pub trait StepEnum: Copy + Send + Sync + 'static {
 
 /// The enum of all steps of an operation, with the subsets that the methods of [`Operation`](crate::Operation) get.
 pub trait StepTable: StepEnum {
+    /// All steps in their order.
     const ALL: &'static [Step];
 
     type Effect: StepEnum;
@@ -95,7 +96,9 @@ macro_rules! steps {
 /// The steps of an operation that runs some of its own, and then those of another operation.
 #[derive(Debug, Clone, Copy)]
 pub enum Chain<A, B> {
+    /// A step of the operation's own table. These run first.
     Own(A),
+    /// A step of the other operation.
     Then(B),
 }
 

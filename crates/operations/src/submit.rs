@@ -1,4 +1,4 @@
-//! Taking operations in: the lock is taken in the transaction that writes the row.
+//! Submits operations. The lock is taken in the transaction that inserts the row.
 
 use crate::{
     faults::{Point, When},
@@ -13,7 +13,7 @@ use futures::FutureExt;
 use mainstay_model::{Error, OperationId, Result, Time};
 use serde_json::Value;
 
-/// An operation to be run.
+/// A request to run an operation.
 #[derive(Debug, Clone)]
 pub struct Submit {
     pub kind: &'static str,
@@ -25,7 +25,7 @@ pub struct Submit {
 }
 
 impl<W: Send + Sync + 'static> Runner<W> {
-    /// Writes the operation down and starts it as soon as there is room.
+    /// Stores the operation and takes its lock. It starts as soon as `max_parallel` allows.
     pub async fn submit(&self, submit: Submit) -> Result<OperationId> {
         let me = self.clone();
         let id = self
@@ -39,8 +39,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Ok(id)
     }
 
-    /// The same within a write of the caller's, so that a row and the operation that looks after
-    /// it are born together. The caller calls [`Runner::wake`] after its commit.
+    /// Like `submit`, but in the caller's transaction, so that a row and the operation for it are created atomically. Call [`Runner::wake`]
+    /// after the commit.
     pub async fn submit_in(&self, tx: &mut Tx, submit: Submit) -> Result<OperationId> {
         let record = self.record(submit.kind, submit.state, submit.subject, submit.lock, submit.requested_by)?;
         let key = record.cluster_key.clone().filter(|_| record.lock != Lock::None);
@@ -56,8 +56,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
         }
     }
 
-    /// Gives a running operation that was submitted without a lock the exclusive one. `Some` is another operation that has to
-    /// end first.
+    /// Takes the exclusive lock for a running operation that was submitted without one. Returns the operation that has to end first, if
+    /// there is one.
     pub(crate) async fn lock_alone(&self, id: &OperationId) -> Result<Option<Record>> {
         let (me, wanted) = (self.clone(), id.clone());
         self.write(move |tx| {
@@ -101,8 +101,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
         self.abandon_in(tx, &holder.id, &format!("{}, for {} ({})", next.requested_by, next.kind, next.id)).await
     }
 
-    /// The unique index refused what the look before had found free. The transaction is spoilt,
-    /// so the holder is read outside of it.
+    /// The error for a lock that was free at the check, but that the unique index refused. The transaction is aborted, so the holder is
+    /// read outside of it.
     async fn lost_race(&self, key: Option<String>, e: sqlx::Error) -> Error {
         let Some(key) = key else { return store_error(e) };
         match self.inner.journal.holder(&key).await {
@@ -116,7 +116,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         if lock != Lock::None && subject.is_none() {
             return Err(Error::internal(format!("operation {kind} wants a lock but has no subject")));
         }
-        // Refused now rather than stuck later.
+        // An unreadable state is refused now, instead of making the operation stuck later.
         entry.output(&state)?;
         let idle = entry.idle_steps(&state)?;
         let mut steps = pending(entry.steps());
@@ -159,8 +159,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
         })
     }
 
-    /// The child of that key, submitted if there is none that lives or succeeded. It works under
-    /// the parent's lock and takes none itself.
+    /// Returns the child with this key, and submits it first unless it is active or has succeeded. It works under the parent's lock and
+    /// takes none itself.
     pub(crate) async fn child_of(&self, parent: &OperationId, key: &str, kind: &str, state: Value) -> Result<OperationId> {
         for _ in 0..WRITES {
             let mut tx = self.inner.journal.begin().await?;

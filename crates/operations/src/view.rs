@@ -1,4 +1,4 @@
-//! What callers see of an operation.
+//! The read-only view of an operation, for callers.
 
 use mainstay_model::{Error, OperationId, Time};
 use serde::{Deserialize, Serialize};
@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 pub enum Status {
     Queued,
     Running,
-    /// Undoing, in reverse, what its steps did.
+    /// Rolling back: the steps are undone in reverse order.
     Unwinding,
     Succeeded,
-    /// Failed and undone, or abandoned by a person.
+    /// Failed and rolled back, or abandoned.
     Failed,
-    /// Can neither go on nor back; holds its lock until a person chooses retry, skip or abandon.
+    /// Can neither continue nor roll back. Holds its lock until a user chooses retry, skip or abandon.
     Stuck,
     Cancelled,
 }
@@ -39,7 +39,7 @@ impl Status {
     pub fn is_final(self) -> bool {
         matches!(self, Status::Succeeded | Status::Failed | Status::Cancelled)
     }
-    /// Not ended: it holds its lock. A stuck operation is active too.
+    /// Whether the operation has not ended, and so still holds its lock. A stuck operation is active too.
     pub fn is_active(self) -> bool {
         !self.is_final()
     }
@@ -55,7 +55,7 @@ pub enum StepStatus {
     Failed,
     Undoing,
     Undone,
-    /// There was nothing to do in it, or a person let the operation go on without it.
+    /// The step was not needed, or a user skipped it while the operation was stuck.
     Skipped,
 }
 
@@ -70,6 +70,7 @@ pub struct StepView {
     pub error: Option<Error>,
 }
 
+/// A snapshot of an operation's status and progress.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct View {
     pub id: OperationId,
@@ -77,26 +78,28 @@ pub struct View {
     pub project: Option<String>,
     /// The cluster's name.
     pub cluster: Option<String>,
-    /// What is locked: the cluster's id.
+    /// The lock key: the cluster's ID.
     pub cluster_key: Option<String>,
     pub parent: Option<OperationId>,
     pub status: Status,
     /// The step that runs, is undone, or failed.
     pub step: Option<String>,
     pub percent: u8,
+    /// The latest progress message, for users.
     pub sentence: String,
-    /// What the running step has set with [`Cx::set_facts`](crate::Cx::set_facts).
+    /// Machine-readable details that the running step has set with [`Cx::set_facts`](crate::Cx::set_facts).
     pub facts: serde_json::Value,
     pub requested_by: String,
     pub created_at: Time,
     pub finished_at: Option<Time>,
     pub error: Option<Error>,
+    /// The result of an operation that has succeeded, else null.
     pub output: serde_json::Value,
     pub steps: Vec<StepView>,
     pub point_of_no_return_passed: bool,
 }
 
-/// Which operations to list; what is `None` does not narrow.
+/// Selects operations to list. A field that is `None` matches all.
 #[derive(Debug, Clone, Default)]
 pub struct Filter {
     pub project: Option<String>,

@@ -1,7 +1,6 @@
-//! Watching: the journal is the truth, and a broadcast only says when to read it again.
+//! Watches an operation. Its state is always read from the journal; a broadcast only says when to read again.
 //!
-//! So a watcher that was slow misses nothing that matters, and one in another process than the
-//! run sees the same, a poll later.
+//! So a slow watcher still gets the latest state, and a watcher in another process gets it one poll later.
 
 use crate::{
     runner::Runner,
@@ -18,7 +17,7 @@ use tokio::{
     time::Instant,
 };
 
-/// The least time between two reads: talkative steps are not worth a read for each word.
+/// The minimum time between two reads, so that frequent progress reports do not cause a read each.
 const SPACING: Duration = Duration::from_millis(50);
 
 struct Watch<W> {
@@ -30,8 +29,8 @@ struct Watch<W> {
 }
 
 impl<W: Send + Sync + 'static> Runner<W> {
-    /// The current view, then one whenever something changed; ends after a final one. A stuck
-    /// operation is not final. Ends at once where there is no such operation.
+    /// Streams the current view, then a new one after each change, until the operation ends. A stuck operation has not ended. The stream is
+    /// empty if there is no such operation.
     pub fn watch(&self, id: &OperationId) -> impl Stream<Item = View> + Send + use<W> {
         let start = Watch { runner: self.clone(), id: id.clone(), changes: self.inner.changes.subscribe(), last: None, read_at: None };
         stream::unfold(start, |mut watch| async move { watch.next().await.map(|view| (view, watch)) })
@@ -62,13 +61,13 @@ impl<W: Send + Sync + 'static> Watch<W> {
                     return Some(view);
                 }
                 Err(e) if e.kind == Kind::NotFound => return None,
-                // A store that does not answer for a while is not the end of the operation.
+                // A temporary database error does not end the stream.
                 Ok(_) | Err(_) => self.change().await,
             }
         }
     }
 
-    /// One read answers for everything that was said until then.
+    /// Reads the view, and discards the pending notifications, which this read covers.
     async fn read(&mut self) -> Result<View> {
         if let Some(at) = self.read_at {
             tokio::time::sleep_until(at + SPACING.min(self.runner.options().poll)).await;

@@ -1,7 +1,7 @@
-//! Something goes wrong at every place that an operation comes by.
+//! Injects a fault at every point that an operation passes.
 //!
-//! A play lets it go wrong at several places, far apart, which costs a fraction of one play for each. If the end is
-//! not what it must be, each of them is tried alone, so that the message names the one that matters.
+//! One run has faults at several points that are far apart, which saves most runs. If its final state is wrong, each of those points is
+//! tried alone, so that the error names the cause.
 
 use super::{Deepest, Play, Reference, Scenario, Script};
 use crate::{
@@ -11,10 +11,10 @@ use crate::{
 use mainstay_model::Result;
 use parking_lot::Mutex;
 
-/// How many places of one play go wrong.
+/// How many faults are injected in one run.
 const AT_ONCE: usize = 4;
 
-/// The same in each play of an operation, whose id changes.
+/// A fault point without the operation's ID, so that it is the same in every run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
     pub kind: String,
@@ -25,7 +25,7 @@ pub struct Place {
     times: usize,
 }
 
-/// The places in the order in which a play passed them.
+/// The fault points in the order in which a run passed them.
 pub fn way(seen: Vec<Point>) -> Vec<Place> {
     let mut way = vec![];
     for point in &seen {
@@ -41,7 +41,7 @@ fn pass(way: &mut Vec<Place>, p: &Point) -> Place {
     way[way.len() - 1].clone()
 }
 
-/// Every place that counts, forward, and back from the last step whose failure is undone.
+/// Injects `verdict` at every point that `counts` selects, forward and in the longest rollback. Returns how many points were tried.
 pub async fn each<S: Scenario>(
     scenario: &S,
     reference: &Reference,
@@ -64,12 +64,12 @@ struct Trial<'a, S> {
     reference: &'a Reference,
     name: &'a str,
     verdict: &'a Verdict,
-    /// The way there was tried without it.
+    /// The step that fails in order to start a rollback. `None` for the trial that goes forward.
     deep: Option<Deepest>,
 }
 
 impl<S: Scenario> Trial<'_, S> {
-    /// What an operation passes on the way back.
+    /// The fault points that the operation passes during its rollback.
     async fn back(&self) -> Result<Vec<Place>> {
         let Some(deep) = self.deep else { return Ok(vec![]) };
         let mut play = Play::begin(self.scenario, Script::new(move |p, _| if deep.is_at(p) { deep.fail() } else { Verdict::Go })).await?;
@@ -96,7 +96,7 @@ impl<S: Scenario> Trial<'_, S> {
                 }
             };
             tried += together.len() - missed.len();
-            // What went wrong earlier can lead past a later one.
+            // An earlier fault can make the run bypass a later point.
             for place in missed {
                 tried += 1 - self.play(&[place]).await?.len();
             }
@@ -104,7 +104,7 @@ impl<S: Scenario> Trial<'_, S> {
         Ok(tried)
     }
 
-    /// Each of these goes wrong once. Returned are those that the operation did not come by.
+    /// Runs the operation with one fault at each of these points. Returns the points that it did not reach.
     async fn play(&self, places: &[Place]) -> Result<Vec<Place>> {
         let (deep, verdict) = (self.deep, self.verdict.clone());
         let left = std::sync::Arc::new(Mutex::new(places.to_vec()));
