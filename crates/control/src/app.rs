@@ -54,7 +54,7 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// Limits and intervals that a user may change. The names say the unit.
+/// The control plane's configuration: limits, intervals, addresses and paths. The names give the units.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// How long new connections wait at the endpoint while no primary is writable.
@@ -67,6 +67,7 @@ pub struct Options {
     pub settle: Duration,
     /// How long the data that a restore replaced is kept.
     pub previous_days: i64,
+    /// How long the final backup of a deleted cluster is kept, and the safety backups that operations make.
     pub final_backup_days: i64,
     /// How far a replica may fall behind while a backup reads from it. Beyond it, the backup pauses.
     pub backup_lag_bytes: u64,
@@ -79,22 +80,23 @@ pub struct Options {
     pub schedule_catch_up_seconds: i64,
     /// Scheduled backups of the same hour start spread over this time.
     pub schedule_jitter_seconds: i64,
-    /// How often each cluster's latest good backup gets a restore test; 0 is never.
+    /// The days between restore tests of each cluster's latest good backup; 0 is never.
     pub drill_interval_days: i64,
     /// How old a backup must be for an automatic restore test.
     pub drill_quiet_seconds: i64,
-    /// How often the data in the storages is read again; 0 is never.
+    /// The days between scrubs, which read all data in the storages again; 0 is never.
     pub reread_interval_days: i64,
     /// How long after a failed copy the first retry starts.
     pub copy_again_seconds: i64,
-    /// The lease of primaries if it is not the default. Only the first start of etcd reads it; users have `coordination set`.
+    /// The lease of primaries, if not the default. Read only when etcd is first set up; later it is changed with `coordination set`.
     pub lease_ms: Option<u64>,
     /// How long a machine may take to appear at its provider or to disappear there, and a host to answer. A boot may take twice as long.
     pub machine_timeout: Duration,
     /// How much WAL may wait on its host while the storage does not respond. Beyond it, the oldest is deleted.
     pub log_spool_bytes: u64,
-    /// Where endpoints listen instead of the loopback block, for clients on other machines.
+    /// The address on which endpoints listen for clients on other machines. Without it, they use loopback addresses.
     pub endpoint_address: Option<IpAddr>,
+    /// The DNS name and floating IP by which clients reach the endpoints without naming one host.
     pub shared_address: mainstay_model::fleet::SharedAddress,
     /// A directory below the agent's data directory, for copies of Mainstay's own database on their way to a storage.
     /// Without it, Mainstay does not back itself up.
@@ -115,7 +117,7 @@ pub struct Options {
     pub plans_file: Option<std::path::PathBuf>,
     /// Project owners may add storages on this host only below these directories. Empty: only below that of `local`.
     pub storage_roots: Vec<std::path::PathBuf>,
-    /// What standbys are given. Without it, there can be none.
+    /// The secret that standbys need to take over: access to the store, the CA and the flags. Without it, there can be no standby.
     pub for_standbys: Option<Secret>,
     /// The members of the user's own etcd, and the login there. Without it, Mainstay runs etcd on three hosts.
     pub external_etcd: Option<(Vec<String>, mainstay_model::leader::EtcdLogin)>,
@@ -160,8 +162,10 @@ impl Default for Options {
     }
 }
 
+/// The dependencies from which an `App` is built.
 pub struct Parts {
     pub store: Store,
+    /// The client of the first host's agent.
     pub agent: Agent,
     pub clock: Arc<dyn Clock>,
     pub options: Options,
@@ -171,9 +175,11 @@ pub struct Parts {
     pub ssh: Arc<dyn Ssh>,
 }
 
+/// The running control plane: its services and its in-memory state.
 pub struct App {
     pub store: Store,
     pub runner: Runner<App>,
+    /// The clients of the agents of all hosts.
     pub agent: agents::Agents,
     pub clock: Arc<dyn Clock>,
     pub options: Options,
@@ -181,51 +187,56 @@ pub struct App {
     pub providers: Arc<dyn Providers>,
     pub ssh: Arc<dyn Ssh>,
     pub signals: Signals,
-    /// What the firewall in each region of a provider was last given. Locked while one is changed, so that older rules never come last.
+    /// The rules last sent to each provider region's firewall. Locked during an update, so that older rules never overwrite newer ones.
     pub(crate) firewalls: tokio::sync::Mutex<HashMap<Region, Firewall>>,
-    /// With the time of the question.
+    /// A cache of the machine types that each provider region offers, with the time when they were fetched.
     pub(crate) machine_plans: Latest<Region, (Time, Vec<MachinePlan>)>,
     /// Clusters whose backups changed. Retention checks them next.
     pub dirty: dirty::DirtySet,
-    /// Receives the cluster whenever a probe shows a change.
+    /// Broadcasts a cluster when a probe finds a change in it, or when one of its alerts changes.
     pub looks: tokio::sync::broadcast::Sender<(ClusterId, ProjectId)>,
+    /// The WAL uploads in progress, by cluster and storage.
     pub storing_logs: busy::Busy,
     /// Held while a cluster's WAL archive is pointed at its primary.
     pub(crate) archive_locks: cluster_locks::ClusterLocks,
-    /// Addresses that were found for endpoints. They are recorded, and listened on, only some steps later.
+    /// Addresses reserved for endpoints, with their cluster. An operation stores them and listens on them only some steps later.
     pub(crate) claims: tokio::sync::Mutex<HashMap<mainstay_model::cluster::SocketAddress, ClusterId>>,
-    /// Held while the agent is given the found builds, so that an older list never comes last.
+    /// Held while the stored engine builds are sent to the agent, so that an older list never overwrites a newer one.
     pub(crate) sharing_builds: tokio::sync::Mutex<()>,
-    /// What the first host knew after that. Its description lacks the builds that are no engine, such as Java.
+    /// The builds that the first host knew after that list was last sent. Unlike `description`, it includes non-engines such as Java.
     pub(crate) known_builds: Mutex<Vec<EngineBuild>>,
+    /// The state of failover between hosts: which node is each cluster's primary.
     pub leaders: leaders::Leaders,
+    /// Whether this control plane is the active one of its installation.
     pub leadership: Arc<leadership::Leadership>,
     pub(crate) shutdowns: shutdowns::Shutdowns,
-    /// With the number of the last change that it has.
+    /// The cache of all clusters, with the sequence number of the last change that it includes.
     pub(crate) census: tokio::sync::Mutex<Option<(i64, Arc<census::Census>)>>,
-    /// A number that grows when the census finds a change of a cluster, its backups or its restore tests. What was read after
-    /// getting the number is valid for as long as the number stays.
+    /// The sequence number at which the census last found a change of each cluster, its backups or its restore tests. Data that was read
+    /// after getting the number is valid as long as the number is unchanged.
     pub(crate) last_changes: Latest<ClusterId, i64>,
-    /// The change of each cluster up to which the storages have the results of its restore tests.
+    /// The value of `last_changes` up to which each cluster's restore test results were written to the storages.
     pub(crate) test_results_stored: Latest<ClusterId, i64>,
-    /// What each host last said of its routes. It is used only after the host has confirmed its digest.
+    /// The routes that each host last reported; `None` is the first host. Used only after the host has confirmed their digest.
     pub(crate) routes: Latest<Option<HostId>, Arc<Polled<RouteState>>>,
-    /// What was wrong with the poolers of a cluster at the last check, if anything.
+    /// The problem of each cluster's connection poolers at the last check, if any.
     pub(crate) pooler_problems: Latest<ClusterId, Option<String>>,
-    /// Why a node of a cluster is not held to its plan. A cluster has no entry while that is unknown.
+    /// Why the CPU and memory limits of a cluster's plan could not be applied to a node, if so. No entry means unknown.
     pub(crate) limit_problems: Latest<ClusterId, Option<String>>,
     /// The certificate that each node has confirmed since Mainstay started, or why it did not take one.
     pub(crate) node_certificates: Latest<NodeId, Result<NodeCertificate, String>>,
     /// The replication slots of each cluster whose primary answered at the last check.
     pub slots: Latest<ClusterId, Vec<ReplicationSlot>>,
-    /// When stuck operations were last continued without a user. Two tasks do that.
+    /// When each stuck operation was last resumed automatically. Two tasks do that.
     pub(crate) resumed_at: Latest<OperationId, Time>,
-    /// Set only with `--acme`.
+    /// The state of the certificate that `--acme` obtains. `None` without that flag.
     pub(crate) public_certificate: Mutex<Option<PublicCertificate>>,
     /// Why the identity provider with this issuer could not be reached at the last attempt.
     pub(crate) sso_failures: Latest<String, String>,
     pub disks: disks::Disks,
+    /// The CPU and memory use of each host.
     pub machines: machine::Machines,
+    /// The node metrics of the last hour.
     pub measures: measures::Measures,
     pub write_queue: write_queue::WriteQueue,
     pub terminals: terminals::Terminals,
@@ -235,14 +246,15 @@ pub struct App {
     description: Mutex<Option<Description>>,
 }
 
-/// Each wakes what would otherwise wait for its next period.
+/// Notifications that wake a background task before its next period.
 #[derive(Default)]
 pub struct Signals {
     pub schedules_changed: Notify,
-    /// It wakes the task that backs up the control plane.
+    /// Wakes the task that backs up the control plane.
     pub control_plane_changed: Notify,
+    /// Wakes the task that starts restore tests.
     pub drill_ended: Notify,
-    /// It wakes the task for alerts after an operation has ended.
+    /// Wakes the task for backup alerts, for example after an operation has ended.
     pub something_ended: Notify,
     /// The first host got its first address, so its port can be opened.
     pub host_address_set: Notify,
@@ -250,10 +262,11 @@ pub struct Signals {
 
 type Region = (ProviderId, String);
 
+/// The last update of a provider's firewall in one region.
 pub(crate) struct Firewall {
     pub rules: Vec<FirewallRule>,
     pub at: Time,
-    /// Its ID at the provider.
+    /// The firewall's ID at the provider, or the error of the update.
     pub result: Result<String>,
 }
 
@@ -268,6 +281,7 @@ pub struct Actor {
     pub project: Option<mainstay_model::ProjectId>,
     /// The role in the requested project.
     pub role: Role,
+    /// The client's IP address.
     pub from: Option<IpAddr>,
     /// Set for a user with a session, not for a token.
     pub person: Option<Box<Person>>,
@@ -276,7 +290,7 @@ pub struct Actor {
 }
 
 impl Actor {
-    /// For what Mainstay does by itself.
+    /// The actor for actions that Mainstay starts by itself.
     pub fn mainstay() -> Self {
         Actor {
             name: "mainstay".into(),
@@ -356,7 +370,7 @@ impl App {
         self.clock.now()
     }
 
-    /// What the first host offers. Asked once and kept until [`App::forget_description`].
+    /// The first host's description, including its engines. Cached until [`App::forget_description`].
     pub async fn description(&self) -> Result<Description> {
         if let Some(d) = self.description.lock().clone() {
             return Ok(d);
@@ -385,22 +399,23 @@ impl App {
         self.with_observed(node, Observed::clone)
     }
 
-    /// Reads that result without a copy. All results are locked meanwhile.
+    /// Like `observed`, without a clone. The results of all nodes are locked while `read` runs.
     pub(crate) fn with_observed<T>(&self, node: &NodeId, read: impl Fn(&Observed) -> T) -> T {
         self.probes.with_latest(node, &read).unwrap_or_else(|| read(&Observed::unknown(self.now(), "not checked yet")))
     }
 }
 
-/// Performs a verb for a step of an operation, and reports its progress.
+/// Sends a verb (an RPC request) to the responsible agent with the step's operation ID and generation, and reports its progress.
 pub(crate) async fn act<V: Verb>(cx: &Cx<App>, verb: V) -> Result<V::Reply> {
     cx.world.agent.perform(cx.operation.as_str(), cx.generation, &verb, |p| report(cx, &p)).await
 }
 
-/// The same on this host.
+/// Like `act`, but on the given host. `None` is the first host.
 pub(crate) async fn act_on<V: Verb>(cx: &Cx<App>, host: Option<&HostId>, verb: V) -> Result<V::Reply> {
     cx.world.agent.on(host).perform(cx.operation.as_str(), cx.generation, &verb, |p| report(cx, &p)).await
 }
 
+/// Reports an agent's progress as that of the running step.
 pub(crate) fn report(cx: &Cx<App>, p: &mainstay_drivers::progress::Snapshot) {
     cx.progress((p.total > 0).then(|| (p.done as f64 / p.total as f64).min(1.0)), &p.sentence);
 }
@@ -410,7 +425,7 @@ pub fn new_password() -> Secret {
     Secret::generate(28, rand::random::<u8>)
 }
 
-/// An error unless the user typed this name to confirm.
+/// An error unless the user typed this name to confirm. A dry run needs no confirmation.
 pub(crate) fn confirmed(typed: Option<&str>, name: &str) -> Result<()> {
     if typed == Some(name) || mainstay_store::dry_run::is_active() {
         return Ok(());

@@ -1,4 +1,5 @@
-//! The agents of all hosts. A verb about a node goes to that node's host, every other one to the first host.
+//! Clients for the agents of all hosts. A verb (an RPC request) about a node goes to that node's host, any other to the first host. Where a
+//! host is an `Option<HostId>`, `None` is the first host.
 
 use super::leadership::Leadership;
 use futures::future::BoxFuture;
@@ -27,20 +28,21 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// Longer than any backup or restore takes.
+/// How long a repository ticket is valid: longer than any backup or restore takes.
 const TICKET_DAYS: i64 = 7;
 
-/// How other hosts are reached, and the CA that says who they are.
+/// Connects to other hosts, and signs certificates with the installation's CA.
 pub trait Network: Send + Sync {
     fn agent(&self, host: &Host) -> Agent;
+    /// The fingerprint of the CA certificate.
     fn fingerprint(&self) -> Result<String>;
-    /// The host's certificate with that of the CA, and when it ends.
+    /// Signs a host's certificate. Returns the chain, including the CA, and its expiry.
     fn sign(&self, host: &Host, public_key: &str) -> Result<(String, Time)>;
-    /// A node's certificate for these names, with that of the CA and its key, and when it ends.
+    /// Issues a node's certificate for these names. Returns the chain with the private key, and its expiry.
     fn sign_node(&self, names: &[String]) -> Result<(Secret, Time)>;
 }
 
-/// A host that joined, and what it answered last.
+/// A host that has joined, with its agent's client and its last known state.
 #[derive(Clone)]
 pub struct Known {
     pub host: Host,
@@ -48,22 +50,23 @@ pub struct Known {
     pub seen: Seen,
 }
 
+/// The last known state of a host. It is kept only in memory.
 #[derive(Debug, Clone, Default)]
 pub struct Seen {
     pub answered_at: Option<Time>,
-    /// When it first answered, or answered again.
+    /// When the host first answered, or last answered again after being unreachable.
     pub back_at: Option<Time>,
-    /// Why the last call got no answer.
+    /// The error of the last health check, if the host did not answer.
     pub silent: Option<String>,
-    /// Why its nodes may not reach those of other hosts.
+    /// The error of the last update of the host's tunnels. Its nodes may be unable to reach those of other hosts.
     pub trouble: Option<String>,
-    /// Why clients cannot use an endpoint there.
+    /// The problem with one of the host's endpoints, if any.
     pub endpoint_trouble: Option<String>,
-    /// What it was last told of being a standby.
+    /// Whether the host was last told to be a standby. `None` before it was told.
     pub standby: Option<bool>,
-    /// What it was last told of watching the first host.
+    /// The last instruction sent to the host about monitoring the first host. `Some(None)` is not to monitor it.
     pub watch: Option<Option<Watch>>,
-    /// Whether its certificate is known to have the names of the endpoints.
+    /// Whether the host's certificate is known to include the names of the shared address.
     pub has_names: bool,
     pub facts: Option<HostFacts>,
     pub description: Option<Description>,
@@ -76,6 +79,7 @@ impl Seen {
     }
 }
 
+/// Routes calls to the agent of the right host, and tracks which hosts answer.
 pub struct Agents {
     first: Agent,
     store: Store,
@@ -83,11 +87,12 @@ pub struct Agents {
     leadership: Arc<Leadership>,
     network: OnceLock<Arc<dyn Network>>,
     known: Mutex<BTreeMap<HostId, Known>>,
-    /// What each host's gateway has confirmed. Locked while they are told, so that an older table never comes last.
+    /// The tunnel table that each host's gateway has confirmed. Locked during an update, so that an older table never overwrites a newer
+    /// one.
     pub(crate) tunnels: tokio::sync::Mutex<HashMap<Option<HostId>, Tunnels>>,
-    /// The version of the nodes, and the hosts, that the tables were last made of.
+    /// The census's `nodes_version` and the hosts from which the tunnel tables were last computed.
     pub(crate) tunnels_of: Mutex<(u64, Vec<Host>)>,
-    /// The nodes without a row on each host that was asked.
+    /// The nodes that each host has reported and that have no row in the store.
     pub(crate) unknown_nodes: Mutex<BTreeMap<Option<HostId>, Vec<HostedNode>>>,
 }
 
@@ -115,7 +120,7 @@ impl Agents {
             .ok_or_else(|| Error::conflict(ErrorCode::NoHosts, "this server does not support other hosts"))
     }
 
-    /// Call this with every row that was stored.
+    /// Updates the cached row of a host. Call it whenever a host's row was stored.
     pub(crate) fn remember(&self, host: &Host) -> Result<()> {
         let Some(id) = host.key() else { return Ok(()) };
         let (network, mut known) = (self.network()?, self.known.lock());
@@ -133,13 +138,14 @@ impl Agents {
         self.known.lock().remove(id);
     }
 
+    /// Updates the last known state of a host.
     pub(crate) fn note(&self, id: &HostId, change: impl FnOnce(&mut Seen)) {
         if let Some(known) = self.known.lock().get_mut(id) {
             change(&mut known.seen);
         }
     }
 
-    /// All but the first host.
+    /// All hosts except the first one.
     pub fn others(&self) -> Vec<Known> {
         self.known.lock().values().cloned().collect()
     }
@@ -148,11 +154,12 @@ impl Agents {
         self.known.lock().get(id).cloned()
     }
 
+    /// Whether the first host is the only host.
     pub fn is_alone(&self) -> bool {
         self.known.lock().is_empty()
     }
 
-    /// Whether the last call of this host got no answer.
+    /// Whether the host is unknown or did not answer its last health check. Always false for the first host.
     pub fn is_silent(&self, host: Option<&HostId>) -> bool {
         host.is_some_and(|id| self.known.lock().get(id).is_none_or(|known| known.seen.silent.is_some()))
     }
@@ -162,7 +169,7 @@ impl Agents {
         std::iter::once(None).chain(self.known.lock().values().filter(|k| k.seen.silent.is_none()).map(|k| k.host.key())).collect()
     }
 
-    /// A host that does not answer is not waited for. It is called again every few seconds, and then used again.
+    /// The client of a host's agent. Fails at once if the host did not answer last time; a task calls it every few seconds until it does.
     pub(crate) fn agent(&self, host: Option<&HostId>) -> Result<Agent> {
         let Some(id) = host else { return Ok(self.first.clone()) };
         // Hosts of earlier versions would obey a replaced control plane.
@@ -187,11 +194,12 @@ impl Agents {
         }
     }
 
+    /// Addresses calls to this host, regardless of the verb's node.
     pub fn on<'a>(&'a self, host: Option<&'a HostId>) -> On<'a> {
         On { agents: self, host }
     }
 
-    /// Temporary nodes have no row; they are on the first host unless their operation says otherwise.
+    /// The host of a node. Temporary nodes have no row; they are on the first host unless their operation names another one.
     fn host_of<'a>(&'a self, node: Option<&'a NodeId>) -> BoxFuture<'a, Result<Option<HostId>>> {
         Box::pin(async move {
             let Some(node) = node else { return Ok(None) };
@@ -199,6 +207,7 @@ impl Agents {
         })
     }
 
+    /// Sends the verb to its node's host, or else to the first host, on behalf of an operation. `generation` is the fencing token.
     pub async fn perform<V: Verb>(
         &self,
         operation: &str,
@@ -210,15 +219,17 @@ impl Agents {
         self.on(host.as_ref()).perform(operation, generation, verb, progress).await
     }
 
+    /// Like `perform`, without an operation, generation or progress. Not read-only: the verb may change or delete data.
     pub async fn look<V: Verb>(&self, verb: &V) -> Result<V::Reply> {
         self.perform("", 0, verb, |_| {}).await
     }
 
+    /// Sends a verb whose reply is a stream.
     pub async fn chunks<V: Verb>(&self, verb: &V) -> Result<Chunks> {
         self.agent(self.host_of(verb.node()).await?.as_ref())?.chunks(verb).await
     }
 
-    /// Replaces the login and the keys of each repository by a ticket for this host.
+    /// Replaces the credentials and keys of each repository by an encrypted ticket for this host, which expires.
     fn lend(&self, host: &HostId, (repositories, rights): (Vec<&mut RepositoryRef>, Rights)) -> Result<()> {
         for repository in repositories {
             let ticket = Ticket { repository: repository.clone(), rights: rights.clone(), until: self.clock.now().plus_days(TICKET_DAYS) };
@@ -231,6 +242,7 @@ impl Agents {
 }
 
 impl On<'_> {
+    /// Sends the verb to this host on behalf of an operation. A dry run ends here unless the verb is read-only.
     pub async fn perform<V: Verb>(
         self,
         operation: &str,
@@ -249,6 +261,7 @@ impl On<'_> {
         self.agents.agent(self.host)?.perform(operation, generation, lent.as_ref().unwrap_or(verb), progress).await
     }
 
+    /// Like `perform`, without an operation, generation or progress. Not read-only: the verb may change or delete data.
     pub async fn look<V: Verb>(self, verb: &V) -> Result<V::Reply> {
         self.perform("", 0, verb, |_| {}).await
     }
@@ -259,7 +272,7 @@ pub(crate) fn lacks_verb(e: &Error) -> bool {
     matches!(e.code, ErrorCode::HostOutdated | ErrorCode::Malformed)
 }
 
-/// What is said of a host whose agent does not answer.
+/// The error message for a host whose agent does not answer.
 pub fn silence(host: &Host) -> String {
     format!("host {0} does not answer; see `mainstay host show {0}`", host.name)
 }

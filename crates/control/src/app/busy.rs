@@ -1,4 +1,4 @@
-//! Which storages are taking a part of a WAL archive right now.
+//! The WAL uploads in progress, so that each cluster has at most one to each storage.
 
 use mainstay_model::{ClusterId, StorageId};
 use parking_lot::Mutex;
@@ -8,9 +8,11 @@ use std::collections::HashSet;
 pub struct Busy(Mutex<HashSet<(ClusterId, StorageId)>>);
 
 impl Busy {
+    /// Marks an upload as started. Returns `false` if one is already in progress.
     pub(crate) fn begin(&self, cluster: &ClusterId, storage: &StorageId) -> bool {
         self.0.lock().insert((cluster.clone(), storage.clone()))
     }
+    /// Whether the cluster has an upload in progress to any storage.
     pub fn has(&self, cluster: &ClusterId) -> bool {
         self.0.lock().iter().any(|(busy, _)| busy == cluster)
     }

@@ -1,5 +1,5 @@
-//! All clusters that are not deleted, for tasks that go through them every few seconds. A task that finds something to do reads
-//! that cluster again before it acts.
+//! The census: a cache of all clusters that are not deleted, for tasks that scan them every few seconds. A task that finds something to do
+//! reads that cluster from the store again before it acts.
 
 use crate::plan::clusters::topology::Topology;
 use mainstay_model::{
@@ -9,9 +9,10 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
+/// A snapshot of all clusters that are not deleted, with their nodes.
 #[derive(Debug, Clone, Default)]
 pub struct Census {
-    /// Each cluster has a version. That is random, so that it also differs from those of an earlier control plane.
+    /// Each cluster with its version. Versions are random, so that they also differ from those of an earlier control plane.
     clusters: BTreeMap<ClusterId, (Arc<Topology>, u64)>,
     /// Grows whenever a node has changed.
     pub nodes_version: u64,
@@ -22,12 +23,12 @@ impl Census {
         self.clusters.get(id).map(|(topology, _)| &**topology)
     }
 
-    /// The clusters are ordered by ID. One that has not changed is the same `Arc` as before.
+    /// All clusters, ordered by ID. A cluster that has not changed is the same `Arc` as in the previous snapshot.
     pub fn all(&self) -> impl ExactSizeIterator<Item = &Arc<Topology>> {
         self.clusters.values().map(|(topology, _)| topology)
     }
 
-    /// Each cluster with a number that changes whenever the plan of one of its nodes may have changed.
+    /// All clusters, each with a number that changes whenever its topology does.
     pub(crate) fn with_versions(&self) -> impl Iterator<Item = (&Topology, u64)> {
         self.clusters.values().map(|(topology, version)| (&**topology, *version))
     }
@@ -36,16 +37,17 @@ impl Census {
         self.all().map(|topology| &topology.cluster)
     }
 
-    /// Without those that are being deleted.
+    /// The clusters that are not being deleted.
     pub fn staying(&self) -> impl Iterator<Item = &Arc<Topology>> {
         self.all().filter(|topology| topology.cluster.wanted != Wanted::Deleted)
     }
 
-    /// Those that should run, and are not being created or restored.
+    /// The clusters that should run and are not being created or restored. They may be down all the same.
     pub fn serving(&self) -> impl Iterator<Item = &Arc<Topology>> {
         self.all().filter(|topology| topology.cluster.wanted == Wanted::Running && topology.cluster.phase.is_none())
     }
 
+    /// Sets a cluster's topology. `None` removes the cluster.
     pub(crate) fn replace(&mut self, id: ClusterId, now: Option<Topology>) {
         fn nodes(topology: Option<&Topology>) -> Option<&[Node]> {
             topology.map(|topology| &topology.nodes[..])

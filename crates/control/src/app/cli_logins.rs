@@ -1,4 +1,4 @@
-//! Command lines that wait for a signed-in user's approval. Anybody can add one, so they are few and only in memory.
+//! CLI logins that wait for a signed-in user's approval. Anybody can start one, so their number is limited and they are only in memory.
 
 use mainstay_model::{Error, ErrorCode, Kind, Result, SessionId, Time};
 use parking_lot::Mutex;
@@ -10,14 +10,14 @@ const MOST_OF_ONE_NETWORK: usize = 20;
 
 #[derive(Debug, Clone)]
 pub struct CliLogin {
-    /// What the user types, in capitals and without the hyphen.
+    /// The code that the user types, in capitals and without the hyphen.
     pub code: String,
-    /// Of the secret with which the command line asks for the decision.
+    /// The hash of the secret with which the CLI polls for the decision.
     pub hash: String,
-    /// The user and machine that the command line names. Nothing proves them.
+    /// The user and machine name that the CLI claims. They are not verified.
     pub client: String,
     pub from: IpAddr,
-    /// What `from` counts as for the limit.
+    /// The network of `from`, for the limit on pending logins from one network.
     pub network: IpAddr,
     pub created_at: Time,
     pub decision: Option<Decision>,
@@ -25,7 +25,7 @@ pub struct CliLogin {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// With this session.
+    /// Approved by the user of this session.
     Approved(SessionId),
     Denied,
 }
@@ -56,11 +56,12 @@ impl CliLogins {
         Ok(())
     }
 
+    /// The login with this code, unless it is decided or has expired.
     pub fn waiting(&self, code: &str, now: Time) -> Option<CliLogin> {
         self.0.lock().iter().find(|login| login.waits_with(code, now)).cloned()
     }
 
-    /// The first decision counts.
+    /// Records the decision and returns the login. `None` if no login with this code is waiting, so the first decision counts.
     pub fn decide(&self, code: &str, decision: Decision, now: Time) -> Option<CliLogin> {
         let mut all = self.0.lock();
         let login = all.iter_mut().find(|login| login.waits_with(code, now))?;
@@ -68,7 +69,7 @@ impl CliLogins {
         Some(login.clone())
     }
 
-    /// A login with a decision is returned only once.
+    /// Returns the login with this secret's hash, and removes it if it has a decision.
     pub fn collect(&self, hash: &str, now: Time) -> Option<CliLogin> {
         let mut all = self.0.lock();
         let position = all.iter().position(|login| login.hash == hash && now < login.expires_at())?;

@@ -7,10 +7,12 @@ use std::collections::BTreeSet;
 #[derive(Default)]
 pub struct DirtySet {
     clusters: Mutex<BTreeSet<ClusterId>>,
+    /// Wakes the retention task.
     pub(crate) bell: tokio::sync::Notify,
 }
 
 impl DirtySet {
+    /// Marks the cluster as changed and wakes the retention task.
     pub fn nudge(&self, cluster: &ClusterId) {
         self.clusters.lock().insert(cluster.clone());
         self.bell.notify_one();

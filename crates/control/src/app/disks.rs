@@ -1,4 +1,4 @@
-//! How full the disks are, and since when, kept in memory for forecasts and alerts.
+//! The usage history of the disks, kept in memory for forecasts and alerts.
 
 use crate::{app::measures::days_to_full, plan::monitoring::disk_alerts};
 use mainstay_model::{
@@ -20,11 +20,12 @@ const PERIOD_SECONDS: f64 = 7200.0;
 #[derive(Default)]
 pub struct Disks(Mutex<Vec<Known>>);
 
+/// The latest measurement of one disk, with its history.
 pub(crate) struct Known {
-    /// Its nodes are sorted.
+    /// The disk's `nodes` are sorted.
     pub(crate) disk: Disk,
     pub(crate) at: Time,
-    /// Pairs of seconds and percent.
+    /// The history: pairs of Unix time in seconds and percent used.
     pub(crate) past: Vec<(f64, f64)>,
 }
 
@@ -47,6 +48,7 @@ impl Disks {
         self.0.lock()
     }
 
+    /// Records new measurements, and forgets disks that were not measured for `REMEMBERED_SECONDS`.
     pub(crate) fn note(&self, mut found: Vec<Disk>, now: Time) {
         found.iter_mut().for_each(|disk| disk.nodes.sort());
         let mut all = self.lock();
@@ -65,7 +67,7 @@ impl Disks {
         all.sort_by(|a, b| a.disk.path.cmp(&b.disk.path));
     }
 
-    /// The disk of a node at the latest measurement.
+    /// The usage and capacity of a node's disk at the latest measurement.
     pub(crate) fn limit_of(&self, node: &NodeId) -> Option<NodeLimit> {
         let all = self.lock();
         let known = all.iter().find(|known| known.disk.nodes.binary_search(node).is_ok() && known.disk.total_bytes > 0)?;

@@ -17,9 +17,10 @@ use std::{
     sync::Arc,
 };
 
+/// Wraps a provider or SSH client. A dry run ends before each method that changes something.
 pub(super) struct Guarded<T>(pub T);
 
-/// Implements a trait by passing each call on. A method that is in neither list does not compile.
+/// Implements a trait by delegating each call. A method that is missing from the invocation is a compile error.
 macro_rules! forward {
     (
         impl $contract:ident for $inner:ty;

@@ -1,4 +1,4 @@
-//! The latest value of something for each object, which one layer finds out and another one uses.
+//! A shared map with the latest value for each key, which one layer writes and another one reads.
 
 use parking_lot::Mutex;
 use std::{collections::HashMap, hash::Hash};

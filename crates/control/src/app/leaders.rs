@@ -1,4 +1,4 @@
-//! What is known of failover between hosts, and what each host was told.
+//! The state of failover between hosts, and the configuration last sent to each host.
 
 use super::cluster_locks::ClusterLocks;
 use crate::plan::{clusters::topology::Topology, nodes::leader::Takeover};
@@ -17,36 +17,38 @@ use std::{
     sync::Arc,
 };
 
+/// The persistent state of failover. A cluster's *key* is its leader record in etcd. A *life* lasts from one rebuild of etcd to the next.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stored {
-    /// Without its hosts, which have rows of their own. Only those of the members are kept.
+    /// The etcd configuration. Its `hosts` has only the etcd members, as all hosts have rows of their own.
     pub coordination: Coordination,
-    /// etcd is to begin anew.
+    /// Whether a rebuild of etcd is requested or in progress.
     pub is_rebuilding: bool,
-    /// The lease of the next life, if a user has chosen one.
+    /// The lease to use after the next rebuild of etcd, if a user has chosen one.
     pub next_lease_ms: Option<u64>,
-    /// The public keys of hosts that were removed, each with the end of its last certificate.
+    /// The public keys of removed hosts, each with the expiry of its last certificate.
     pub removed: BTreeMap<String, Time>,
     /// Nodes whose host was removed. They count as nodes of the first host until they get data again.
     pub homeless: BTreeSet<NodeId>,
-    /// The primaries when this life began.
+    /// The primaries at the last rebuild of etcd.
     pub primaries: Vec<NodeId>,
-    /// Clusters whose key may not be paused.
+    /// Clusters whose key may be active (not paused), so that the agents may be deciding their roles.
     pub led: BTreeSet<ClusterId>,
-    /// Clusters that had a takeover, each with the operation that was working on it and does not know of that.
+    /// Clusters that had a failover during an operation, each with the ID of that operation, which does not know of it.
     pub overtaken: Vec<(ClusterId, String)>,
     /// Clusters whose new primary was not backed up yet.
     pub to_back_up: BTreeSet<ClusterId>,
-    /// Those of them that had a planned promotion, and no takeover.
+    /// The clusters in `to_back_up` whose new primary came from a planned promotion, not from a failover.
     pub handed_over: BTreeSet<ClusterId>,
     /// Former primaries that are to become replicas, each with the time of the next attempt.
     pub to_bring_back: BTreeMap<NodeId, Time>,
+    /// The old data of rebuilt nodes that is still kept.
     pub asides: Vec<Aside>,
-    /// Nodes that an abandoned promotion has fenced before it promoted any. The next start of their cluster releases them.
+    /// Nodes that an abandoned promotion fenced before it promoted any node. The next start of their cluster unfences them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub to_release: BTreeSet<NodeId>,
-    /// The last one of each cluster.
+    /// The last failover of each cluster by the agents.
     pub takeovers: BTreeMap<ClusterId, Takeover>,
 }
 
@@ -57,28 +59,29 @@ pub struct Aside {
     pub node: NodeId,
     pub label: String,
     pub since: Time,
-    /// Set if it may have writes that exist nowhere else, and nobody has been told that they are lost. An alert says so.
+    /// The alert's text if the data may have writes that exist nowhere else, and nobody was told that they are lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub risk: Option<String>,
 }
 
+/// The in-memory state of failover between hosts.
 #[derive(Default)]
 pub struct Leaders {
-    /// With the version that it was read at.
+    /// A cache of the persistent state, with the version at which it was read.
     pub(crate) stored: Mutex<Option<(Option<String>, Arc<Stored>)>>,
     pub(crate) settled: Mutex<Settled>,
     keys: Mutex<Keys>,
-    /// Held while it is changed who decides a cluster's roles, and while a takeover is recorded.
+    /// Held while control of a cluster's roles passes between the agents and the control plane, and while a failover is recorded.
     pub(crate) locks: ClusterLocks,
-    /// Forgotten when a host does not answer.
+    /// The configuration that each host has confirmed. A host's entry is removed when it does not answer.
     pub(crate) told: Mutex<HashMap<HostId, Told>>,
-    /// As each host that answers sees it.
+    /// The health of etcd as seen by each host that answers.
     pub(crate) etcd: Mutex<HashMap<HostId, EtcdHealth>>,
 }
 
 #[derive(Default)]
 struct Keys {
-    /// The keys have no position, because renewals are not followed.
+    /// The newest known key of each cluster, without its `position`, as lease renewals are not tracked.
     newest: HashMap<ClusterId, Versioned>,
     /// The digests of the hosts whose keys all equal the newest ones. Any other host has to send its keys again: a key can return to
     /// an earlier value, and then only its revision tells that it is new.
@@ -86,7 +89,7 @@ struct Keys {
 }
 
 impl Keys {
-    /// Returns whether the value equals the newest one.
+    /// Stores the value if its revision is newer. Returns whether it equals the newest one afterwards.
     fn note(&mut self, cluster: ClusterId, mut value: Versioned) -> bool {
         value.key.position = None;
         let known = self.newest.get(&cluster);
@@ -102,22 +105,23 @@ impl Keys {
     }
 }
 
-/// Clusters for which nothing was left to do, with what that was decided by.
+/// The clusters that the task `leaders` found up to date, with the inputs of that decision. It skips them until an input changes.
 #[derive(Default)]
 pub(crate) struct Settled {
     pub hosts: Vec<Host>,
-    /// Those that know of them all.
+    /// The hosts that have the configuration of all these clusters.
     pub told: Vec<HostId>,
     pub clusters: HashMap<ClusterId, Standing>,
-    /// Counts the rounds, so that hosts are heard in turn.
+    /// Counts the task's rounds, so that hosts are polled in turn.
     pub round: usize,
 }
 
+/// The state of a cluster when it was found up to date.
 #[derive(Clone)]
 pub(crate) struct Standing {
     pub topology: Arc<Topology>,
     pub key: Option<Key>,
-    /// The generation of the route, and whether it holds clients.
+    /// The generation of the route, and whether it pauses clients.
     pub route: Option<(i64, bool)>,
     /// Replicas that get no reads.
     pub outdated: Vec<NodeId>,
@@ -135,6 +139,7 @@ impl PartialEq for Standing {
     }
 }
 
+/// The configuration that one host has confirmed.
 #[derive(Default, Clone)]
 pub(crate) struct Told {
     pub coordination: Option<Coordination>,
@@ -144,14 +149,17 @@ pub(crate) struct Told {
 }
 
 impl Leaders {
+    /// The newest known leader record of the cluster, with its etcd revision.
     pub fn key(&self, cluster: &ClusterId) -> Option<Versioned> {
         self.keys.lock().newest.get(cluster).cloned()
     }
 
+    /// Stores a leader record, unless a newer revision is known.
     pub(crate) fn note(&self, cluster: &ClusterId, value: Versioned) {
         self.keys.lock().note(cluster.clone(), value);
     }
 
+    /// Stores the leader records polled from a host, and their digest if all of them are the newest ones.
     pub(crate) fn note_all(&self, host: &HostId, polled: Polled<Versioned>) {
         let mut keys = self.keys.lock();
         let mut agrees = true;
@@ -163,19 +171,19 @@ impl Leaders {
         }
     }
 
-    /// While the keys of the host have this digest, they tell nothing new.
+    /// The digest of the host's keys when they last equalled the newest ones. While it is unchanged, the host need not send them.
     pub(crate) fn digest(&self, host: &HostId) -> Option<u64> {
         self.keys.lock().digests.get(host).copied()
     }
 
-    /// For a new life of etcd.
+    /// Forgets all keys and what the hosts have confirmed. Call it after etcd was rebuilt.
     pub(crate) fn forget_keys(&self) {
         *self.keys.lock() = Keys::default();
         self.told.lock().clear();
         self.settled.lock().clusters.clear();
     }
 
-    /// The hosts may not have the cluster's route as it should be at rest.
+    /// Makes the task `leaders` send the cluster's route to all hosts again. Call it when an operation changes the route.
     pub(crate) fn unsettle(&self, cluster: &ClusterId) {
         self.told.lock().values_mut().for_each(|told| _ = told.routes.remove(cluster));
         self.settled.lock().clusters.remove(cluster);

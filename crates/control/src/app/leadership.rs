@@ -1,4 +1,4 @@
-//! Whether this control plane leads its installation, and which clones of hosts it has heard of.
+//! Whether this control plane is the active one of its installation, and which clones of hosts it has detected.
 
 use mainstay_drivers::claims::StorageClaims;
 use mainstay_model::{HostId, Result, Time, claim::Replaced};
@@ -13,10 +13,11 @@ use tokio_util::sync::CancellationToken;
 
 #[derive(Default)]
 pub struct Leadership {
-    /// It is sent with every call to another host.
+    /// This control plane's claim to lead, a fencing token that is sent with every call to another host.
     pub claim: SharedClaim,
     /// Cancelled when the process has to start again, because it was replaced or takes over.
     pub restart: CancellationToken,
+    /// The check of the claims in the backup storages.
     pub(crate) storages: OnceLock<Arc<dyn StorageClaims>>,
     replaced: Mutex<Option<Replaced>>,
     /// The address of each host's clone, and when it was last heard of.
@@ -24,17 +25,18 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// Once it is set, it stays so for as long as the process runs.
+    /// Set if another control plane has replaced this one. It then stays set for as long as the process runs.
     pub fn replaced(&self) -> Option<Replaced> {
         let known = self.replaced.lock().clone();
         known.or_else(|| self.storages.get()?.replaced())
     }
 
+    /// An error if this control plane was replaced.
     pub fn require(&self) -> Result<()> {
         self.replaced().map_or(Ok(()), |replaced| Err(replaced.refusal()))
     }
 
-    /// From now on no other host is called and no storage is used.
+    /// Marks this control plane as replaced. From now on no other host is called and no storage is used.
     pub fn step_down(&self, replaced: Replaced) {
         self.storages.get().inspect(|storages| storages.refuse_all(replaced.clone()));
         self.replaced.lock().get_or_insert(replaced);

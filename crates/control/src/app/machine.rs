@@ -11,12 +11,14 @@ const SPAN_SECONDS: f64 = 60.0;
 /// Older measurements are ignored.
 const OLD_SECONDS: f64 = 30.0;
 
+/// The recent measurements of each host. `None` is the first host.
 #[derive(Default)]
 pub struct Machines(Mutex<HashMap<Option<HostId>, Measurements>>);
 
 type Measurements = VecDeque<(Time, HostFacts)>;
 
 impl Machines {
+    /// Records a host's measurement, if there is one, and drops old ones.
     pub(crate) fn note(&self, key: Option<HostId>, now: Time, host: Option<HostFacts>) {
         let mut hosts = self.0.lock();
         let all = hosts.entry(key).or_default();
@@ -26,6 +28,7 @@ impl Machines {
         }
     }
 
+    /// The host's current CPU and memory use in percent. Without recent measurements they are unknown.
     pub(crate) fn now(&self, key: &Option<HostId>, now: Time) -> Use {
         let hosts = self.0.lock();
         let Some(all) = hosts.get(key) else { return Use::default() };
@@ -39,6 +42,7 @@ impl Machines {
     }
 }
 
+/// The CPU use between two readings, in percent.
 pub(super) fn busy(before: ProcessorTime, last: ProcessorTime) -> Option<f64> {
     let total = last.total.checked_sub(before.total).filter(|total| *total > 0)?;
     Some(last.busy.checked_sub(before.busy)? as f64 * 100.0 / total as f64)

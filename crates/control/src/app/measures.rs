@@ -1,4 +1,4 @@
-//! What nodes used in the last hour: one sample a step, kept in memory. Longer ago, averages are stored.
+//! The node metrics of the last hour, kept in memory with one sample per interval (a *step*). Older metrics are stored as averages.
 
 use crate::plan::monitoring::metrics::{BUCKET_SECONDS, RECENT_SECONDS, Range, STEP_SECONDS, average, maximum, usage};
 use mainstay_drivers::runtime::ProcessorTime;
@@ -10,9 +10,9 @@ use std::{
     sync::atomic::{AtomicI64, Ordering},
 };
 
-/// Between measurements that lie further apart nothing is known of the rate.
+/// No rate is computed between measurements that are more than this many seconds apart.
 const LONGEST_GAP: f64 = 30.0;
-/// So many nodes are measured at every step. More are measured less often, which limits the memory that the last hour takes.
+/// Up to this many nodes are measured at every step. With more, steps are skipped, which limits the memory for the last hour.
 const NODES_A_STEP: usize = 2_500;
 /// A forecast of when a disk will be full needs at least this much history.
 const TREND_SECONDS: f64 = 1800.0;
@@ -58,6 +58,7 @@ pub struct Sample {
 }
 
 impl Sample {
+    /// Builds a sample from the agent's measurement and the node's latest probe.
     pub fn of(at: Time, found: &NodeMeasured, seen: &Observed) -> Self {
         let (usage, host) = (&found.usage, &found.host);
         let used = host.disk_total_bytes.saturating_sub(host.disk_free_bytes);
@@ -93,7 +94,7 @@ impl Sample {
         }
     }
 
-    /// With the bytes that the node receives and sends in a second.
+    /// Adds the bytes per second that the node receives and sends.
     pub fn with_traffic(mut self, rates: Option<&[f32; 2]>) -> Self {
         self.values[NETWORK..NETWORK + 2].copy_from_slice(rates.unwrap_or(&[f32::NAN; 2]));
         self
@@ -128,13 +129,15 @@ struct Node {
     kept: VecDeque<(i64, [f32; SERIES.len()])>,
 }
 
+/// The samples of all nodes from the last hour.
 #[derive(Debug, Default)]
 pub struct Measures {
     nodes: Mutex<HashMap<NodeId, Node>>,
     /// Up to when averages are stored, in seconds since 1970.
     stored_until: AtomicI64,
-    /// How many steps are left out after each measurement, and when the last one was.
+    /// How many steps are skipped after each measurement.
     skipped: AtomicI64,
+    /// The time of the last measurement, in seconds since 1970.
     measured_at: AtomicI64,
 }
 
@@ -142,7 +145,7 @@ fn skipped(nodes: usize) -> i64 {
     (nodes.saturating_sub(1) / NODES_A_STEP) as i64
 }
 
-/// By series.
+/// The values of each metric over time, by its name.
 pub(crate) type Series = BTreeMap<&'static str, Vec<Option<f64>>>;
 
 impl Measures {
@@ -150,7 +153,7 @@ impl Measures {
         self.nodes.lock()
     }
 
-    /// Whether so many nodes are measured at this step.
+    /// Whether to measure at this step, given the number of nodes. If so, it records `now` as the time of the last measurement.
     pub fn is_due(&self, nodes: usize, now: Time) -> bool {
         let (skipped, now) = (skipped(nodes), now.micros().div_euclid(1_000_000));
         self.skipped.store(skipped, Ordering::Relaxed);
@@ -165,7 +168,7 @@ impl Measures {
         LONGEST_GAP + (self.skipped.load(Ordering::Relaxed) * STEP_SECONDS) as f64
     }
 
-    /// After a start: the averages that were stored in the last hour stand for its measurements.
+    /// Loads the stored averages of the last hour in place of the samples that a restart has lost.
     pub(crate) fn recall(&self, stored: &[Bucket]) {
         let mut nodes = self.lock();
         for bucket in stored {
@@ -180,14 +183,14 @@ impl Measures {
         }
     }
 
+    /// Records that the averages up to this time, in seconds since 1970, are stored.
     pub fn stored(&self, until: i64) {
         self.stored_until.store(until, Ordering::Relaxed);
     }
 
-    /// Averages and maxima of what is not stored yet, in buckets that begin before `to`. Time without any measurement
-    /// has none.
+    /// The averages and maxima that are not stored yet, in buckets that begin before `to`. Empty buckets are left out.
     pub(crate) fn buckets(&self, to: i64) -> Vec<Bucket> {
-        // A clock that was set back begins anew.
+        // If the clock was set back, `stored_until` is ignored.
         let stored = Some(self.stored_until.load(Ordering::Relaxed)).filter(|until| *until <= to).unwrap_or(0);
         let first = stored.max(to - RECENT_SECONDS).div_euclid(BUCKET_SECONDS);
         let bucket = |at: i64| {
@@ -205,6 +208,7 @@ impl Measures {
         starts.map(bucket).filter(|b| !b.nodes.is_empty()).collect()
     }
 
+    /// Records a sample, and drops the node's samples that are older than an hour.
     pub fn note(&self, node: NodeId, sample: Sample) {
         let mut nodes = self.lock();
         let node = nodes.entry(node).or_default();
@@ -229,10 +233,11 @@ impl Measures {
         self.lock().retain(|id, _| nodes.contains(id));
     }
 
+    /// The node's metrics over the range that ends at `to`, from memory.
     pub(crate) fn curves(&self, node: &NodeId, range: &Range, to: i64) -> Series {
         let nodes = self.lock();
         let kept = || nodes.get(node).into_iter().flat_map(|n| &n.kept);
-        // A measurement stands for the steps that were left out before it.
+        // A measurement also fills the steps that were skipped before it.
         let steps = |at: i64| (0..=self.skipped.load(Ordering::Relaxed)).rev().map(move |before| at - before * STEP_SECONDS);
         let points =
             |i: usize| kept().filter(move |(_, v)| !v[i].is_nan()).flat_map(move |(at, v)| steps(*at).map(move |at| (at, f64::from(v[i]))));
@@ -302,18 +307,21 @@ pub(crate) fn stored_curves(buckets: &[Bucket], node: &NodeId, range: &Range, to
     )
 }
 
+/// The chart data of one node.
 #[derive(Debug, Clone)]
 pub struct NodeCurves {
     pub node: NodeId,
     pub name: String,
     pub is_primary: bool,
-    /// As long as [`Curves::times`]; `None` is a gap.
+    /// Each series has one value for each of [`Curves::times`]; `None` is a gap.
     pub series: Series,
-    /// The highest of each step, where steps are long enough to hide it.
+    /// The maximum of each step, for ranges whose steps are long enough to hide peaks.
     pub maxima: Series,
+    /// The forecast of when the node's disk is full.
     pub days_to_full: Option<f64>,
 }
 
+/// The chart data of several nodes on one time axis.
 #[derive(Debug, Clone)]
 pub struct Curves {
     pub step_seconds: i64,

@@ -1,4 +1,4 @@
-//! What the latest probe of each node has found.
+//! The result of the latest probe of each node.
 
 use crate::plan::nodes::candidate::LastKnown;
 use mainstay_model::{NodeId, Time, node::Observed};
@@ -13,9 +13,9 @@ struct LastProbe {
     began: Instant,
     /// The last position before the node stopped reporting one.
     earlier_position: Option<LastKnown>,
-    /// When it was last seen connected to its primary.
+    /// When the node was last seen connected to its primary.
     connected_at: Option<Time>,
-    /// The first of the probes in a row that did not find it serving and connected.
+    /// The time of the first of the consecutive probes that found the node not serving, or disconnected.
     unhealthy_since: Option<Time>,
 }
 
@@ -62,7 +62,7 @@ impl Probes {
         self.0.lock().get(node)?.connected_at
     }
 
-    /// `None` if the node is well, or was never probed.
+    /// Since when the node is not serving, or disconnected from its primary. `None` if it is healthy or was never probed.
     pub(crate) fn unhealthy_since(&self, node: &NodeId) -> Option<Time> {
         self.0.lock().get(node)?.unhealthy_since
     }

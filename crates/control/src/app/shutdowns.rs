@@ -1,10 +1,10 @@
-//! The hosts that have announced their shutdown. Nothing of this is stored, so no mark can outlast a reboot.
+//! The hosts that have announced their shutdown. This is only in memory, so no entry outlasts a restart of the control plane.
 
 use mainstay_model::{HostId, Time};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 
-/// The first host has no ID here.
+/// The announced shutdown of each host. `None` is the first host.
 #[derive(Default)]
 pub(crate) struct Shutdowns(pub(crate) Mutex<HashMap<Option<HostId>, Shutdown>>);
 
@@ -16,7 +16,7 @@ pub(crate) struct Shutdown {
 }
 
 impl Shutdown {
-    /// `back_at` is when the host last began to answer.
+    /// Whether the host is back, or never went down. `back_at` is when it last began to answer.
     pub(crate) fn is_over(self, is_silent: bool, back_at: Option<Time>, now: Time) -> bool {
         let is_back = back_at.is_some_and(|at| at > self.since);
         is_back || !is_silent && now > self.until

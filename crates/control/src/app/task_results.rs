@@ -1,4 +1,4 @@
-//! How the background tasks have done since Mainstay started.
+//! The last result and the panics of each background task since Mainstay started.
 
 use mainstay_model::Time;
 use parking_lot::Mutex;

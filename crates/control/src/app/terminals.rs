@@ -33,6 +33,7 @@ impl Drop for Seat {
 }
 
 impl Terminals {
+    /// Registers a terminal of the user or token `who` on the node. An error if a limit is reached.
     pub(crate) fn take(&self, who: &str, node: &Node) -> Result<Seat> {
         let mut all = self.all.lock();
         let of_one = all.values().filter(|(w, _)| w == who).count();
@@ -52,6 +53,7 @@ impl Terminals {
         Err(Error::new(Kind::TooMany, ErrorCode::TooManyTerminals, why).with_retry_after(30))
     }
 
+    /// The number of open terminals.
     pub fn open(&self) -> usize {
         self.all.lock().len()
     }

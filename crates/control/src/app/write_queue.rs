@@ -1,4 +1,4 @@
-//! The storage write queue: who writes to which storage, and who waits.
+//! The storage write queue: which operations are writing to each storage, and which are waiting.
 
 use crate::plan::storages::{
     place,
@@ -14,12 +14,13 @@ use tokio::sync::Notify;
 #[derive(Default)]
 pub struct WriteQueue {
     state: Mutex<State>,
+    /// Notified when an operation leaves the queue or a limit changes.
     pub(crate) changed: Notify,
 }
 
 #[derive(Default)]
 pub(crate) struct State {
-    /// With the number of operations that share the ticket: the members of a group have one.
+    /// Each ticket with the number of operations that share it. The members of a group share one.
     tickets: BTreeMap<Order, (Ticket, usize)>,
     limits: HashMap<StorageId, (String, Option<u32>)>,
 }
@@ -40,7 +41,7 @@ impl State {
         }
     }
 
-    /// Why it still waits; `None` when it may write.
+    /// The progress message for a waiting operation. `None` once it may write.
     pub(crate) fn sentence(&self, order: &Order) -> Option<String> {
         let at = self.tickets.keys().position(|o| o == order)?;
         let listed = self.listed();
@@ -56,8 +57,8 @@ impl State {
     }
 }
 
-/// Borg's bandwidth limit applies to each process, not to the storage. So with a limit and no number, one process may
-/// run.
+/// How many operations may write to the storage at once. Borg's bandwidth limit applies to each process, so with that limit the default is
+/// one.
 fn most(row: &StorageRow) -> Option<u32> {
     let alone = row.limits.bandwidth.is_some() && matches!(place::place_of(row), Ok(Place::Borg(_)));
     row.limits.parallel.or(alone.then_some(1))
@@ -77,6 +78,7 @@ impl WriteQueue {
         self.changed.notify_waiters();
     }
 
+    /// Queues an operation for these storages, without waiting. Pair each call with `leave`.
     pub(crate) fn enter(&self, order: &Order, storages: &[StorageId]) {
         let mut state = self.state();
         let new = || (Ticket { storages: storages.to_vec(), taken: false }, 0);
@@ -84,6 +86,7 @@ impl WriteQueue {
         state.advance();
     }
 
+    /// Removes an operation from the queue, which may admit others.
     pub(crate) fn leave(&self, order: &Order) {
         let mut state = self.state();
         if let Some((_, inside)) = state.tickets.get_mut(order) {
