@@ -1,4 +1,4 @@
-//! The control plane: decides and remembers.
+//! The control plane: it makes the decisions and stores the state.
 //!
 //! Each layer uses only those before it:
 //!
@@ -9,7 +9,7 @@
 //! 5. `requests/`: what the API calls, a file a noun.
 //! 6. `tasks/`: what is kept true in the background.
 //!
-//! Nothing here touches a database's bytes: that is the agent's work, asked for through its contract.
+//! No code here touches the files of a managed database. The agent does that, and is called over RPC.
 
 pub mod app;
 pub mod ops;

@@ -1,4 +1,4 @@
-//! Puts the control plane together: the journal, the operations and the services.
+//! Builds the control plane from the journal, the operations and the services.
 
 use crate::{
     App, Parts,

@@ -1,4 +1,4 @@
-//! Operations on backups: making, checking and keeping them, and point-in-time recovery.
+//! Operations on backups: creation, verification, retention and point-in-time recovery.
 
 pub mod back_up;
 pub mod back_up_group;

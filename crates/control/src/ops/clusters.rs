@@ -1,4 +1,4 @@
-//! Operations on clusters: their life, settings, versions, databases and users.
+//! Operations on clusters: lifecycle, settings, versions, databases and users.
 
 pub mod addresses;
 pub mod attach;

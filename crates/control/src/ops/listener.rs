@@ -1,4 +1,4 @@
-//! What follows from the end of any operation: notifications, and the state of a cluster whose operation was not completed.
+//! Hooks for the end of every operation: they queue notifications, and set the state of a cluster whose operation was left unfinished.
 
 use crate::{
     App,

@@ -1,3 +1,3 @@
-//! Operations on monitoring: health, metrics, alerts and notifications.
+//! Notifications about operations.
 
 pub mod notices;

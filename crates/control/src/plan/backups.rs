@@ -1,4 +1,4 @@
-//! Decisions about backups: making, checking and keeping them, and point-in-time recovery.
+//! Decisions about backups: creation, verification, retention and point-in-time recovery.
 
 pub mod base_backup;
 pub mod count_forecast;

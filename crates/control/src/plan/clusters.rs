@@ -1,4 +1,4 @@
-//! Decisions about clusters: their life, settings, versions, databases and users.
+//! Decisions about clusters: lifecycle, settings, versions, databases and users.
 
 pub mod certificates;
 pub mod collations;

@@ -1,4 +1,4 @@
-//! Clusters: validation in front of the verbs, and how a cluster looks now.
+//! Clusters: validation of requests, and the current view of a cluster.
 
 pub mod attach;
 pub mod copy_expiry;

@@ -1,4 +1,4 @@
-//! Restores: first a plan, then exactly that plan.
+//! Restores: computes a plan, and starts a restore only if the confirmed plan still holds.
 
 pub mod control_plane_kit;
 mod delta;

@@ -1,4 +1,4 @@
-//! Hosts: their rows, whether they answer, and what all of them are asked at once.
+//! Hosts: their rows, their reachability, and calls to several hosts at once.
 
 pub mod builds;
 pub(crate) mod claims;

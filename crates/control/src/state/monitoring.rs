@@ -1,4 +1,4 @@
-//! What is shared about monitoring: health, metrics, alerts and notifications.
+//! Shared code for monitoring: health, metrics, alerts and notifications.
 
 pub mod alerts;
 pub mod notices;

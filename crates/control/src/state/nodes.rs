@@ -1,4 +1,4 @@
-//! What is shared about nodes: replication, promotion, failover and shards.
+//! Shared code for nodes: replication, promotion, failover and shards.
 
 pub mod destroy;
 pub mod leaders;

@@ -1,4 +1,4 @@
-//! What is shared about people, projects and tokens.
+//! Shared code for users, projects and tokens.
 
 pub mod projects;
 pub mod sso;

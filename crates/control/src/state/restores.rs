@@ -1,4 +1,4 @@
-//! What is shared about restores and recovery.
+//! Shared code for restores and recovery.
 
 pub(crate) mod copy_basis;
 pub mod db_users;

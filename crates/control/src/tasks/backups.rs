@@ -1,4 +1,4 @@
-//! Background tasks for backups: making, checking and keeping them, and point-in-time recovery.
+//! Background tasks for backups: creation, verification, retention and point-in-time recovery.
 
 pub mod archive_wal;
 pub mod damage;

@@ -1,4 +1,4 @@
-//! Background tasks for clusters: their life, settings, versions, databases and users.
+//! Background tasks for clusters: lifecycle, settings, versions, databases and users.
 
 pub mod certificates;
 pub mod expire_copies;

@@ -1,5 +1,5 @@
-//! Calls every other host, and gives those that answer what they have missed: fences, tunnels, a renewed certificate, their
-//! seat as a standby.
+//! Calls every other host, and sends those that answer what they have missed: fencing of nodes, tunnels, a renewed certificate, and their
+//! standby configuration.
 
 pub mod claims;
 pub mod disk_use;

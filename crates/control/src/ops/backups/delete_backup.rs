@@ -1,4 +1,4 @@
-//! Delete one backup: from every storage first, from the list last. The deletion of its cluster may take it away meanwhile.
+//! Delete one backup: first from every storage, then from the list. The deletion of its cluster may remove the backup meanwhile.
 
 use crate::{
     App,

@@ -1,4 +1,4 @@
-//! Finds out what damage, or its repair, means for the other backups of a cluster in a storage, and for its WAL archive.
+//! Finds the other backups and WAL of a cluster in a storage that are affected by damaged data, or are good again after its repair.
 
 use crate::{
     App,

@@ -1,4 +1,4 @@
-//! Attach a cluster that runs without Mainstay, or change where it is. The rows are written together with the operation.
+//! Attach a cluster that runs without Mainstay, or change its address. The rows are written together with the operation.
 
 use crate::{
     App,

@@ -1,7 +1,7 @@
-//! Deploy: addresses, directories, the primary, its replicas, the endpoint.
+//! Create a cluster: assign addresses, create directories, start the primary and its replicas, open the endpoint.
 //!
-//! The cluster's rows are written together with the operation, so that a taken name is refused at
-//! once; if anything fails they go again, and nothing is left of it.
+//! The cluster's rows are written together with the operation, so that a taken name is refused at once. If a step fails, the rows and
+//! everything else of the cluster are removed.
 
 use crate::{
     App,

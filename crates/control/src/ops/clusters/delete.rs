@@ -1,4 +1,4 @@
-//! Deletions: of a backup, of expired backups, of a cluster, and of a cluster in the recycle bin.
+//! Deletion of a cluster, with its final backup, and permanent deletion from the recycle bin.
 
 pub mod cluster;
 pub mod final_backup;

@@ -1,6 +1,5 @@
-//! Migrate a database into a new cluster: make the source read-only, copy it, compare both, and let clients in. Where it
-//! can be followed, it is copied first and stays writable until the cutover. A dump is loaded in the same way, without a
-//! source.
+//! Migrate a database into a new cluster: make the source read-only, copy it, compare both, and let clients in. A live migration copies
+//! first and then replicates from the source, which stays writable until the cutover. A dump is loaded in the same way, without a source.
 //!
 //! Until clients are let in, everything can be undone: the cluster is emptied and the source takes writes again.
 

@@ -1,4 +1,4 @@
-//! Rebuild the indexes that were sorted by other rules than the primary's host has now. Replicas get them through replication.
+//! Rebuild the indexes that were built with other collation rules than the primary's host has now. Replicas get them by replication.
 
 use crate::{
     App,

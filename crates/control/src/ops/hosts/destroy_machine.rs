@@ -1,4 +1,4 @@
-//! Destroy a machine that is no host any more.
+//! Destroy a rented machine that is no longer a host.
 
 use crate::{App, ops::hosts::machine};
 use mainstay_model::{MachineId, Result};

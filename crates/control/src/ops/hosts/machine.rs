@@ -1,4 +1,4 @@
-//! Creates and destroys a machine at its provider, so that none is paid for unseen, and no other one is destroyed.
+//! Creates and destroys a machine at its provider. No machine may be billed without a record, and no other machine may be destroyed.
 
 use crate::{
     App,

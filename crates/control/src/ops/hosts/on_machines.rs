@@ -1,6 +1,6 @@
-//! Create a cluster, or add a node, on machines that are rented for it: two steps, and then those of the operation itself.
+//! Create a cluster, or add a node, on newly rented machines: rent them, place the nodes, then run the wrapped operation's steps.
 //!
-//! If it fails, the machines are destroyed only as long as no node was placed on them.
+//! After a failure, the machines are destroyed only if no node was placed on them yet.
 
 use crate::{
     App,

@@ -1,4 +1,4 @@
-//! Search the channel for newer builds, and remove old ones that nothing needs. No cluster is changed.
+//! Search the package channel for newer engine builds, and remove unused old ones. No cluster is changed.
 
 use crate::{
     App,

@@ -1,4 +1,5 @@
-//! Give hosts the first host's program, one at a time. A host that fails after the install gets its old one again, and ends the operation.
+//! Install the first host's Mainstay binary on other hosts, one at a time. If a host fails after the install, it gets its old binary back
+//! and the operation fails.
 
 use crate::{
     App,

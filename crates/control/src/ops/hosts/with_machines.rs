@@ -1,7 +1,7 @@
-//! Delete a cluster, or remove a node, and destroy the rented machines that are left empty: the steps of the operation itself, and then
-//! three more.
+//! Delete a cluster, or remove a node, and then destroy the rented machines that are left empty. Three steps for that follow those of the
+//! wrapped operation.
 //!
-//! Those come after the final backup and the point of no return. A machine that has got a duty since the request stays.
+//! They run after the final backup and the point of no return. A machine that was put to other use since the request is kept.
 
 use crate::{
     App,

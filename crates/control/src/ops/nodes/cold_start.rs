@@ -1,5 +1,5 @@
-//! Starts clusters that may be down as a whole. Where all nodes are primaries, those that start look for the others; if none
-//! serves, the one with the newest data has to begin the cluster anew, or if they vote, all have to start at once.
+//! Starts clusters whose nodes may all be down. In a multi-primary cluster, starting nodes look for the others. If none serves, the node
+//! with the newest data must bootstrap the cluster; if the nodes need a quorum, all must start at once.
 
 use crate::{
     App,

@@ -1,5 +1,6 @@
-//! Rebuild one replica. Its old data is kept until the new copy is complete, and for some days unless other nodes are known to have
-//! all of it. A former primary can be rewound instead, which uses its old data up: if the operation fails after that, the node stays fenced and needs a full copy.
+//! Rebuild one replica. Its old data is kept until the new copy is complete, and for some days unless other nodes are known to have all of
+//! it. A former primary can be rewound instead, which overwrites its old data: if the operation fails after that, the node stays fenced and
+//! needs a full copy.
 
 use crate::{
     App,

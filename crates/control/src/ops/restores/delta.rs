@@ -1,4 +1,4 @@
-//! Restores next to existing data, with which the restored data shares its blocks where the disk has reflinks.
+//! Restores a backup next to existing data. Where the disk supports reflinks, both share their identical blocks.
 
 use crate::{App, app::act, state::restores::delta::support};
 use mainstay_model::{NodeId, Result};

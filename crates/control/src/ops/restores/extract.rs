@@ -1,5 +1,5 @@
-//! Copy one table, or some keys, from a backup to a running cluster. The backup runs as a temporary instance. The copy
-//! gets its final name in one step; until the end, what it replaced can come back.
+//! Copy one table, or some keys, from a backup to a running cluster. The backup runs as a temporary instance. The copy gets its final name
+//! in one step, and the data that it replaces can be put back until the operation ends.
 
 use crate::{
     App,

@@ -1,4 +1,4 @@
-//! Give a copy the present data of its source: wait for a new backup, and then take the steps of a restore.
+//! Give a copy of a cluster the current data of its source: wait for a new backup, then run the steps of a restore.
 //!
 //! The backup is an operation of its own, as it needs the lock of the source. Both are submitted in one transaction.
 

@@ -1,6 +1,6 @@
 //! Repair a storage: read all its data, rebuild what it can rebuild itself, and copy the rest from other storages.
 //!
-//! Each finding is recorded at once, so an operation that is cancelled or fails leaves the catalogue no less true than before.
+//! Each finding is recorded at once, so the backup catalogue stays accurate if the operation is cancelled or fails.
 
 use crate::{
     App,

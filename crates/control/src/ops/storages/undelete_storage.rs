@@ -1,5 +1,5 @@
-//! Get back what was deleted or overwritten in a bucket with versions. A storage that showed the bucket as it was becomes an
-//! ordinary one.
+//! Recover deleted or overwritten objects in a versioned bucket. A storage that showed the bucket as of an earlier time becomes an ordinary
+//! one.
 
 use crate::{App, app::act, plan::storages::place, state::storages};
 use mainstay_drivers::versions::Undeleted;

@@ -1,4 +1,4 @@
-//! The restore point that survives the loss of this machine, and whether it is as new as the cluster's settings promise.
+//! Computes a cluster's off-site restore point, and whether it is as recent as the cluster's settings promise.
 
 use mainstay_model::{
     Time,

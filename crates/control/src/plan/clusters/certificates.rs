@@ -1,4 +1,4 @@
-//! What the certificate of a node that speaks TLS itself is valid for, and when it is replaced.
+//! Decides the names in the certificate of a node that terminates TLS itself, and when the certificate is replaced.
 
 use crate::plan::clusters::topology::{address_on, listen_on};
 use mainstay_model::{

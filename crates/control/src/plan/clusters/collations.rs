@@ -1,4 +1,4 @@
-//! Nodes that sort text by other rules than their indexes were built with.
+//! Finds nodes whose collation rules differ from those that their indexes were built with.
 
 use mainstay_model::{
     alert::{Alert, AlertKind, Condition},

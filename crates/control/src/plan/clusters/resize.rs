@@ -1,4 +1,4 @@
-//! Which size is meant, and which settings follow it.
+//! Resolves the size that a resize asks for, and the settings that change with it.
 
 use super::sizes;
 use mainstay_model::{Error, Result, amount::about, cluster::Cluster, engine::RecommendedSetting, size_plan::SizePlan};

@@ -1,4 +1,4 @@
-//! Which replication slots were lost, and the sentences that name them.
+//! Finds the replication slots that were lost, and writes the warnings about them.
 
 use mainstay_model::{NodeId, RestoreId, db_user::ReplicationSlot, restore::RestoreStatus};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Which updates wait for a cluster, and which of them its maintenance window applies.
+//! Decides which updates are pending for a cluster, and which of them its maintenance window applies.
 
 use crate::plan::hosts::build_updates;
 use mainstay_drivers::upgrade::same_series;

@@ -1,4 +1,4 @@
-//! Which form the URLs of a cluster have: plain text only where that works.
+//! Chooses the form of a cluster's connection URLs. A URL without TLS is used only where it works.
 
 use mainstay_model::cluster::Cluster;
 use mainstay_rpc::verbs::EngineFacts;

@@ -1,4 +1,4 @@
-//! What the owner of a cluster should know about its version, and where its data comes from.
+//! Notes for a cluster's owner about its version and the origin of its data.
 
 use crate::plan::backups::schedule;
 use mainstay_model::{

@@ -1,7 +1,7 @@
-//! When a cluster's maintenance window is open.
+//! Computes when a cluster's maintenance window is open.
 //!
-//! It begins and ends by the clock on the wall, so it is shorter or longer in a night in which that clock is changed. A window that
-//! the change skips as a whole begins at the change, and has its usual length.
+//! The window begins and ends by local time, so a daylight saving change can make it shorter or longer. If the change skips the whole
+//! window, it begins at the change and has its usual length.
 
 use crate::plan::backups::schedule;
 use mainstay_model::{Error, Result, Time, cluster::Cluster, timing::Window};

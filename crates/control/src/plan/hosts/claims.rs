@@ -1,4 +1,4 @@
-//! Which claim a control plane makes when it starts.
+//! Decides with which claim a control plane starts. The control plane with the highest claim leads the installation.
 
 use mainstay_model::{
     Time,

@@ -1,4 +1,4 @@
-//! Decides when the limits of logs and temporary files are applied, and which log is still needed.
+//! Decides when the size limits of logs and temporary files are enforced, and which WAL or other replication log is still needed.
 
 use mainstay_drivers::disk_limits::LogReader;
 use mainstay_model::{NodeId, Time};

@@ -1,4 +1,4 @@
-//! What a machine needs to become a host, what it boots with, and what the firewalls of providers let in.
+//! The requirements for a machine to become a host, its cloud-init configuration, and the firewall rules at providers.
 
 use mainstay_drivers::{
     provider::FirewallRule,

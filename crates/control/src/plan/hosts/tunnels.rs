@@ -1,4 +1,5 @@
-//! Which nodes of other hosts a gateway leads to, and which hosts it lets in: all, as every host has every endpoint.
+//! Computes a gateway's tunnel table: the nodes on other hosts that it forwards to, and the hosts that it accepts. It accepts all hosts, as
+//! every host has every endpoint.
 
 use mainstay_model::{
     ClusterId,

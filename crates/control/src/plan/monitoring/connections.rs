@@ -1,4 +1,4 @@
-//! Puts together what the gateways of all hosts report about the clients of a cluster.
+//! Merges the reports of all hosts' gateways about the clients of a cluster.
 
 use mainstay_model::{
     Time,

@@ -1,4 +1,4 @@
-//! What stands between an installation and production: runs every check on every object, and groups what they find.
+//! Production readiness (`mainstay doctor`): runs every check on every object, and groups the findings.
 
 pub mod checks;
 mod clusters;

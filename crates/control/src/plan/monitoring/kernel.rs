@@ -1,4 +1,4 @@
-//! Alerts about what the kernel does for a node: firewall rules or limits that are missing, and kills for lack of memory.
+//! Alerts about a node's missing firewall rules or resource limits, and about out-of-memory kills.
 
 use crate::plan::monitoring::{
     alert_delays::{Delays, Pending},

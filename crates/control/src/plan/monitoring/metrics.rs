@@ -1,4 +1,4 @@
-//! Metrics over time: the ranges that can be shown, and what is stored of those that memory does not hold.
+//! Metrics over time: the ranges that can be shown, and the averages and maxima that are stored for older data.
 
 use mainstay_model::{
     Error, NodeId, Result,

@@ -1,4 +1,4 @@
-//! Recognises a replica that has more than its primary, so that no rebuild deletes the better copy.
+//! Detects a replica that has more data than its primary, so that no rebuild deletes that data.
 
 use mainstay_model::{
     NodeId,

@@ -1,4 +1,4 @@
-//! Failover between hosts: where etcd runs, which clusters the agents look after, and what to tell users about it.
+//! Failover between hosts: where etcd runs, which clusters the agents fail over by themselves, and the status shown to users.
 
 use mainstay_model::{
     HostId, NodeId, Time,

@@ -1,4 +1,4 @@
-//! Decisions about clusters whose nodes are all primaries: which node begins after a full stop, and which may leave.
+//! Decisions about multi-primary clusters: which node bootstraps the cluster after all were stopped, and which node may leave.
 
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result,

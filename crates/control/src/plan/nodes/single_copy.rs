@@ -1,4 +1,4 @@
-//! The alert for the time in which a primary acknowledges writes alone, although its mode asks for a second copy.
+//! The alert for a primary that acknowledges writes alone, although its replication mode requires a second copy.
 
 use crate::plan::{
     clusters::status::STALE_SECONDS,

@@ -1,4 +1,4 @@
-//! Which shard has which slots, now and after a change of their number.
+//! Assigns hash slots to shards, now and after a change of the number of shards.
 
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result,

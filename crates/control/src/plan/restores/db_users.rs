@@ -1,4 +1,4 @@
-//! Which database users the data of an earlier moment has.
+//! Determines which database users exist in the data of an earlier point in time.
 
 use mainstay_model::{Time, db_user::DbUser, error::shown};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! What a restore that overwrites a cluster's files needs, and what its plan says.
+//! The space needed by a restore that overwrites a cluster's files, and the warnings in its plan.
 
 use mainstay_model::{Error, ErrorCode, Kind, Result};
 

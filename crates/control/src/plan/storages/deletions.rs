@@ -1,4 +1,4 @@
-//! Tells people what was deleted in a bucket, and which time gets it back.
+//! Describes the deletions found in a versioned bucket, each with the point in time from which its objects can be recovered.
 
 use mainstay_drivers::versions::Deletion;
 use mainstay_model::{Time, backup::Check, text::count};

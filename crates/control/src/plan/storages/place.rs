@@ -1,4 +1,4 @@
-//! Reads a storage's place from its row.
+//! Reads a storage's location from its row.
 
 use mainstay_drivers::storage::Place;
 use mainstay_model::{Error, Result, Time, host};

@@ -1,4 +1,4 @@
-//! The traffic of a storage in the last 24 hours and the last month, from the readings of meters that start at zero with each process.
+//! Computes a storage's traffic in the last 24 hours and the last month, from counters that restart at zero with each process.
 
 use super::read_budget::MONTH_DAYS;
 use mainstay_drivers::traffic::{MeterReading, Traffic};

@@ -1,4 +1,4 @@
-//! Decides who may write to a storage if more want to than may at once.
+//! Decides which operations may write to a storage when more are waiting than its limit allows.
 //!
 //! First come, first served, by the IDs of the operations; but what a user requested comes before scheduled backups. A
 //! backup gets all its storages at once or waits, so two backups never wait for each other. One that waits for a slow

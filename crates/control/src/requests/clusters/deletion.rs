@@ -1,4 +1,4 @@
-//! Asking for a cluster to be deleted: what is made before, and what of its backups stays.
+//! Requests to delete a cluster: whether a final backup is made, and which backups are kept.
 
 use crate::{
     Actor, App, app,

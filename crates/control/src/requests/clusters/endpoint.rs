@@ -1,4 +1,4 @@
-//! Where a cluster's endpoint is, and where it would be if the cluster were new.
+//! Moves a cluster's endpoint to the address that new clusters get, and finds the clusters whose endpoint is elsewhere.
 
 use crate::{
     Actor, App,

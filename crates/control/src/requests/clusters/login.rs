@@ -1,4 +1,4 @@
-//! What a client needs to connect to a cluster.
+//! The connection details that a client needs for a cluster.
 
 use crate::{
     App,

@@ -1,4 +1,4 @@
-//! Migrations: first the checks, then exactly what was checked.
+//! Migrations: checks a migration, and starts it only if the checks still have the confirmed result.
 
 use crate::{
     Actor, App,

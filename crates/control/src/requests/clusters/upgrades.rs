@@ -1,4 +1,4 @@
-//! Upgrades of clusters: what they would do, and their start.
+//! Plans and starts upgrades of clusters.
 
 use crate::{
     Actor, App,

@@ -1,4 +1,4 @@
-//! The search for newer builds in the channel.
+//! Requests to search the package channel for newer engine builds.
 
 use crate::{
     Actor, App,

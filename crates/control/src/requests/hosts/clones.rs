@@ -1,4 +1,4 @@
-//! Machines that have the identity of a host, but not its address.
+//! Clones: machines that use the identity of a host from another address.
 
 use crate::{App, state::hosts};
 use mainstay_model::{HostId, Result};

@@ -1,4 +1,4 @@
-//! The etcd that failover between hosts needs.
+//! The etcd for failover between hosts: show its state, rebuild it, and set the lease.
 
 use crate::{
     App,

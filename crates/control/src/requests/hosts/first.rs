@@ -1,4 +1,4 @@
-//! The first host is the one whose control plane leads. This runs before that is opened.
+//! Makes this host the first host, the one that runs the active control plane. It runs before the control plane is opened.
 
 use crate::state::journal;
 use mainstay_model::{

@@ -1,4 +1,4 @@
-//! A machine becomes a host with a token.
+//! Lets a machine join as a host with a token.
 
 use crate::{
     App,

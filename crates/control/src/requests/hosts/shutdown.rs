@@ -1,6 +1,6 @@
 //! A host is about to shut down: its primaries are handed over by planned promotions, and the other hosts stop relying on its replicas.
 //!
-//! The host goes down whatever happens here, so a cluster that cannot be handed over is a sentence of the reply and no error.
+//! The host shuts down in any case, so a cluster that cannot be handed over is reported in the reply, not as an error.
 
 use crate::{
     Actor, App,

@@ -1,4 +1,4 @@
-//! Alerts: conditions that hold now.
+//! Alerts: problems that are active now.
 //!
 //! Tasks report conditions as often as they like. Users are notified only when an alert is raised and when it is
 //! cleared.

@@ -1,4 +1,4 @@
-//! What the nodes of a cluster do, have and have logged.
+//! Inspects the nodes of a cluster: sessions, prepared transactions, top queries, data and logs.
 
 use crate::{
     App,

@@ -1,7 +1,6 @@
-//! What nodes used: the last hour from memory, longer ranges from the averages that are stored.
+//! Node metrics: the last hour from memory, longer ranges from the stored averages.
 //!
-//! Figures that only grow (processor seconds, bytes of the disk) become rates between two measurements. What
-//! could not be measured is unknown, never zero.
+//! Counters (CPU seconds, disk bytes) become rates between two measurements. A value that could not be measured is unknown, never zero.
 
 use crate::{
     App,

@@ -1,4 +1,4 @@
-//! What the process reports about the certificate of `mainstay up --acme`.
+//! Records and shows the state of the certificate of `mainstay up --acme`.
 
 use crate::{Actor, App, plan::monitoring::public_certificate::PublicCertificate};
 use mainstay_model::{AuditEntry, AuditId, AuditResult, Result};

@@ -1,4 +1,4 @@
-//! What administrators set about single sign-on: the provider, the mappings of its groups, and whether it is required.
+//! The single sign-on settings: the identity provider, the mappings of its groups, and whether it is required.
 
 use crate::{App, app::confirmed, state::people::sso};
 use mainstay_model::{

@@ -1,4 +1,4 @@
-//! What the plan of a restore in place says about the current data, by the latest probes.
+//! Describes in the plan of an in-place restore what happens to the current data, based on the latest probes.
 
 use crate::{
     App,

@@ -1,4 +1,4 @@
-//! Rehearsals that Mainstay runs beside its work: their schedule, and their reports. The process that hosts the control plane runs them.
+//! Disaster recovery rehearsals while Mainstay is running: their schedule and reports. The process that hosts the control plane runs them.
 
 use crate::{
     App,

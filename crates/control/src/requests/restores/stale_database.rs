@@ -1,9 +1,8 @@
 //! Detects that Mainstay's own database is older than the agent's state, for example after a virtual machine was set
 //! back to a snapshot.
 //!
-//! Every change and backup of the agent has a number, which is stored in the database first and grows with the clock. If
-//! the agent knows a higher number, the database has lost changes. Mainstay continues with what is running, and a
-//! warning says what is lost.
+//! Every change and backup of the agent has a generation, which is stored in the database first and grows with the clock. If the agent
+//! knows a higher generation, the database has lost changes. Mainstay continues with what is running, and a warning says what is lost.
 
 use crate::App;
 use mainstay_model::{

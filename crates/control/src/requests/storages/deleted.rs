@@ -1,4 +1,4 @@
-//! Backups that somebody deleted in a bucket with versions: finds them, and gets them back.
+//! Finds and recovers backups that somebody deleted in a versioned bucket.
 
 use crate::{
     Actor, App,

@@ -1,4 +1,4 @@
-//! What scrubs and automatic restore tests download from a storage: the forecast, the last month, and what the budget postpones.
+//! Reports the downloads of scrubs and automatic restore tests from a storage: the forecast, the last month, and postponed reads.
 
 use crate::{
     App,

@@ -1,4 +1,4 @@
-//! Off-site copies that are still to be made of backups. An operation that needs a backup does not wait for them.
+//! The queue of pending off-site copies of backups. An operation that needs a backup does not wait for them.
 
 use mainstay_model::{BackupId, Error, Result, StorageId};
 use mainstay_operations::Tx;

@@ -1,4 +1,4 @@
-//! Reads what the off-site restore points are computed from: completed copies and archived WAL, in storages that a saved kit reaches.
+//! Reads the inputs of the off-site restore points: completed copies and archived WAL, in storages that a saved kit can access.
 
 use crate::{
     App,

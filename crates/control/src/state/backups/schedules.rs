@@ -1,4 +1,4 @@
-//! Lets the next run of a schedule start.
+//! Releases a schedule's next run when the backup that it waits for has ended.
 
 use crate::App;
 use mainstay_model::{OptionalExtension, Result, ScheduleId, schedule::Overlap};

@@ -1,4 +1,4 @@
-//! What must hold before an operation pauses clients. Operations call these in their `check`.
+//! The preconditions for pausing clients. Operations call these in their `check`.
 
 use crate::{
     App,

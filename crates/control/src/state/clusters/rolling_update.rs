@@ -1,4 +1,4 @@
-//! Which nodes run the new version during an update that goes back after a failure.
+//! Tracks which nodes run the new version during a rolling update, so that a failure can roll them back.
 
 use crate::App;
 use mainstay_model::{ClusterId, NodeId, Result};

@@ -1,4 +1,4 @@
-//! Tells the gateway where a cluster's endpoints lead.
+//! Sets the gateway's routes from a cluster's endpoints to its nodes.
 
 pub use crate::plan::clusters::topology::{address_on, listen_on};
 use crate::{

@@ -1,4 +1,4 @@
-//! Why an engine refused a setting, and what new settings would do to the data.
+//! Explains why an engine refused a setting, and warns if existing data does not fit new settings.
 
 use crate::{App, state::nodes::shards};
 use mainstay_model::{ClusterId, Result, cluster::Cluster, engine::RefusedTuning};

@@ -1,4 +1,4 @@
-//! The updates that wait for a cluster, by the latest probes and the builds that the first host knows.
+//! Finds the pending updates of a cluster, from the latest probes and the builds that the first host knows.
 
 use crate::{
     App,

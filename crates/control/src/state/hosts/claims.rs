@@ -1,4 +1,4 @@
-//! The stored claim of this control plane, and the claims that hosts and storages have.
+//! Reads and stores this control plane's claim to lead, and fetches the claims that hosts and storages have.
 
 use crate::{App, app::agents::Known, state::storages};
 use futures::{FutureExt, future::join_all};

@@ -1,4 +1,4 @@
-//! Tells the agents what still reads the logs of their nodes.
+//! Lists for the agents which replicas, backups and WAL archives still need the replication log of each node.
 
 use crate::{App, plan::hosts::disk_use::ClusterReaders, state::clusters::topology::Topology};
 use mainstay_model::{HostId, Result, node::Node};

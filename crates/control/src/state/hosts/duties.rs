@@ -1,4 +1,4 @@
-//! Finds out what a host does besides running some nodes.
+//! Finds the reasons to keep a host: it is the first host or a standby, or has other nodes, a needed etcd member or a storage.
 
 use crate::{
     App,

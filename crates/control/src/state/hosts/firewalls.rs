@@ -1,4 +1,4 @@
-//! Keeps the firewalls of providers as hosts and allow-lists need them.
+//! Updates the firewalls at providers to match the hosts and allow-lists.
 
 use crate::{
     App,

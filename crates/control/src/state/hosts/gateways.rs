@@ -1,4 +1,4 @@
-//! The gateways that upgrades of Mainstay leave on the hosts.
+//! Old gateway processes that still run on hosts after an upgrade of Mainstay.
 
 use crate::App;
 use futures::future::join_all;

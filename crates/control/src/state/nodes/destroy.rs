@@ -1,5 +1,5 @@
-//! The only module that tells agents to delete or overwrite data, which a test enforces. Data that clients wrote goes only if
-//! [`safe_to_destroy`] finds it covered, or if a request has accepted its loss. Other data of that kind is kept aside.
+//! The only module that tells agents to delete or overwrite data, which a test enforces. Data that clients wrote is deleted only if
+//! [`safe_to_destroy`] finds that it exists elsewhere, or if a request has accepted its loss. Otherwise it is moved aside and kept.
 
 pub use crate::plan::nodes::safe_to_destroy::Coverage;
 use crate::{

@@ -1,7 +1,8 @@
-//! Who decides a cluster's roles: the agents by its key in etcd, or the control plane while the key is paused.
+//! Switches control of a cluster's roles between the agents, which use its leader record (its *key*) in etcd, and the control plane, which
+//! decides while the key is paused.
 //!
-//! The agents decide whenever they can. An operation pauses the key before it keeps clients from a node, so none of its steps has
-//! to reckon with a takeover. [`crate::tasks::nodes::leaders`] gives the decision back when it has ended.
+//! The agents decide whenever they can. An operation pauses the key before it keeps clients from a node, so no failover can happen during
+//! its steps. [`crate::tasks::nodes::leaders`] returns control to the agents after the operation has ended.
 
 pub use crate::app::leaders::{Aside, Stored};
 use crate::{

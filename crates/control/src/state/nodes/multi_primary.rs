@@ -1,4 +1,4 @@
-//! Clusters whose nodes are all primaries: the one that clients are sent to, and its successor.
+//! Multi-primary clusters: the node that clients are sent to, and its successor.
 
 use crate::{
     App,

@@ -1,4 +1,4 @@
-//! The mode of replication: whether a cluster can keep it, and telling the host of its primary.
+//! Checks whether a cluster can support a replication mode, and sends the mode to its primary's host.
 
 use crate::{
     App,

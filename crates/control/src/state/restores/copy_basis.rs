@@ -1,4 +1,4 @@
-//! Finds the node with whose files a copy of a cluster shares its blocks.
+//! Finds the node whose files a copy of a cluster can share blocks with, by reflinks.
 
 use crate::{
     App,

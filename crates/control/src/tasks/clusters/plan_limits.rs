@@ -1,4 +1,4 @@
-//! Holds nodes to the processors and memory of their cluster's plan, also after a reboot of their host.
+//! Applies the CPU and memory limits of each cluster's plan to its nodes, also after a reboot of their host.
 
 use crate::{App, ops::clusters::resize::limits, state::clusters::topology::census};
 use futures::future::join_all;

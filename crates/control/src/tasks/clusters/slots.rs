@@ -1,4 +1,4 @@
-//! Sets replication slots up to follow a promotion, and raises an alert for one that holds much WAL back or was lost.
+//! Sets replication slots up to survive a promotion, and raises an alert for a slot that retains much WAL or was lost.
 
 use crate::{
     App,

@@ -1,7 +1,8 @@
 //! Keeps logs, WAL buffers, temporary files and replaced data from filling a disk.
 //!
-//! What nothing needs is always held to a limit. When a disk is almost full all the same, more gives way, the least harmful first: a
-//! query with temporary files, replaced data that exists elsewhere too, and at last log that is still needed. Each raises an alert.
+//! Files that nothing needs are always limited in size. If a disk is still almost full, more is freed, the least harmful first: a query
+//! with temporary files, replaced data that also exists elsewhere, and finally replication log that is still needed. Each of these raises
+//! an alert.
 
 use crate::{
     App,

@@ -1,8 +1,8 @@
 //! Keeps etcd on three hosts unless the user has one, and tells all hosts where it is.
 //!
-//! A member is never replaced by itself: etcd begins anew, empty, as all that it holds can be made again. That needs every host, as
-//! one that is not asked could go on by an old key. First they all stop using it, so that no takeover can begin; then what they have
-//! seen is recorded; only then does the new life begin.
+//! A single member is never replaced: etcd is rebuilt empty, as all its contents can be recreated. That needs every host, because one that
+//! is left out could act on an old leader record. First all hosts stop using etcd, so that no failover can begin. Then the leader records
+//! that they have seen are stored. Only then does the new etcd start.
 
 use crate::{
     App,

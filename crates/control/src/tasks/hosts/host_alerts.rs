@@ -1,5 +1,5 @@
-//! Alerts about hosts: those that do not answer, their clones, and nodes on them that belong to no cluster. Apart from the other alerts, whose
-//! checks may wait for such a host.
+//! Alerts about hosts that do not answer, their clones, and nodes on them that belong to no cluster. This is a separate task because the
+//! checks for other alerts may wait for such a host.
 
 use crate::{
     App,

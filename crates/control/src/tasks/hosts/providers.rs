@@ -1,5 +1,5 @@
-//! Keeps the firewalls of providers current, and alerts on what is paid for there without a record. It never deletes that: after a
-//! recovery, Mainstay's own database is older than the provider's.
+//! Keeps the firewalls of providers current, and raises alerts about billed resources that Mainstay has no record of. It never deletes
+//! them: after a recovery, Mainstay's own database is older than the provider's state.
 
 use crate::{
     App,

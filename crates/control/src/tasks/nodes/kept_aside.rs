@@ -1,5 +1,5 @@
-//! Looks after the old data of rebuilt nodes. It stays for some days, and until there is a newer backup. An alert tells of data that
-//! may have writes which exist nowhere else.
+//! Deletes the old data of rebuilt nodes after some days, once there is a newer backup. Raises an alert about data that may have writes
+//! which exist nowhere else.
 
 use crate::{
     App,

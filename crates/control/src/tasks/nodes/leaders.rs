@@ -1,5 +1,4 @@
-//! Lets the agents decide the roles of each cluster that they can look after, records their takeovers, and keeps the endpoints on
-//! all hosts as they should be.
+//! Hands control of each eligible cluster's roles to the agents, records their failovers, and keeps the endpoints on all hosts up to date.
 
 use crate::{
     App,

@@ -1,4 +1,4 @@
-//! Makes a primary that was replaced by a takeover a replica again, by a rewind or a new copy.
+//! Turns a former primary into a replica after a failover, by a rewind or a new copy.
 
 use crate::{
     Actor, App,

@@ -1,5 +1,5 @@
-//! Follows what the engines of sharded clusters do by themselves: records their failovers, has them forget former nodes, ends
-//! what an interrupted move of slots has left, and spreads the primaries over the hosts again.
+//! Reconciles sharded clusters: records the failovers that their engines perform, makes them forget former nodes, cleans up after
+//! interrupted slot moves, and spreads the primaries over the hosts again.
 
 use crate::{
     Actor, App,

@@ -1,7 +1,7 @@
-//! Change to a version that uses the same data: the nodes restart one by one, as with `cluster restart`.
+//! Change to a version with the same data format: the nodes restart one by one, as with `cluster restart`.
 //!
-//! Between two builds of one series, a failure returns all nodes to the old build. A package has replaced its old version, and
-//! another series may have written what the old one cannot read.
+//! Between two builds of one release series, a failure returns all nodes to the old build. In other cases it does not: a system package has
+//! replaced its old version, and another series may have written data that the old one cannot read.
 
 use super::{record, release_of};
 use crate::{

@@ -1,4 +1,4 @@
-//! After a node was promoted: what the planned and the forced promotion have in common.
+//! The steps after a node was promoted, shared by the planned and the forced promotion.
 
 use crate::{
     App,

@@ -1,7 +1,7 @@
 //! Change the number of shards while clients work: add empty shards, move slots, remove the shards that have none left.
 //!
-//! The wanted slots are journaled, and each attempt goes by what the primaries have now. An undo moves the slots back. No node is
-//! removed that has a slot or a key.
+//! The target slot map is journaled, and each attempt starts from the slots that the primaries have now. An undo moves the slots back. A
+//! node that has a slot or a key is never removed.
 
 use crate::{
     App,

@@ -1,4 +1,4 @@
-//! Copies with a retention of their own: known cases, and properties of every plan.
+//! Tests of copies with their own retention: known cases, and properties of every plan.
 
 use super::*;
 use mainstay_model::retention::Retention;

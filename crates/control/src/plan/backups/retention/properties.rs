@@ -1,4 +1,4 @@
-//! Properties of every plan.
+//! Property tests that every retention plan must pass.
 
 use super::*;
 use mainstay_model::retention::Gfs;

@@ -1,4 +1,4 @@
-//! Applies the retention rules to backups of one class and lane.
+//! Applies the retention rules to backups that are counted together (a `Class`) and have the same state (a `Lane`).
 
 use crate::plan::backups::retention::words::{Gone, Kept, Period};
 use jiff::{Timestamp, civil, tz::TimeZone};

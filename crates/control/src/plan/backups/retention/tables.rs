@@ -1,4 +1,4 @@
-//! Known cases.
+//! Table-driven tests of retention.
 
 use super::*;
 use mainstay_model::retention::{Gfs, Retention};

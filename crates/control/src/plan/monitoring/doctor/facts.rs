@@ -1,4 +1,4 @@
-//! What the checks of `mainstay doctor` read, and what a check returns.
+//! The inputs of the checks of `mainstay doctor`, and the result of a check.
 
 use crate::plan::{backups::offsite::Assessment, clusters::updates::Pending};
 use mainstay_model::{Time, cluster::Cluster, gateway::GatewayState, project};

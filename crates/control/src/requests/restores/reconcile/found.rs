@@ -1,4 +1,4 @@
-//! The result of correcting a restored database, and access to the storages meanwhile.
+//! The findings of reconciling a restored database, and access to the storages during that.
 
 use crate::state::storages::{self, repositories};
 use mainstay_drivers::{

@@ -1,4 +1,4 @@
-//! What came of a cluster's maintenance window: its sentence, audit entry, notification and alerts.
+//! Reports the outcome of a cluster's maintenance window: its message, audit entry, notification and alerts.
 
 use crate::{
     Actor, App,
