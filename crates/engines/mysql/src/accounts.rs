@@ -1,8 +1,8 @@
-//! Who may do what. The cluster's user owns every database but the server's own, and none of the server: no accounts,
-//! files, settings or replication.
+//! MariaDB's accounts and privileges. The cluster's user owns every database except the system databases, and cannot manage the server's
+//! accounts, files, settings or replication.
 //!
-//! Rights on all databases (`%`) count only where nothing more exact is said of one. So a right that means nothing, on
-//! the database `mysql`, keeps the user out of it, and out of what accounts are stored in.
+//! A grant on all databases (`%`) applies only to databases without a more specific grant. So a harmless privilege on the database
+//! `mysql` keeps the user out of it, and out of its account tables.
 
 use crate::{
     MariaDb,

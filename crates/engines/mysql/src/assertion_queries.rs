@@ -1,7 +1,7 @@
-//! A user's own questions, asked with the user's own rights, in a transaction that can write nothing.
+//! Runs assertion queries as the cluster's user, in a read-only transaction.
 //!
-//! A procedure could end that transaction and write after it, so only what begins like a query is asked. More than one
-//! statement never gets through: the question is prepared first, which takes a single one.
+//! A procedure could end that transaction and then write, so the text must begin like a query. It is prepared first, which rejects
+//! multiple statements.
 
 use crate::{
     MariaDb,

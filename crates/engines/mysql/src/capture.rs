@@ -1,11 +1,11 @@
-//! A backup: one file, the stream of `mariadb-backup`, and what was true when it was taken.
+//! Takes a MariaDB backup: the `mariadb-backup` stream as one file, and the backup's metadata.
 //!
-//! The tool copies files while they change, and at the end holds commits for a moment: that is the backup's point. It
-//! comes after the definitions of all tables, which are more than a pipe holds. So a capture whose point is decided
-//! together with others' stops reading at the first of them: the tool can go no further, and clients can.
+//! The tool copies files while they change, and briefly blocks commits at the end: that is the backup's consistency point. Before that,
+//! it writes all table definitions, which do not fit into a pipe's buffer. So a group backup stops reading at the first definition until
+//! the group is ready. This blocks the tool, but not the clients.
 //!
-//! What comes after that is put aside on this host's disk as fast as the tool says it: writers would else wait for the
-//! slowest storage.
+//! The rest of the stream, up to 1 GiB, is buffered on this host's disk as fast as the tool writes it. Otherwise writers would wait for
+//! the slowest storage.
 
 use crate::{
     connect::{Session, admin},

@@ -1,5 +1,5 @@
-//! From MariaDB 11.5 on, Unicode character sets have other default collations. A table that is created after an upgrade could then
-//! not be joined with an older one. So upgraded data keeps the old defaults, for as long as it has a mark.
+//! Keeps the old default collations after an upgrade. MariaDB 11.5 changed the defaults of the Unicode character sets, so a table created
+//! after an upgrade could not be joined with an older one. The old defaults apply while the data directory has a marker file.
 
 use crate::{connect::admin, parameters::Line};
 use mainstay_drivers::{Result, engine::Node, files, runtime::FileSpec, upgrade::order};

@@ -1,5 +1,5 @@
-//! The files a node runs with. They lie in `run` and are written anew before every start. What must outlive a start
-//! without us is one thing, the role, and it lies in the data directory.
+//! A node's configuration files. They are in `run` and are rewritten before every start. The role must survive a restart without
+//! Mainstay, so it is stored in the data directory.
 
 use crate::{
     accounts::administrator,

@@ -1,5 +1,5 @@
-//! Sessions of Mainstay's own: as the administrator on the node's private socket, which no other host reaches, and as
-//! the replication user on a primary of the same cluster.
+//! Mainstay's own SQL sessions: as the administrator or the cluster's user on the node's private socket, which no other host reaches; as
+//! the replication user on another node of the cluster; and at the source of a migration.
 
 use crate::{
     dialect::dialect,

@@ -1,4 +1,4 @@
-//! What is counted in a backup's source and compared after a restore.
+//! Table counts and row estimates, recorded with a backup. The table counts are compared after a restore.
 
 use crate::connect::Session;
 use mainstay_drivers::Result;

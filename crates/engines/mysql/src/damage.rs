@@ -1,4 +1,4 @@
-//! Damaged pages that the server has read. InnoDB has no counter for them, and tells only its error log.
+//! Finds recent reads of corrupt pages in the error log, because InnoDB has no counter for them.
 
 use crate::log_format;
 use mainstay_drivers::{Result, engine::Node};

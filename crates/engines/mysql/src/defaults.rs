@@ -1,7 +1,7 @@
-//! What applications expect of a server, and the cluster's user cannot set up: named time zones, the right to see all
-//! sessions and routines, read-only sessions for read-only users, and `MD5()` in MySQL.
+//! Sets up what applications expect but the cluster's user cannot: named time zones, the privileges to see all sessions and routines,
+//! read-only sessions for read-only users, and `MD5()` in MySQL.
 //!
-//! Each node gets them by itself, outside of the binary log, so replicas have no transaction of their own.
+//! Each node applies these changes itself, without binary logging, so that replicas get no errant transactions.
 
 use crate::{
     MariaDb,

@@ -1,5 +1,5 @@
-//! Which versions this machine has: where packages put the server, and the same places below every folder into which
-//! somebody unpacked one. A server without `mariadb-backup` can neither have replicas nor be backed up, and is none.
+//! Finds the installed versions, in the usual package directories and in the same directories below each folder with unpacked packages. A
+//! MariaDB without `mariadb-backup` is ignored, because it can neither have replicas nor be backed up.
 
 use mainstay_drivers::{
     engine::Installed,

@@ -1,5 +1,5 @@
-//! Scheduled events. On a replica they are marked as those of its primary and do not run; whoever becomes a primary, by
-//! promotion or from a backup of a replica, has to have them run again.
+//! Re-enables scheduled events. A replica marks replicated events as disabled, so a node that becomes primary, by promotion or from a
+//! replica's backup, must enable them again.
 
 use crate::connect::{Session, ident, literal};
 use mainstay_drivers::Result;

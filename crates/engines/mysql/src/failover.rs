@@ -1,5 +1,5 @@
-//! The planned hand-over: the primary takes no more writes, the replica reaches the last one, roles change. Both go on
-//! running; data is copied anew only where histories parted.
+//! Planned switchover: the primary stops writes, the replica catches up, and they swap roles. Both servers keep running. A node needs a
+//! new copy of the data only if its history has diverged.
 
 use crate::{
     MariaDb,

@@ -1,11 +1,11 @@
-//! Galera: nodes of MariaDB that all accept writes.
+//! Galera: MariaDB's multi-primary mode.
 //!
-//! A commit is sent to all nodes, and each decides for itself, in the same order, whether it fits what came before. So nodes
-//! have one position: the number of the last change, under the id of the cluster's history. The server writes it down when it
-//! stops. After a crash it is in the tables, and a short run of the server finds it there: before each start, or the node
-//! would get all data anew. That is why a crashed node is not started again by its process's keeper but by Mainstay.
+//! Each commit is sent to all nodes, which certify it independently and in the same order. So all nodes share one position: the cluster's
+//! state UUID and the sequence number of the last change. The server saves it on a clean stop. After a crash, it must be recovered from
+//! the tables with `--wsrep-recover` before the next start, or the node would receive a full state transfer. That is why Mainstay
+//! restarts a crashed node, and the process supervisor does not.
 //!
-//! New nodes get their data from another node, by the server's own scripts.
+//! New nodes get their data from another node, through the server's own state transfer scripts.
 
 use crate::{
     MariaDb,

@@ -1,4 +1,4 @@
-//! What a node's configuration says of Galera.
+//! The Galera settings in a node's configuration file.
 
 use crate::{names::ADMIN, parameters::Line, tools::base_dir};
 use mainstay_drivers::{

@@ -1,5 +1,5 @@
-//! The rights of users besides the cluster's own. As for that one, a right that means nothing on each of the server's own databases keeps
-//! rights on all databases (`%`) away from them.
+//! The privileges of database users. As for the cluster's user, a harmless privilege on each system database prevents a grant on all
+//! databases (`%`) from applying there.
 
 use crate::{
     connect::{Session, admin, ident, literal},

@@ -1,6 +1,5 @@
-//! Positions. A GTID is `domain-server-number`, and the numbers of a domain only grow. Each time a node becomes primary
-//! it gets another server id, so that the id names one reign, as a timeline does elsewhere: two primaries that both took
-//! writes never share one.
+//! MariaDB's replication positions. A GTID is `domain-server-number`, and the number only grows within a domain. A node gets a new server
+//! ID each time it becomes primary, so the ID works like a PostgreSQL timeline: two primaries that both accepted writes never share one.
 
 use mainstay_model::node::Position;
 

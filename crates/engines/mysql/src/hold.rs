@@ -1,6 +1,5 @@
-//! A hold on writes, for backups of several clusters at one point: a global read lock. Readers go on, writers wait, and
-//! open transactions wait with their commit. The server gives the lock back when the session that has it ends, or has
-//! said nothing for as long as the hold may last.
+//! Pauses writes for a group backup with a global read lock. Reads continue; writes and the commits of open transactions wait. The server
+//! releases the lock when its session ends, or has been idle for the maximum duration of the pause.
 
 use crate::{
     MariaDb,

@@ -1,12 +1,11 @@
-//! MariaDB, every version from 10.11.8 on that is installed.
+//! The MariaDB engine, for every installed version from 10.11.8 on.
 //!
-//! Replicas follow by GTID. **The role lies beside the data**, in a file of statements that the server runs before it
-//! lets anybody in: without that file it does not start, and until the file says otherwise it takes no writes. A backup
-//! is the stream of `mariadb-backup`, read while clients write. A restore is that stream unpacked, prepared and brought
-//! up out of everybody's reach.
+//! Replication uses GTIDs. **A node's role is stored in its data directory**, in an SQL file that the server runs before it accepts
+//! connections. Without that file the server does not start, and it is read-only until the file makes it writable. A backup is the
+//! `mariadb-backup` stream, read while clients write. A restore unpacks and prepares that stream, and starts an isolated instance.
 //!
-//! User and database have the same names in every cluster: MariaDB cannot rename a database, and a backup has to fit
-//! any cluster.
+//! The user and the database have the same names in every cluster, because MariaDB cannot rename a database and a backup must be
+//! restorable to any cluster.
 
 mod accounts;
 mod assertion_queries;

@@ -1,5 +1,5 @@
-//! A login for the server's own tools, in a file that only they can read. It is there as long as its
-//! owner, however that ends; what a crash of Mainstay leaves goes before the node's next start.
+//! A private option file with credentials for the server's command-line tools. It is deleted on drop. A file that a crash of Mainstay
+//! leaves behind is deleted before the node's next start.
 
 use crate::{
     dialect::dialect,

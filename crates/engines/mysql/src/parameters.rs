@@ -1,5 +1,5 @@
-//! What users may set: typed, bounded, and nothing that names files, loads code, opens the network or takes away the log
-//! that replicas rely on.
+//! The parameters that users can set, with types and limits. None of them names files, loads code, opens the network or disables the
+//! binary log that replicas need.
 
 use crate::text_settings::{self, SQL_MODE, TIME_ZONE};
 use mainstay_drivers::Result;

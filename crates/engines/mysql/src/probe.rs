@@ -1,4 +1,4 @@
-//! One look at a node: a login on the private socket and a few short questions.
+//! Probes a node with a login on the private socket and a few short queries.
 
 use crate::{
     connect::{Session, TOO_MANY_CONNECTIONS, by_name, is_timeout, server_error, try_admin, words},

@@ -1,4 +1,4 @@
-//! What the server itself says of restored data, in restore tests.
+//! Checks for restore tests: `CHECK TABLE` and a row count of each table, and signs of corruption in the server's log.
 
 use crate::connect::{admin, ident};
 use mainstay_drivers::{Result, engine::Node};

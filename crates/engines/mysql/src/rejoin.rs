@@ -1,5 +1,5 @@
-//! A former primary follows again if its binary log ends exactly where the new primary took over. Neither server can take
-//! transactions back. A shorter log is damaged, and the tables may have more than it says.
+//! Rejoins a former primary as a replica, if its binary log ends exactly where the new primary took over. Neither MariaDB nor MySQL can
+//! undo the extra transactions of a longer log. A shorter log is damaged, and the tables may have changes that it lacks.
 
 use crate::{
     MariaDb,

@@ -1,5 +1,5 @@
-//! `mariadb-backup` may lose a MyISAM or Aria table that is renamed while it runs, and says nothing. So all that were
-//! there before are looked for in what it wrote.
+//! Fails a backup that lacks a MyISAM or Aria table which existed before it began. `mariadb-backup` can silently skip such a table if it
+//! is renamed during the backup.
 
 use crate::connect::{admin, literal};
 use mainstay_drivers::{Result, engine::Node};

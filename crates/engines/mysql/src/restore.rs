@@ -1,4 +1,4 @@
-//! From the stream of a backup to a directory that a node serves.
+//! Restores a `mariadb-backup` stream into a data directory.
 
 use crate::{
     MariaDb,

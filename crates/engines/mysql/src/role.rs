@@ -1,6 +1,6 @@
-//! Whether a node is primary or replica, written down where it shares the data's fate: statements that the server runs
-//! before it lets anybody in. A server without that file does not start, and one that was told nothing takes no writes:
-//! whoever lost its data does not come up empty, and a replica is never writable for a moment.
+//! Stores a node's role in its data directory, as an SQL file that the server runs before it accepts connections. The server does not
+//! start without the file, and is read-only unless the file makes it writable. So a node that lost its data does not start empty, and a
+//! replica is never writable, not even briefly.
 
 use crate::{
     connect::{Session, literal},

@@ -1,4 +1,4 @@
-//! Statements of a user on restored data.
+//! Runs a user's SQL script, such as a masking script, on restored data.
 
 use crate::{
     MariaDb,

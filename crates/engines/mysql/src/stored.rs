@@ -1,4 +1,4 @@
-//! What a data directory has, by its binary logs.
+//! Reads a node's role and last position from the files in its data directory.
 
 use crate::{
     binlog::{

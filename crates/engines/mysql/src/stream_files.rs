@@ -1,5 +1,5 @@
-//! What is in the stream of a backup, read along as it passes. Each chunk has magic, flags, type, the length of
-//! the path, the path, and what its type has.
+//! Tracks the files in a `mariadb-backup` stream while it passes through. Each chunk has a magic number, flags, a type, the path's
+//! length, the path, and fields that depend on the type.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
-//! To a later series, in place: a newer server takes over a copy of the data directory, whose role and binary logs are in
-//! it. MySQL upgrades its own tables at the first start, MariaDB has a tool for that.
+//! Upgrades to a later release series: the newer server starts on a copy of the data directory, including its role file and binary logs.
+//! MySQL upgrades its system tables on the first start; MariaDB needs `mariadb-upgrade`.
 //!
-//! The old data may return and take writes of their own, so the copy gets another id: else both would number different
-//! writes alike.
+//! The old data may be put back and accept writes again, so the copy gets a new server ID. Otherwise both would give the same GTIDs to
+//! different transactions.
 
 use crate::{
     MariaDb, collations,

@@ -1,5 +1,4 @@
-//! What a binary log of MariaDB says of itself: where its transactions begin, which ids they have, and in which second each
-//! was written.
+//! Parses a MariaDB binary log: the offset, GTID and timestamp (in whole seconds) of each transaction.
 
 use super::walk::{Event, long, number, walk};
 use crate::gtid::Gtid;

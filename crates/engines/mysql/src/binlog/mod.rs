@@ -1,11 +1,11 @@
-//! Point-in-time recovery. The server keeps its binary logs for days, and Mainstay is on its host: so they are copied from
-//! its data directory as they grow, and nobody has to run for that. A place in the log is the number of a transaction.
+//! Point-in-time recovery for MariaDB. The server keeps its binary logs for days and Mainstay runs on the same host, so the logs are
+//! copied from the data directory as they grow, without a receiver process. A log position is a transaction's sequence number.
 //!
-//! A new primary has to have all that was copied from the last one. Then its own logs go on from there; else its history
-//! is another one, and so is its archive.
+//! A new primary continues the archive only if it has every transaction that was copied from the previous one. Otherwise its history has
+//! diverged, and it needs a new archive.
 //!
-//! For a replay the logs lie beside the restored data. The server's own tool makes statements of them once the isolated
-//! server runs. What MySQL does otherwise is in [`super::mysql`].
+//! For a replay, the logs are placed in the restored data directory. Once the isolated server runs, `mariadb-binlog` turns them into
+//! statements. MySQL's differences are in [`super::mysql`].
 
 pub(super) mod end;
 pub(super) mod events;

@@ -1,5 +1,4 @@
-//! From a restored backup to a moment after it: the logs that follow it, up to the second of that moment, as statements
-//! for the isolated server.
+//! Replays the archived binary logs after a restored backup on the isolated server, up to the target time in whole seconds.
 
 use super::{
     events::{self, Events, Transaction, Xa},

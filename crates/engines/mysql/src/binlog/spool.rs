@@ -1,5 +1,5 @@
-//! Copies of the primary's binary logs, one for each, on their way to the archive. They are numbered through, whichever
-//! node they come from, and beside them is written what is in each.
+//! The spool: copies of the primary's binary logs that wait to be archived. The copies are numbered consecutively, whichever node they
+//! come from, and `list.json` records the transaction range of each.
 
 use super::walk::START;
 use mainstay_drivers::{Result, files, wal_archive::Archived};

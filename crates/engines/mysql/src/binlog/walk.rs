@@ -1,5 +1,5 @@
-//! Binary logs as both servers write them: a magic number, and then events. Each event is a head (second, type, server, size and
-//! others) and what its type has.
+//! Iterates over the events of a MariaDB or MySQL binary log. After the file's magic number, each event is a header (timestamp, type,
+//! server ID, size and more) and a body that depends on the type.
 
 use mainstay_drivers::files;
 use std::{

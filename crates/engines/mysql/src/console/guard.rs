@@ -1,5 +1,5 @@
-//! Statements that are Mainstay's, and what does them instead. The server's own rights are the border; this is for the
-//! answer, which names the verb. And what a terminal answers itself.
+//! Refuses statements for things that Mainstay manages, and names the `mainstay` command to use instead. This only improves the error:
+//! the server's privileges are the security boundary. Also handles the console's built-in commands, such as `help`.
 
 use crate::connect::ident;
 use mainstay_drivers::{Result, console::Listener};

@@ -1,5 +1,5 @@
-//! The console: statements of a person's own, as the cluster's user in the cluster's database, over the network as any
-//! client of it comes in. The private socket is the administrator's and never used here.
+//! The SQL console. It connects over the network like any client, as the cluster's user to the cluster's database. A user's statements
+//! never run on the administrator's private socket.
 
 mod guard;
 mod split;

@@ -1,4 +1,4 @@
-//! What a database defines, as `information_schema` tells it, and what a copy lacks of that.
+//! Reads a database's definitions from `information_schema`, and lists those that are missing or different in a copy.
 
 use crate::{
     connect::{Session, literal},

@@ -1,4 +1,4 @@
-//! From the isolated instance into the cluster: tables with their rows, then what connects them with others.
+//! Copies tables from the isolated instance into the cluster: first definitions and rows, then foreign keys and triggers.
 
 use super::{
     DOING, SETTINGS,

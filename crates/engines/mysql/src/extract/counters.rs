@@ -1,5 +1,5 @@
-//! The next numbers of auto-increment columns and of MariaDB's sequences. They are ahead of the rows where inserts were rolled back
-//! or rows deleted, and no log has that. A copy must not give out a number again.
+//! Advances a copy's `AUTO_INCREMENT` counters and MariaDB sequences, so that it never reuses a number. After rolled-back inserts or
+//! deleted rows, a counter is ahead of the rows, and no log records that.
 
 use super::{
     catalog::{Table, tables},

@@ -1,5 +1,5 @@
-//! Definitions as they are. Servers print `?` for what their three-byte UTF-8 lacks, such as an emoji or a binary value: in the
-//! members of an `ENUM` or a `SET`, and MariaDB also in defaults. These are read as bytes and put back into what was printed.
+//! Reads exact table and trigger definitions. Servers print `?` for anything outside their three-byte UTF-8, such as an emoji or a binary
+//! value: in `ENUM` and `SET` members, and MariaDB also in defaults. These are read as bytes and patched into the printed definition.
 
 use super::{catalog::within, full};
 use crate::{

@@ -1,10 +1,10 @@
-//! One table, or all tables of a database, out of a backup that runs in isolation.
+//! Restores one table, or all tables of a database, from an isolated instance of a backup into the running cluster.
 //!
-//! The copies get names of their own in the database to which they belong, with their indexes, foreign keys and triggers. One
-//! `RENAME TABLE` then gives all of them their final names.
+//! The copies are created under staging names in the target database, with their indexes, foreign keys and triggers. One `RENAME TABLE`
+//! then gives all of them their final names.
 //!
-//! What happens in the cluster is done as its user: code that comes with a table runs with the rights of that user and no
-//! others, and belongs to it afterwards, whoever defined it once.
+//! All work in the cluster is done as the cluster's user. So code that comes with a table runs with only that user's privileges, and
+//! belongs to that user afterwards, whoever its definer was.
 
 mod browse;
 pub(super) mod catalog;

@@ -1,10 +1,10 @@
-//! From the names of the copies to those that the tables are to have, and back.
+//! Renames copied tables from their staging names to their final names, and undoes that.
 //!
-//! A list beside the copies has both names of each. It is renamed together with them, so its own name tells whether that was
-//! done, and a repeated call finds its work. What is replaced keeps another name until the end.
+//! A list table in the same database holds both names of each copy. It is renamed in the same statement, so its own name shows a repeated
+//! call whether the rename has happened. A replaced table is kept under another name until the operation finishes.
 //!
-//! The names are the last that a copy writes. After a failover the new primary may lack the end of a copy, and then it lacks
-//! them too.
+//! The list is filled last. So if a failover loses the end of a copy, the new primary lacks the names too, which shows that the copy is
+//! incomplete.
 
 use super::{DOING, OF_TABLES, counters, database, definition::rename_triggers, full, here, unquoted};
 use crate::{

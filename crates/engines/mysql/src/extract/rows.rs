@@ -1,7 +1,6 @@
-//! The rows of a table, as statements and for people.
+//! Reads a table's rows, as `INSERT` statements or as readable values.
 //!
-//! The tools that dump tables round numbers of the type `FLOAT`, and write them for the name that a table has. So the rows
-//! are read and written here.
+//! The dump tools are not used, because they round `FLOAT` values and write statements only for the table's original name.
 
 use super::{DOING, SETTINGS, full, json, refused};
 use crate::connect::{Session, ident, literal, words};

@@ -1,4 +1,4 @@
-//! The changes of a source on their way from the tool that reads its binary log to the cluster.
+//! Filters the statements that the binary log tool prints for a migration source, before they are applied to the cluster.
 
 use super::{
     pipe::{Filter, LONGEST, find},

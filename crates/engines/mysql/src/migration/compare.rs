@@ -1,7 +1,7 @@
 //! Compares the database on both sides. Rows that differ are an error; definitions that differ are listed.
 //!
-//! A cutover has no time for all rows. They were compared just before, and the binary log has brought what was written since. For
-//! writes that bypass the log, small tables are compared again, and of large ones the time of the last write is looked at.
+//! A cutover has no time to compare all rows. They were compared just before, and later writes have arrived through the binary log. To
+//! catch writes that bypass the log, small tables are compared again, and large ones are checked by the time of their last write.
 
 use super::{server, snapshot};
 use crate::{

@@ -1,7 +1,8 @@
-//! Makes a dump fit the cluster, statement by statement: what belongs to the source's server is left out, and all else belongs to
-//! the cluster's user. Each kind of change gets a note. All other bytes reach the client as they are, on their own lines.
+//! Adapts a dump to the cluster, statement by statement: statements about the source server are left out, and all objects get the
+//! cluster's user as their owner. Each kind of change is reported in a note. All other bytes reach the client unchanged, on the same
+//! lines.
 //!
-//! This is no guard. The client runs with that user's rights, whatever passes here.
+//! This is not a security boundary: the client runs with that user's privileges, whatever passes this filter.
 
 mod databases;
 mod definition;

@@ -1,9 +1,9 @@
 //! Follows a source by reading its binary log with the engine's tool, and applying it with the engine's client.
 //!
-//! The server's own replication would bring the source's transaction ids into the cluster's history, and run the source's
-//! statements with all rights. Here they become transactions of the cluster, by an account that can change only the one database.
-//! Each of them also notes where it ended in the source's log, so that none is applied twice or left out after a crash.
-//! A change of a definition commits by itself, without such a note. For those, the cluster's own log tells what was applied.
+//! Built-in replication would add the source's GTIDs to the cluster's history, and run the source's statements with all privileges. Here
+//! they become the cluster's own transactions, run by an account that can change only the migrated database. Each transaction also
+//! records its end position in the source's log, so that none is applied twice or skipped after a crash. DDL commits implicitly, without
+//! such a record, so the cluster's own binary log shows which DDL was applied.
 
 use super::{
     allow_large_statements,

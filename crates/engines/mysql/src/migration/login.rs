@@ -1,4 +1,4 @@
-//! Who logs in where. Tools read that from a file, so that no password is in an argument.
+//! Credentials for the migration source and the cluster. Tools read them from a file, so that no password is in an argument.
 
 use crate::{
     connect::{self, Session},

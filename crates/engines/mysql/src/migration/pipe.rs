@@ -1,4 +1,4 @@
-//! Statements on their way to the engine's own client, line by line through a filter.
+//! Pipes statements into the engine's command-line client, line by line through a filter.
 
 use crate::{connect::LONG, dialect::dialect, login_file::LoginFile, tools::tool};
 use mainstay_drivers::{

@@ -1,4 +1,4 @@
-//! Places in the source's binary log.
+//! Positions (file and offset) in the source's binary log.
 
 use crate::connect::{Rows, Session};
 use mainstay_drivers::Result;

@@ -1,4 +1,4 @@
-//! What belongs to the source's server and not to its database. It is not copied, but applications may depend on it.
+//! Reports the source's server settings and accounts. A migration does not copy them, but applications may depend on them.
 
 use crate::{
     config::pair,

@@ -1,4 +1,4 @@
-//! A session at the source that sees one moment, while applications keep writing.
+//! Opens a consistent snapshot at the source, while applications keep writing.
 
 use super::{
     login,

@@ -1,6 +1,6 @@
-//! The tool that reads a binary log passes on a statement only if its session had selected the database. Any other that names
-//! one of its tables, such as `TRUNCATE shop.orders`, would be missed, so it ends the migration. So does a new view,
-//! trigger, routine or event: it names its definer, which the account that applies changes may not do.
+//! Fails a live migration on statements that it cannot apply. The binary log tool passes on a statement only if its session had selected
+//! the database, so `TRUNCATE shop.orders` from any other session would be missed. A new view, trigger, routine or event names its
+//! definer, which the account that applies changes is not allowed to do.
 
 use super::{changes::is_of_the_server, listing::Event};
 use crate::connect::ident;

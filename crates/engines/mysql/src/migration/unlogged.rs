@@ -1,4 +1,4 @@
-//! Settings with which a source changes the database, and its binary log does not have that.
+//! Detects source settings that keep changes to the database out of the binary log.
 
 use crate::migration::place::log_status;
 use crate::{config::pair, connect::Session};

@@ -1,4 +1,4 @@
-//! The same accounts as MariaDB's, with passwords as MySQL keeps them.
+//! MySQL's accounts: the same as MariaDB's, with `caching_sha2_password` hashes.
 
 use super::password::hashed;
 use crate::{

@@ -1,4 +1,4 @@
-//! Applies binary logs to restored data, and has the part of them that leads from a clone to the point of a group backup.
+//! Applies binary logs to restored data, and selects the logs between a clone and the consistency point of a group backup.
 
 use super::create_select;
 use crate::{

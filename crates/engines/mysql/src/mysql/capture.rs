@@ -1,8 +1,8 @@
-//! A backup: the files of a clone, each of which is removed as soon as somebody has opened it, and their list.
+//! Takes a MySQL backup: the files of a clone, and a list of them. Each file is unlinked as soon as it is opened for reading.
 //!
-//! A clone is of one moment, which the server chooses. A capture whose point is decided together with others' has the binary
-//! log from before the clone up to that point as well, which is a matter of milliseconds, however large the data is. A
-//! restore replays it; what the clone has already is passed over.
+//! The server chooses a clone's consistency point. So a group backup also includes the binary log from before the clone up to the group's
+//! point, and fixing that point takes milliseconds whatever the size of the data. A restore replays this log, and skips the transactions
+//! that the clone already has.
 
 use super::{
     binary_log::{self, DIRECTORY},

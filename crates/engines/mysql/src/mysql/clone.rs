@@ -1,7 +1,7 @@
-//! A copy of a server's data, which the server itself writes into a new directory on its host while clients work.
+//! Runs `CLONE LOCAL`: the server copies its data into a new directory on its host while clients keep working.
 //!
-//! A server makes one clone at a time, and goes on with it when nobody waits for it any more, so it is told to end. A clone
-//! has InnoDB's tables only, and the others are there without rows: whoever has any gets no clone.
+//! A server runs one clone at a time and continues it after its client has gone, so an abandoned clone is killed. A clone has only
+//! InnoDB's rows, so a server with tables of another on-disk storage engine, such as MyISAM, is refused.
 
 use crate::connect::{Session, admin, ident, literal, peer, reading, server_error};
 use mainstay_drivers::{

@@ -1,4 +1,4 @@
-//! The files a node of MySQL runs with, in the places where MariaDB's are.
+//! A MySQL node's configuration files, at the same paths as MariaDB's.
 
 use super::{
     accounts::administrator,

@@ -1,4 +1,4 @@
-//! A server of MySQL, with the plugin that clones its data.
+//! Recognises a MySQL installation: `mysqld` together with the clone plugin.
 
 use crate::discover::Server;
 use mainstay_engine_support::{host_files, version_key};

@@ -1,4 +1,4 @@
-//! Which transactions are in a binary log of MySQL. It begins with the set of all that are in the logs before it.
+//! Parses a MySQL binary log: its transactions, and the GTID set of all earlier logs, with which the file begins.
 
 use crate::binlog::walk::{Event, START, long, walk};
 use mainstay_drivers::Result;

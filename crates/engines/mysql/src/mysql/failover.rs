@@ -1,4 +1,4 @@
-//! The planned hand-over, in the steps of MariaDB's.
+//! Planned switchover for MySQL, with the same steps as for MariaDB.
 
 use super::{
     MySql, gtid,

@@ -1,11 +1,11 @@
-//! Group replication: nodes of MySQL that all accept writes.
+//! Group replication: MySQL's multi-primary mode.
 //!
-//! A transaction is sent to all nodes, and counts once a majority has it. All transactions of a group are of one set, so how
-//! many of them a node has says how new its data is. A stopped node's are counted in its binary log.
+//! A transaction is sent to all nodes, and commits once a majority has it. All transactions of a group are in one GTID set, so their
+//! number shows how recent a node's data is. For a stopped node, they are counted in its binary log.
 //!
-//! The group talks over a port of its own, at an address that an interface of the host has. The loopback addresses that nodes
-//! have are not among them, so nodes share `127.0.0.1` there and differ by port. A node asks the others for theirs
-//! before it starts. Tunnels carry only the port that a node tries first.
+//! The group communicates on its own port, at an address that must be assigned to a network interface. The nodes' loopback addresses are
+//! not, so the nodes share `127.0.0.1` and use different ports. Before it starts, a node asks the others for theirs. Tunnels between
+//! hosts forward only a node's first-choice port.
 
 use super::{
     MySql, config,

@@ -1,4 +1,4 @@
-//! What a node's configuration says of group replication.
+//! The group replication settings in a node's configuration file.
 
 use super::events::uuid;
 use crate::{connect::literal, names::REPLICATION, parameters::Line};

@@ -1,8 +1,7 @@
-//! How many transactions a stopped server has, by the last of its binary logs: it begins with the set of all that came before,
-//! and each one after that has its events.
+//! Counts a stopped server's transactions from its last binary log: the GTID set at the start of the file, plus the transactions in it.
 //!
-//! The set lacks those that were never in a log of this server: what it was copied or restored with. Nodes of a group differ
-//! in that, so while a server runs it is noted how many these are.
+//! That set lacks the transactions that came with a clone or a restore, as this server never logged them. Their number differs between
+//! the nodes of a group, so it is saved to a file while the server runs.
 
 use super::{
     events::{self, PREVIOUS, set},

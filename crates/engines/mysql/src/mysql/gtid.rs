@@ -1,7 +1,7 @@
-//! Positions. What a server has is a set of transactions, `UUID:1-5,…`: each server numbers those that it took itself.
+//! MySQL's replication positions. A position is a GTID set, `UUID:1-5,…`, in which each server numbers its own transactions.
 //!
-//! A history is the reign of one primary: its UUID, and how many transactions of others there are. While it reigns only its
-//! own grow in number. Who takes over after it has other numbers of both, and so has two primaries that both took writes.
+//! A history identifies one term of a primary: its UUID, and the number of transactions from other servers, which is constant during the
+//! term. So a successor has a different history, and so do two primaries that both accepted writes.
 
 use mainstay_model::node::{Position, TRANSACTION_BYTES};
 

@@ -1,11 +1,11 @@
-//! MySQL, every version from 8.4 on that is installed. What it shares with MariaDB is beside this folder.
+//! The MySQL engine, for every installed version from 8.4 on. Code shared with MariaDB is in the parent folder.
 //!
-//! Backups and replicas begin with a clone: the server writes a copy of its InnoDB data into a directory on this host. A
-//! backup is that directory, read into the storage and removed. Other tables are not in a clone, so a server that has any
-//! is refused with the statement that converts them.
+//! Backups and replicas begin with a clone: the server copies its InnoDB data into a directory on this host. A backup reads that
+//! directory into the storage and deletes it. A clone lacks the data of other tables, so a server that has any is refused, and the error
+//! gives the statement that converts them.
 //!
-//! Replicas follow by sets of transactions. MySQL sends a replica whatever that lacks and does not mind what it has
-//! beside that, so histories are compared here before a replica begins to follow: see [`role`].
+//! Replication uses GTID sets. MySQL sends a replica the transactions that it lacks, but ignores extra ones on the replica. So Mainstay
+//! compares both sets before replication starts: see [`role`].
 
 pub(super) mod accounts;
 mod binary_log;

@@ -1,4 +1,4 @@
-//! What users may set, by the same rules as for MariaDB.
+//! The MySQL parameters that users can set, chosen by the same rules as for MariaDB.
 
 use crate::{
     parameters::{GB, KB, MB, ON_OFF, YEAR, binary_log_expiry, bytes, count, seconds, sql_mode, time_zone},

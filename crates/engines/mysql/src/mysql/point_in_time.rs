@@ -1,10 +1,10 @@
-//! Point-in-time recovery: MariaDB's way, with what MySQL has otherwise.
+//! Point-in-time recovery for MySQL. It works as for MariaDB, with these differences.
 //!
-//! A transaction's place in the log is how many there were before it. A server does not log those that came with its data, so
-//! their set goes along with the archive, for each primary that the archive has logs of.
+//! A transaction's log position is the number of transactions before it. A server does not log the transactions that came with its
+//! initial data, so their GTID set is archived too, for each primary that has logs in the archive.
 //!
-//! The log notes to the microsecond when each transaction was committed. A replay ends before the first one that is later, and
-//! passes over what the backup has, as the server does by itself.
+//! The log has commit times in microseconds. A replay stops before the first transaction after the target time. The server itself skips
+//! the transactions that the backup already has.
 
 use super::{
     MySql,

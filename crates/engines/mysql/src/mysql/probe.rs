@@ -1,4 +1,4 @@
-//! What a probe asks MySQL.
+//! The probe's queries for MySQL.
 
 use super::{
     failover::{HELD, position_of},

@@ -1,4 +1,4 @@
-//! A former primary follows again, by MariaDB's rule. Its whole set of transactions is compared once more when it has started.
+//! Rejoins a former primary as a replica, under the same condition as for MariaDB. Its full GTID set is compared again after it starts.
 
 use super::{MySql, gtid, role};
 use crate::{

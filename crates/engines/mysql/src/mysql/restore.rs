@@ -1,4 +1,4 @@
-//! From the files of a clone to a directory that a node serves. The server repairs a clone when it first starts with it.
+//! Restores the files of a clone into a data directory. The server recovers the clone on its first start.
 
 use super::{
     MySql,

@@ -1,9 +1,8 @@
-//! Whether a node is primary or replica, written down as for MariaDB: statements that the server runs before it lets
-//! anybody in.
+//! Stores a node's role as for MariaDB: in an SQL file that the server runs before it accepts connections.
 //!
-//! A replica whose data was ever another's primary, or followed another one, may have transactions that its new primary
-//! lacks, and the server would not mind. So replication begins only after both sets were compared. Until then the file
-//! says whom to follow, and not to start.
+//! A replica that was once a primary, or followed another primary, may have transactions that its new primary lacks, and the server does
+//! not check that. So replication starts only after both GTID sets were compared. Until then, the file configures the primary but leaves
+//! out `START REPLICA`.
 
 use super::{
     accounts::first_statements,

@@ -1,4 +1,4 @@
-//! What a replica says of its replication.
+//! Reads `SHOW REPLICA STATUS`, with its columns renamed to MariaDB's names.
 
 use crate::connect::{Named, Session};
 use mainstay_drivers::Result;

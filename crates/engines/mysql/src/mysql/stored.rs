@@ -1,4 +1,5 @@
-//! What a data directory has, by its binary logs. They lack what came with a clone, so a primary is compared by its own transactions.
+//! Reads a data directory's position from its binary logs. They lack the transactions that came with a clone, so a primary is compared
+//! only by its own transactions.
 
 use super::{
     events::{GTID, PREVIOUS, set, uuid},

@@ -1,5 +1,5 @@
-//! The list of all files of a backup with their checksums. It is made while they are read, is the last file itself, and
-//! tells after a restore whether each is as it was.
+//! The list of a backup's files with their checksums. It is built while the files are read, stored as the last file, and used to verify
+//! them after a restore.
 
 use mainstay_drivers::{Result, files};
 use mainstay_engine_support::written::WrittenFiles;

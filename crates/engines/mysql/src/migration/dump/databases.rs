@@ -1,5 +1,5 @@
-//! Which database the statements of an uploaded dump are for. One without `USE` goes into the cluster's database, whatever its
-//! own was called, and what belongs to the server's own databases is left out.
+//! Tracks which database the statements of an uploaded dump apply to. A dump without `USE` goes into the cluster's database, whatever its
+//! original name. Statements for the system databases are left out.
 
 use super::{
     Notes,

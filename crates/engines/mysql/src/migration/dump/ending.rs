@@ -1,5 +1,5 @@
-//! Whether a dump is visibly unfinished. One that is cut between two statements loads without an error, but it has begun something
-//! that it does not end.
+//! Detects a truncated dump. A dump that is cut between two statements loads without an error, but leaves something open, such as a
+//! transaction, a table lock or a saved setting.
 
 use super::statement::{Statement, Token};
 

@@ -1,4 +1,4 @@
-//! The words of one statement, and changes to them that leave all other bytes as they are.
+//! Tokenizes one statement, and edits its tokens without changing any other byte.
 
 use crate::migration::pipe::find;
 use std::ops::Range;
