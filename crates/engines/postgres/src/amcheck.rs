@@ -1,9 +1,8 @@
-//! Every table and index of every database, looked through with PostgreSQL's own extension `amcheck`: the
-//! structure of each, and that every row is found through its indexes.
+//! Checks the tables and indexes of every database with `amcheck`: their structure, and that the indexes contain every row.
 //!
-//! It is called here and not by `pg_amcheck`, which tells "this is damaged" and "this could not be evaluated"
-//! with the same status. An index on an expression calls its owner's functions, which may need the owner's search
-//! path, a setting, or a server that is not there: what they say is nothing about the data. The extension runs them as that owner.
+//! `pg_amcheck` is not used, because it has the same exit status for corruption and for a check that could not run. An expression index
+//! calls its owner's functions, which may need the owner's search path, a setting or an unreachable server, so their errors do not
+//! indicate corruption. The extension runs those functions as the owner.
 
 use crate::{
     cells::Cells,

@@ -1,8 +1,7 @@
-//! A user's own questions, asked with the user's own rights, in a transaction that can write nothing.
+//! Runs assertion queries as the cluster's user, in a read-only transaction.
 //!
-//! The text is a user's, and yet more than one statement never gets through: it is prepared by itself
-//! first, which takes a single statement, and then read from as a sub-query, which takes nothing but a
-//! query. So the size of the answer is bounded where it is made.
+//! The text is first prepared alone, which rejects multiple statements. It then runs as a subquery, which rejects anything but a query,
+//! and lets the server limit the size of the result.
 
 use crate::{
     Postgres,

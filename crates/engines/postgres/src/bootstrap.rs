@@ -1,6 +1,5 @@
-//! A new, empty primary. `initdb` is most of what a deploy waits for, so it runs without its own
-//! fsync of every file, and one `syncfs` makes the result durable before it gets its name: a data
-//! directory that is there is complete.
+//! Initialises a new, empty primary. `initdb` takes most of a deployment's time, so it runs with `--no-sync` in a temporary directory.
+//! One `syncfs` makes that durable before it is renamed, so a data directory that exists is always complete.
 
 use crate::{
     access::ADMIN,

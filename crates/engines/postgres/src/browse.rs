@@ -1,4 +1,4 @@
-//! Pages of live data. Rows are read as the cluster's user, since views and casts are code of users.
+//! Browses a running node's tables page by page. Rows are read as the cluster's user, because views and casts run user-defined code.
 
 use crate::{
     Postgres,

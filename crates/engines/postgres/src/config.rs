@@ -1,9 +1,8 @@
-//! The files a node runs with. They lie in `run`, outside the data directory, and are written anew
-//! before every start, so that a data directory can be copied, restored or handed to a person
-//! without carrying addresses, accounts or limits of the node it came from.
+//! A node's configuration files. They are in `run`, outside the data directory, and are rewritten before every start. So a data directory
+//! can be copied, restored or handed to a user without the addresses, accounts or limits of its original node.
 //!
-//! One thing must live in the data directory: whom a replica follows. It stays in
-//! `postgresql.auto.conf`, which the server reads last, beside `standby.signal`.
+//! Only a replica's connection to its primary must be in the data directory. It is in `postgresql.auto.conf`, which the server reads
+//! last, beside `standby.signal`.
 
 use crate::{
     access::{REPLICATION, port, socket},

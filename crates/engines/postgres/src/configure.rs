@@ -1,5 +1,4 @@
-//! Settings of a running node: write the files, tell the server, and ask it what it could not take
-//! over without a restart.
+//! Applies settings to a running node: writes the configuration files, reloads them, and checks which changes need a restart.
 
 use crate::{
     cells::Cells,

@@ -1,5 +1,5 @@
-//! Sessions of Mainstay's own. The administrator logs in through the private socket only; the
-//! replication role is the one account of ours that a peer may use over the network.
+//! Mainstay's own SQL sessions. The administrator logs in only through the private socket. The replication role is the only account of
+//! Mainstay that another node can use over the network.
 
 use crate::{
     access::{ADMIN, REPLICATION, port, socket},

@@ -1,8 +1,8 @@
-//! PostgreSQL with an extension that every new database has. Each is an engine of its own and one row here: all that
-//! differs from PostgreSQL follows from it.
+//! Editions: PostgreSQL with an extension that every new database has, such as TimescaleDB. Each edition is a separate engine, and one
+//! entry in this file defines all of its differences from PostgreSQL.
 //!
-//! The extension is in the template of new databases, and not in `postgres`, where Mainstay itself works: after an
-//! upgrade of its package nobody can use it before it is updated, and Mainstay has to go on then.
+//! The extension is installed in `template1`, but not in `postgres`, where Mainstay connects. After a package upgrade, the extension is
+//! unusable until it is updated, and Mainstay must keep working meanwhile.
 
 use crate::{
     cells::Cells,

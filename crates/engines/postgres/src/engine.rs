@@ -1,4 +1,4 @@
-//! What Mainstay sees of this engine: its facts, and which module does what.
+//! Implements `Engine` for PostgreSQL and its editions: description, capabilities, and delegation to the other modules.
 
 use crate::{
     Postgres, bootstrap, config, configure, connect, discover, edition, parameters, probe, replicate, sizing, slots, standby_limits,

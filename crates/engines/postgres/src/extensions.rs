@@ -1,8 +1,8 @@
-//! Extensions that a cluster's owner may have: those that read no files, reach no other host and run no
-//! code of their users as somebody else.
+//! The extensions that a cluster's owner can use: those that read no files, connect to no other host, and run no user code as another
+//! role.
 //!
-//! Owners can create them with SQL; see [`trusted`]. Those that need a superuser Mainstay creates as the superuser, whose
-//! script must not meet an object that a user made: they go into a schema of Mainstay's own.
+//! Owners can create them with SQL; see [`trusted`]. Mainstay creates those that need a superuser as the superuser, in a schema of its
+//! own, so that the installation script cannot pick up an object that a user created.
 
 use crate::{
     Postgres,

@@ -1,6 +1,5 @@
-//! The verbs of a hand-over. A primary ends its writes by a fast shutdown: it sends its last
-//! checkpoint to the replicas before it goes, so a replica that replayed that record has everything,
-//! and the old primary can follow it without being rewound.
+//! The steps of a switchover. The primary stops writes with a fast shutdown, and sends its shutdown checkpoint to the replicas before it
+//! exits. A replica that has replayed that record has all writes, and the old primary can follow it without a rewind.
 
 use crate::{
     Postgres,

@@ -1,4 +1,4 @@
-//! Takes back what a user got as the owner of a database that it no longer owns.
+//! Reassigns a user's objects and revokes its `CREATE` privileges in the databases that it no longer owns.
 
 use crate::{
     cells::Cells,

@@ -1,13 +1,12 @@
-//! A hold on writes, for backups of several clusters at one point.
+//! Pauses writes for a group backup.
 //!
-//! One transaction in each database that has clients locks every table against writers, and nothing else:
-//! readers go on, writers wait. First the catalogue of tables is locked, so that none comes into being
-//! between the list and the locks. Databases without clients are not entered, which would take a connection
-//! each: nobody can, for the moment, because the list of databases is locked, and who logs in meanwhile waits.
-//! The server gives the locks back when the time is over or the session ends, whoever is still alive.
+//! In each database that has clients, one transaction locks every table against writes; reads continue. It locks `pg_class` first, so
+//! that no table is created between listing and locking. Databases without clients would each cost a connection, so `pg_database` is
+//! locked instead, which makes new logins wait. The server releases the locks when the timeout expires or the session ends, even if
+//! Mainstay has died.
 //!
-//! The locks are granted only when no other transaction has written and not ended; one that stays
-//! open too long makes the hold fail, and is named.
+//! The locks are granted only when no other transaction has uncommitted writes. If one stays open too long, the pause fails with an error
+//! that names it.
 
 use crate::{
     Postgres,

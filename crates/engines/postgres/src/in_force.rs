@@ -1,4 +1,4 @@
-//! What a running server has of its settings, and what it will only have after a restart.
+//! Reads a running server's current settings, and finds those that wait for a restart.
 
 use crate::{
     connect::Session,

@@ -1,9 +1,8 @@
-//! PostgreSQL, every version from 15 on that is installed, alone or with an extension ([`edition`]).
+//! The PostgreSQL engine, for every installed version from 15 on, alone or with an extension ([`edition`]).
 //!
-//! A primary streams its log to replicas through slots named after them. A hand-over is a clean
-//! stop, a look that nothing is missing, and a promotion; a backup is the data directory itself,
-//! read while it changes, with the log that makes it consistent; a restore is that directory
-//! brought up out of everybody's reach, judged by PostgreSQL's own tools, and only then served.
+//! A primary streams WAL to its replicas through slots named after them. A switchover is a clean shutdown, a check that the replica has
+//! all WAL, and a promotion. A backup is the data directory, read while it changes, with the WAL that makes it consistent. A restore
+//! starts that directory as an isolated instance and verifies it with PostgreSQL's own tools before clients can connect.
 
 mod access;
 mod accounts;

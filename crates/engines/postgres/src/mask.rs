@@ -1,4 +1,5 @@
-//! What a user's script does not reach, and would show the original data or admit the original logins.
+//! Removes what a masking script does not reach, but would expose original data or allow the original logins: other databases, prepared
+//! transactions, passwords, user mappings, and derived data such as materialized views and statistics.
 
 use crate::{
     access::{ADMIN, REPLICATION},

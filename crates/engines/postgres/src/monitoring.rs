@@ -1,4 +1,4 @@
-//! What the cluster's user needs to watch its server, and the view that top queries are read from.
+//! Grants the cluster's user the privileges to monitor its server, and creates `pg_stat_statements` for top queries.
 
 use crate::{
     cells::Cells,

@@ -1,5 +1,5 @@
-//! Names as the server has them: bytes, in whatever encoding the session had that gave them. A database that
-//! was named from one in LATIN1 is no UTF-8 anywhere, and one without an encoding holds names in any.
+//! Object names as raw bytes. The server stores a name in the encoding of the session that created it: a database created from a LATIN1
+//! database may have a name that is not valid UTF-8, and a `SQL_ASCII` database can hold names in any encoding.
 
 use std::{
     fmt, io,

@@ -1,5 +1,6 @@
-//! `pg_receivewal` cannot go on where a timeline ends at the very beginning of a segment, as after a backup of an idle primary:
-//! the server answers with the next timeline, and not with its log. An empty file of that timeline leads it there.
+//! Moves `pg_receivewal` to the next timeline by creating an empty segment file of that timeline. Without it, the tool is stuck if a
+//! timeline ends exactly at the start of a segment, as after a backup of an idle primary: the server sends the next timeline's ID, but no
+//! WAL.
 
 use crate::{
     connect::{Session, sql},

@@ -1,6 +1,5 @@
-//! What a session of Mainstay's own runs with, whatever an owner keeps with a database or a role: all of it
-//! is said with the login, which the server puts above what it keeps. Tools that open sessions are told the
-//! same through `PGOPTIONS`.
+//! The settings of Mainstay's own sessions. They are sent as startup options, which override an owner's `ALTER DATABASE … SET` and
+//! `ALTER ROLE … SET`. Command-line tools get them through `PGOPTIONS`.
 
 use mainstay_engine_support::version_key;
 

@@ -1,7 +1,7 @@
-//! What users may set: typed, bounded, and nothing that runs programs, names files, opens the
-//! network or weakens what was promised about durability without saying so.
+//! The parameters that users can set, with types and limits. None of them runs programs, names files, opens the network, or weakens
+//! durability without saying so.
 //!
-//! What nobody chose is left to the server, whose defaults get better from version to version.
+//! Parameters that the user has not set are left to the server, whose defaults improve from version to version.
 
 mod list;
 

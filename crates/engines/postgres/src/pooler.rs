@@ -1,4 +1,4 @@
-//! PgBouncer. It has the users' SCRAM verifiers, and logs in to the server with what a client has proved.
+//! Configures PgBouncer. It has the users' SCRAM verifiers, and logs in to the server with the keys from the client's own SCRAM login.
 
 use crate::{
     Postgres,

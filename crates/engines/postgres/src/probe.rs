@@ -1,5 +1,5 @@
-//! One look at a node: a short login on the private socket and two statements. A log position says
-//! how far a replica is; time alone does not, for an idle primary's last transaction grows old.
+//! Probes a node with a short session on the private socket. Replication lag is measured by WAL position: time alone would mislead,
+//! because an idle primary's last transaction keeps getting older.
 
 use crate::{
     connect::{Session, takes_no_logins, try_admin},

@@ -1,5 +1,5 @@
-//! What PostgreSQL itself says of restored data beyond what every restore is checked for: how far it was
-//! recovered, and what its log speaks of. What is in the tables is for [`super::amcheck`].
+//! Checks for restore tests, beyond those of every restore: how far recovery got, and signs of corruption in the server's log. Tables and
+//! indexes are checked in [`super::amcheck`].
 
 use crate::{
     connect::{admin, sql},

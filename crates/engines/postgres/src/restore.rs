@@ -1,9 +1,8 @@
-//! From a captured directory to one that a node serves.
+//! Restores a base backup into a data directory.
 //!
-//! `prepare` makes it startable and has every byte judged against the list of files; the isolated
-//! instance then recovers to the backup's end on a new timeline; `check` looks at what came up and
-//! gives it this cluster's names and passwords; `settle` has every page's checksum verified and
-//! leaves a directory that knows nothing of where it came from.
+//! `prepare` makes the directory startable and verifies every file against the manifest. The isolated instance then recovers to the end
+//! of the backup, on a new timeline. `check` inspects the recovered server and gives it this cluster's names and passwords. `settle`
+//! verifies all page checksums and removes the recovery files and settings.
 
 use crate::{
     Postgres,

@@ -1,4 +1,4 @@
-//! What is done with the files of a restore before the isolated instance starts, and after it has stopped.
+//! Prepares and verifies restored files before the isolated instance starts, and verifies and cleans them up after it has stopped.
 
 use crate::{
     config::{auto_conf, cleaned, isolated_files, read_auto_conf},

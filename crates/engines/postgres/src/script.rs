@@ -1,4 +1,5 @@
-//! Statements of a user on restored data. A line `\c NAME` selects a database, and each part between such lines is one transaction.
+//! Runs a user's SQL script, such as a masking script, on restored data. A line `\c NAME` selects a database, and each part between such
+//! lines is one transaction.
 
 use crate::{
     Postgres,

@@ -1,5 +1,6 @@
-//! A session is at rest when the server has answered everything with "ready, no transaction". Its settings and prepared
-//! statements move with it ([`state`]), and its login is repeated ([`login`]).
+//! Tracks a client's session so that the gateway can move it to a new primary. A session can move when the server has answered every
+//! request and reports no open transaction. Its settings and prepared statements move with it ([`state`]), and its login is repeated
+//! ([`login`]).
 
 mod custom;
 mod login;

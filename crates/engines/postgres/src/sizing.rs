@@ -1,4 +1,4 @@
-//! What settings take of a machine, and which ones suit it.
+//! Estimates the memory and disk that settings need, and recommends settings for a node's share of the host.
 
 use crate::parameters;
 use mainstay_drivers::engine::{Need, Resource, Share};

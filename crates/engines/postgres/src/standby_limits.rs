@@ -1,9 +1,8 @@
-//! Limits that a replica must match. It refuses to start where one of them is lower than on its
-//! primary, and what counts is not what the primary has now but what the replica's control file says:
-//! the value in the last change of them that it replayed.
+//! Settings such as `max_connections` that must be at least as high on a replica as on its primary, or the replica refuses to start. The
+//! server compares with the replica's control file, which has the last value that it replayed, and not with the primary's current one.
 //!
-//! So a replica starts with the larger of what is wanted and what its control file demands, whatever
-//! happened since a limit was lowered: a restart in any order, a power cut, a copy made meanwhile.
+//! So a replica starts with the larger of the configured value and that of its control file. This works whatever happened after a limit
+//! was lowered: restarts in any order, a power failure, or a new copy of the data.
 
 use crate::{parameters, tools::control_file};
 use mainstay_drivers::{

@@ -1,4 +1,4 @@
-//! How far the WAL of a data directory goes: as far as whole records follow each other, from the last checkpoint on.
+//! Finds the end of the WAL in a data directory: the last complete record in an unbroken sequence from the last checkpoint.
 
 use crate::{
     take_log::readable,

@@ -1,5 +1,4 @@
-//! What is in a running server, counted for comparison: before a backup, after it, and after a
-//! restore.
+//! Counts a running server's tables and estimates their rows, for comparison before a backup, after it, and after a restore.
 
 use crate::{
     cells::Cells,

@@ -1,4 +1,5 @@
-//! `synchronous_standby_names`, in `postgresql.auto.conf`, from where following and restoring remove it.
+//! Synchronous replication. `synchronous_standby_names` is set in `postgresql.auto.conf`, from which it is removed when a node becomes a
+//! replica or is restored.
 
 use crate::{
     Postgres,

@@ -1,7 +1,7 @@
-//! The log that a lost primary left in its directory, given to a replica before it is promoted.
+//! Copies the WAL that a failed primary left in its data directory to a replica, before the replica is promoted.
 //!
-//! A replica without a primary looks into its own `pg_wal` for more log several times a second, so what is laid
-//! there is replayed. `pg_waldump` says how far whole records go; whatever follows a damaged one cannot be had.
+//! A replica without a primary polls its own `pg_wal` several times a second, and replays the segments placed there. `pg_waldump` finds
+//! the end of the last complete record; WAL after a damaged record is lost.
 
 use crate::{
     Postgres,

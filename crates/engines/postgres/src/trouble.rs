@@ -1,4 +1,4 @@
-//! What PostgreSQL and its tools say, told apart: that data is damaged, and that it could not be looked at.
+//! Classifies the errors of PostgreSQL and its tools: data corruption, or a failure that only prevented the check.
 
 /// What a host says that is out of something or broken. It is the host's trouble, whatever it was asked to do.
 const OF_THE_HOST: [&str; 11] = [

@@ -1,5 +1,5 @@
-//! Unlogged tables: their rows are in no log, and so on no replica and in no backup. PostgreSQL empties them
-//! wherever it had to recover; only a clean stop of the primary keeps them.
+//! Lists unlogged tables. Their rows are not in the WAL, and so on no replica and in no backup. Every recovery empties them; they survive
+//! only a clean shutdown of the primary.
 
 use crate::{
     cells::Cells,

@@ -1,5 +1,5 @@
-//! To another major version, with `pg_upgrade`. It works on a copy of the data and links from there, so that one copy is
-//! all that is written, and the data that the old version served stay as they are.
+//! Major version upgrades with `pg_upgrade`. It runs with `--link` on a copy of the data, so only one copy is written, and the old
+//! version's data directory stays unchanged.
 
 use crate::{
     Postgres,

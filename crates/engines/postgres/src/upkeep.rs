@@ -1,4 +1,4 @@
-//! What is checked now and then on a running server.
+//! Periodic maintenance of a running server: roles, privileges, trusted extensions and changed collations.
 
 use crate::{Postgres, collations, configure, connect::admin, grants, monitoring, privileges, roles, trusted::Compare};
 use async_trait::async_trait;

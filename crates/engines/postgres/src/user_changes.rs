@@ -1,4 +1,4 @@
-//! What a change or the deletion of a user means for objects, policies and replication slots.
+//! Describes and checks how changing or deleting a user affects its objects, policies and replication slots.
 
 use crate::{
     cells::Cells,

@@ -1,11 +1,8 @@
-//! The log, kept as it is written: PostgreSQL's own `pg_receivewal` streams it out of a slot into the
-//! spool and answers only for what is on the disk there, so the primary holds what it lacks, up to
-//! `max_slot_wal_keep_size`. It goes on through timelines by itself: after a promotion it fetches the
-//! end of the old one and the history of the new one from the new primary, which has a slot of that
-//! name from before it was promoted.
+//! WAL archiving. `pg_receivewal` streams WAL from a replication slot into the spool and confirms only what it has flushed, so the
+//! primary retains the rest, up to `max_slot_wal_keep_size`. It follows timeline switches by itself: after a promotion, it fetches the
+//! end of the old timeline and the new history file from the new primary, where the slot was created before the promotion.
 //!
-//! For a replay the segments are laid into `pg_wal`, so that no command has to fetch them: PostgreSQL
-//! would run that through a shell.
+//! For a replay, the segments are moved into `pg_wal`. This avoids a `restore_command`, which PostgreSQL would run through a shell.
 
 use crate::{
     Postgres,

@@ -1,5 +1,5 @@
-//! Checks the files and pages of a restore while they are written. Only a good result counts: after any doubt, PostgreSQL's own tools
-//! read everything again and give the verdict. A page that was torn during the backup is such a doubt, as the log repairs it.
+//! Verifies the files and pages of a restore while they are written. Only a success is final: after any mismatch, PostgreSQL's own tools
+//! read everything again and decide. A mismatch can be harmless, such as a page that was torn during the backup and that the WAL repairs.
 
 use crate::{
     capture::{

@@ -1,8 +1,8 @@
-//! Which blocks changed between two positions of the log, by the server's own account: from version 17
-//! on it keeps summaries of its log. What it does not speak of is as it was.
+//! Finds the blocks that changed between two WAL positions, from the WAL summaries of PostgreSQL 17 and later. A block that no summary
+//! lists is unchanged.
 //!
-//! Two things are not in the log as one would think: the map of free space is not logged at all, and that
-//! of visibility is changed by records that do not name its blocks. So only main forks are gone by.
+//! Only main forks are considered: the free space map is not WAL-logged, and the visibility map is changed by records that do not
+//! reference its blocks.
 
 use crate::{
     cells::Cells,

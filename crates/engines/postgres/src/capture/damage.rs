@@ -1,4 +1,4 @@
-//! Damaged pages by the names that people know: which table or index, and which blocks of it.
+//! Maps damaged pages to the names of their tables or indexes, with block numbers.
 
 use super::{changed::Relation, ledger::Damaged};
 use crate::{

@@ -1,12 +1,11 @@
-//! What an earlier backup spares this one: files that are surely the same.
+//! Incremental backups: finds the files that are certainly unchanged since an earlier backup, and need not be read.
 //!
-//! A file is the same if its size and its time of change are those it had then, and that time lies
-//! before the earlier backup began by more than the clock's grain: whatever wrote to it since gave it
-//! another time. Its checksum is taken over from the earlier list of files, its content from the
-//! storage.
+//! A file is unchanged if it has the same size and modification time as then, and that time precedes the start of the earlier backup by
+//! more than the timestamp granularity, so that any later write would have changed it. Its checksum is reused from the earlier manifest,
+//! and its content from the storage.
 //!
-//! Of a relation that changed, only the pieces with changed blocks are read where the server can say which
-//! these are ([`Changed`]). All else is read.
+//! If the server can list the changed blocks of a relation ([`Changed`]), only the pieces that contain them are read. All other files are
+//! read in full.
 
 use super::{
     Begun, MANIFEST,

@@ -1,4 +1,4 @@
-//! The end of a backup: what exists only after the last file was read.
+//! Ends a backup and produces its last entries: the backup label, the manifest, the control file and the WAL.
 
 use super::{
     Begun, MANIFEST, damage,

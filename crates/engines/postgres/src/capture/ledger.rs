@@ -1,6 +1,6 @@
-//! Who still reads, and what was read. Every file handed out holds a [`Ticket`]; the late part of a
-//! backup begins only when the last one came back, and a ticket that comes back without its file
-//! having been read to the end fails the backup, whatever the reader's owner makes of that.
+//! Tracks which files of a backup are still being read, and the results. Each file that is handed out holds a [`Ticket`], and the final
+//! phase of the backup starts when all tickets are dropped. A ticket that is dropped before its file was fully read fails the backup,
+//! even if the caller ignores the error.
 
 use super::pieces::Line;
 use parking_lot::{Condvar, Mutex};

@@ -1,5 +1,5 @@
-//! The list of files with size and checksum, in the format of PostgreSQL's own base backups, so that
-//! `pg_verifybackup` judges a restored directory without Mainstay.
+//! Writes and parses the backup manifest, which lists each file's size and checksum. It has PostgreSQL's own format, so that
+//! `pg_verifybackup` can verify a restored directory without Mainstay.
 
 use super::pieces::{Line, Sum};
 use crate::tools::{lsn, parse_lsn};

@@ -1,15 +1,14 @@
-//! A backup of a running server from its own files.
+//! Takes a base backup of a running server by reading its files directly.
 //!
-//! The server is told that a backup begins, the data directory is read while it changes, and the log
-//! between the two moments repairs what was read half old and half new. Entries come in two trees:
-//! `data/…`, and after its last file was read `late/…`, which holds what exists only then: the
-//! label, the list of files, the control file and the log.
+//! The data directory is read while it changes, between `pg_backup_start` and `pg_backup_stop`; the WAL between the two repairs torn
+//! pages. The entries form two trees: `data/…`, and then `late/…` with the files that are available only at the end: the backup label,
+//! the manifest, the control file and the WAL.
 //!
-//! Where an earlier backup of the same directory is known, files that are surely the same are not read
-//! ([`earlier`]); the list of files has them all the same.
+//! If an earlier backup of the same directory is known, files that are certainly unchanged are not read ([`earlier`]), but the manifest
+//! still lists them.
 //!
-//! One session of ours carries it all. It holds a temporary slot, which keeps the server from
-//! recycling the log; when the session ends, however it ends, the server forgets backup and slot.
+//! One session lasts for the whole backup. It holds a temporary replication slot, which keeps the server from recycling the WAL. When the
+//! session ends for any reason, the server ends the backup and drops the slot.
 
 mod changed;
 mod damage;

@@ -1,12 +1,10 @@
-//! Pages bear a checksum, and it is looked at while they are read for a backup: damage is seen on the day it
-//! comes about, not on the day a restore is refused.
+//! Verifies page checksums while files are read for a backup, so that corruption is found early and not only during a restore.
 //!
-//! A page is judged as PostgreSQL's own base backup does it. One without content has no checksum. One that
-//! was written since the backup began may have been read half old and half new, and the log has it whole:
-//! its position says so. Any other one that does not fit is read again first, for it may have been caught in
-//! the middle of a write; what is read then is also what the backup holds.
+//! The rules are those of PostgreSQL's own base backup. A new, empty page has no checksum. A page whose LSN is after the start of the
+//! backup may be torn, and the WAL has its full image. Any other page with a wrong checksum is read again first, because it may have been
+//! read during a write; the backup stores the result of that read.
 //!
-//! A page that says it was written after the backup ended is damaged at just that place.
+//! A page with a wrong checksum and an LSN after the end of the backup counts as damaged: its LSN itself is corrupt.
 
 use super::ledger::{Damaged, Ledger};
 use mainstay_checksums::page as checksum;

@@ -1,6 +1,5 @@
-//! A checksum of every piece of the larger relation files, kept in the snapshot beside the data. Of a
-//! file that is read in part the checksum of the whole can be told from these: CRC-32C is the one of
-//! PostgreSQL's own list of files that can be put together.
+//! Checksums of each fixed-size piece of the larger relation files, stored in the snapshot beside the data. They give the checksum of a
+//! whole file when only some pieces were read. CRC-32C is the only algorithm of PostgreSQL's manifest that can be combined this way.
 
 use crc32c::{crc32c_append, crc32c_combine};
 use sha2::{Digest, Sha256};

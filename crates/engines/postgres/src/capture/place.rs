@@ -1,10 +1,9 @@
-//! Whether this is still the data directory an earlier backup was taken from.
+//! Checks that the data directory is still the one that an earlier backup was taken from.
 //!
-//! Sizes and times of files mean something only there: a resync, a restore or an undo puts another
-//! directory in its place under the same name, and a promotion another history on top. And a machine
-//! may be set back as a whole, with its disk: then a directory that looks the same has forgotten what
-//! a backup saw. So each capture leaves its name beside the data, and only one that is remembered
-//! there can be built on.
+//! File sizes and times are comparable only within that directory. A rebuild, a restore or an undo replaces it under the same name, and a
+//! promotion starts a new timeline. A machine may also be rolled back with its disk, so that the directory looks the same but lacks
+//! changes that a backup has. So each backup records a token beside the data, and only a backup whose token is still there can be the
+//! base of an incremental one.
 
 use super::Begun;
 use mainstay_drivers::{Result, engine::Node, files};

@@ -1,8 +1,8 @@
-//! The data directory as a sequence of entries in path order, without what a backup must not hold:
-//! what the server rebuilds at start, what belongs to sessions, and what belongs to this node alone.
+//! Lists the data directory in path order, without the files that a backup must exclude: those that the server rebuilds at startup, those
+//! of sessions, and those specific to this node.
 //!
-//! The rules are those of PostgreSQL's own base backup. Directories whose contents are left out are
-//! entries all the same, for the server does not make them.
+//! The rules are those of PostgreSQL's own base backup. A directory whose contents are excluded is still listed, because the server does
+//! not create it.
 
 use mainstay_drivers::{
     Result, files,

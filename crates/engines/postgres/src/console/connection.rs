@@ -1,5 +1,5 @@
-//! One connection: its login, and its messages one at a time. A message that is larger than anything that
-//! would be shown is passed over as it comes.
+//! The console's wire-protocol connection: logs in, and reads one message at a time. A message that is too large to show is skipped as it
+//! arrives.
 
 use async_trait::async_trait;
 use bytes::{Buf, Bytes, BytesMut};

@@ -1,4 +1,4 @@
-//! What the server sends, as it is said to people.
+//! Converts the server's protocol messages (columns, rows, errors and notices) for display in the console.
 
 use fallible_iterator::FallibleIterator;
 use mainstay_model::console::{ConsoleColumn, ConsoleError, ConsolePlace, SHOWN_VALUE};

@@ -1,5 +1,5 @@
-//! Statements that would take the cluster's user or its server out of Mainstay's hands, by the first words
-//! that make them so. The server's own rights are the border; this is for the answer, which names the verb.
+//! Refuses statements that would take the cluster's user or the server out of Mainstay's control, recognised by their keywords. This only
+//! gives a better error, which names the `mainstay` command to use: the server's privileges are the security boundary.
 
 use crate::access::{ADMIN, REPLICATION};
 

@@ -1,4 +1,4 @@
-//! What a terminal answers itself: its help, how to leave it, and which commands of `psql` it lacks.
+//! The console's built-in commands: help, quit, and the error for unsupported `psql` commands.
 
 use super::guard::loads;
 use mainstay_drivers::{Result, console::Listener};

@@ -1,9 +1,8 @@
-//! The console: statements of a person's own, as the cluster's user in the cluster's database, over the
-//! network as any client of it comes in. The private socket is the administrator's and never used here.
+//! The SQL console. It connects over the network like any client, as the cluster's user to the cluster's database, and never uses the
+//! administrator's private socket.
 //!
-//! The protocol is spoken here, statement by statement, instead of through the library that Mainstay's own
-//! sessions use: a person's rows may be of any number and size, and what is too large to be shown has to
-//! be passed over as it comes instead of being held.
+//! It speaks the wire protocol itself instead of using `tokio_postgres`: a result may have any number of rows of any size, and a row that
+//! is too large to show must be skipped as it arrives, without being buffered.
 
 mod connection;
 mod describe;

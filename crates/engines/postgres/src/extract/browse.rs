@@ -1,4 +1,4 @@
-//! What an isolated instance has, and one of its tables as a file.
+//! Lists the databases and tables of an isolated instance, and exports one table as CSV or SQL.
 
 use super::{
     super::connect::{Session, admin, admin_named, literal, sql},

@@ -1,5 +1,5 @@
-//! What a table or a database has besides rows, in PostgreSQL's own words, so that two of them can be compared. Objects are known by
-//! their names: the same expression may be printed differently after a copy.
+//! Lists the objects and properties of a table or database, as `pg_describe_object` names them, to compare a copy with its original.
+//! Objects are compared by name, because the same expression may be printed differently after a copy.
 
 use super::{
     super::connect::{Session, sql},

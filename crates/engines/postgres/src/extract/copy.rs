@@ -1,4 +1,4 @@
-//! From the isolated instance to a schema of the copy's own in the cluster.
+//! Copies a table from the isolated instance into a staging schema in the cluster.
 
 use super::{
     super::connect::{Session, admin_named, ident, literal, sql},

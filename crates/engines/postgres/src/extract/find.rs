@@ -1,4 +1,4 @@
-//! The tables of a database that users have.
+//! Lists a database's user tables, finds one by name, and determines its kind.
 
 use super::super::connect::{Session, sql};
 use crate::cells::Cells;

@@ -1,4 +1,4 @@
-//! What connects a table with the rest of its database, and so is in no dump of it: parents, publications and sequences.
+//! A table's links to the rest of its database, which a dump of the table lacks: parent tables, publications and sequences.
 
 use super::{
     super::connect::{Session, ident, literal, sql},

@@ -1,8 +1,8 @@
-//! One table out of a backup that runs in isolation, with its partitions, indexes, sequences, owner and grants; or one
-//! [`whole`] database.
+//! Restores one table, with its partitions, indexes, sequences, owner and grants, or one [`whole`] database, from an isolated instance of
+//! a backup into the running cluster.
 //!
-//! There the table moves into a schema that is named after the copy. PostgreSQL's own tools write that schema into the
-//! cluster, where nothing else has its name, and one transaction moves the table from there to its place.
+//! In the isolated instance, the table is moved to a uniquely named staging schema. `pg_dump` and `pg_restore` copy that schema into the
+//! cluster, and one transaction then moves the table to its final schema.
 
 mod browse;
 mod catalogue;

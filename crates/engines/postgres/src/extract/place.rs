@@ -1,7 +1,7 @@
-//! From the copy's own schema to the table's place, and back.
+//! Moves a copied table from its staging schema to its final schema, and undoes that.
 //!
-//! The schema's comment is the schema that the table belongs to. A second schema holds what was replaced; it exists from
-//! the moment on that the copy has its name, and its comment is that name. So a call that is repeated finds its work done.
+//! The staging schema's comment names the final schema. A second schema holds the replaced table. It is created in the same transaction
+//! as the move, with the table's final name as its comment, so a repeated call sees that the move is done.
 
 use super::{
     super::connect::{Session, admin_named, ident, literal, sql},

@@ -1,8 +1,7 @@
-//! `pg_dump` of the isolated instance into `pg_restore` of the cluster, through a pipe: no disk has to hold the table
-//! twice.
+//! Pipes `pg_dump` of the isolated instance into `pg_restore` on the cluster, so that no disk has to hold the table twice.
 //!
-//! The rows are written as the cluster's user. Whatever runs as they arrive, such as a function in a check, is that user's
-//! own code, and the administrator may start programs on this host.
+//! The rows are written as the cluster's user. Loading them can run that user's code, such as a function in a check constraint, which
+//! must not run as the administrator, who can start programs on this host.
 
 use super::super::{
     own,

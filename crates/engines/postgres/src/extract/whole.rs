@@ -1,7 +1,7 @@
-//! A whole database out of a backup, beside those that the cluster has.
+//! Restores a whole database from a backup, as an additional database of the cluster.
 //!
-//! It is created under the name of the copy, as the cluster's user, who owns all of it, and then renamed. From then until
-//! the end its comment is the name of the copy, so that a repeated call knows it.
+//! It is created under a staging name by the cluster's user, who owns everything in it, and is then renamed. Until the operation
+//! finishes, its comment holds the staging name, so that a repeated call recognises it.
 
 use super::{
     super::{

@@ -1,4 +1,4 @@
-//! Whether a source can be followed, and what has to be changed there for it.
+//! Checks whether a source supports a live migration by logical replication, and what must be changed there first.
 
 use super::{
     Keyless, OWN,

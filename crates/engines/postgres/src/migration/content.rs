@@ -1,4 +1,4 @@
-//! Whether both sides hold the same: the rows of tables, large objects and the values of sequences.
+//! Compares the data of the source and the cluster: table rows, large objects and sequence values.
 
 use super::{
     NOT_OF_EXTENSIONS, OWN_SCHEMA,

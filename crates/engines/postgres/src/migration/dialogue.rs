@@ -1,4 +1,4 @@
-//! A session of `psql` that stays open between questions, for locks and snapshots that span work on the other side.
+//! A `psql` session that stays open between queries, to hold locks and snapshots while work is done on the other server.
 
 use super::login::{self, CLUSTER, Login};
 use mainstay_drivers::{

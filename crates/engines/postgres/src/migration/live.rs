@@ -1,7 +1,7 @@
-//! Following a source that goes on being written to, by PostgreSQL's logical replication.
+//! Live migration: follows a source that keeps accepting writes, with logical replication.
 //!
-//! The servers copy and follow by themselves. What is created for that has the migration's name on both sides, so that a
-//! repeated call finds its own work.
+//! The servers do the initial copy and the replication themselves. The objects created for that are named after the migration on both
+//! sides, so that a repeated call finds them.
 
 use super::{
     Before,

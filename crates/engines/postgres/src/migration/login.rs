@@ -1,5 +1,5 @@
-//! Who logs in where. PostgreSQL's own tools take all of it from their environment, so that no password is in an
-//! argument, and the name of the source is verified while the judged address is connected to.
+//! Connection settings for the migration source and the cluster. PostgreSQL's tools get them as environment variables, so that no
+//! password is in an argument. They connect to the source's validated IP address, and verify the certificate against its host name.
 
 use crate::{
     connect::{literal, sql},

@@ -1,7 +1,7 @@
 //! Migration from a PostgreSQL server that runs elsewhere, or from a dump of one.
 //!
-//! The source becomes read-only with a setting of its database, which outlives everybody who set it. Whoever writes in
-//! spite of it, as a superuser can, is found by the statistics of the tables.
+//! The source is made read-only with a database setting, which persists after the session that set it. Writes in spite of it, such as a
+//! superuser's, are detected through the table statistics.
 
 mod able;
 mod catalogue;

@@ -1,5 +1,5 @@
-//! What `ALTER DATABASE … SET` and `ALTER ROLE … SET` have stored. The cluster's database gets the settings of the source's, and
-//! its user those of the user that the migration logs in as, as far as the owner of a database may make them.
+//! Copies the settings stored by `ALTER DATABASE … SET` and `ALTER ROLE … SET`: from the source database to the cluster's database, and
+//! from the migration's login role to the cluster's user. Only settings that a database owner is allowed to make are copied.
 
 use super::{
     dialogue::Dialogue,

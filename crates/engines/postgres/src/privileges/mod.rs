@@ -1,7 +1,7 @@
-//! What users may do in every database, also in those that are created later.
+//! Maintains users' privileges in every database, including databases that are created later.
 //!
-//! PostgreSQL's `pg_read_all_data` also reads the verifiers of all passwords, so only replication users have it. The others are in
-//! [`READS`], which is granted each table. A cluster whose roles have no members has nothing of this in its databases.
+//! `pg_read_all_data` can also read all password verifiers, so only replication users have it. Other users are members of [`READS`],
+//! which is granted access to each table. If Mainstay's roles have no members, nothing is added to the databases.
 
 mod database;
 mod members;

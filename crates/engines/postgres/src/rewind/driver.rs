@@ -1,4 +1,4 @@
-//! The order of a rewind.
+//! Implements `Rewind`: runs the steps of a rewind in order.
 
 use super::{
     aside, lost,

@@ -1,4 +1,4 @@
-//! The primary as the source of a rewind: where its history left that of the former primary, and the WAL that it has.
+//! The current primary as the source of a rewind: finds where its timeline forked from the former primary's, and reads its WAL.
 
 use crate::{
     access::REPLICATION,

@@ -1,5 +1,5 @@
-//! A session's settings and role. Those that it chose are set on the new primary; then all must be as on the old one, and so must the
-//! values that `RESET` returns to.
+//! Moves a session's settings and role. The values that the session has set are applied on the new primary. All settings, and the values
+//! that `RESET` returns to, must then be equal to those on the old primary.
 
 use super::messages::{CANCELLED, Row, Talk, run};
 use mainstay_drivers::sessions::{Obstacle, UNKNOWN_PROTOCOL};

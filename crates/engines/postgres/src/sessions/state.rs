@@ -1,4 +1,4 @@
-//! What a session has on its server between transactions: asked of the old primary, set up on the new one, and compared.
+//! A session's server-side state between transactions: read from the old primary, recreated on the new one, and compared.
 
 use super::{
     custom::{CustomParameters, SOURCES},

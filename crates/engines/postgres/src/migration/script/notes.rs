@@ -1,4 +1,4 @@
-//! What a load says of the statements that it left out: one sentence for each reason.
+//! Reports the statements that were skipped while loading a dump, with one sentence for each reason.
 
 use mainstay_model::text::count;
 

@@ -1,4 +1,4 @@
-//! What a statement of a dump is, by its words, and what is done with it.
+//! Classifies a dump's statement by its keywords, and decides whether to run, skip or only try it.
 
 use crate::console::Splitter;
 use mainstay_model::error::shown;

@@ -1,5 +1,5 @@
-//! `DISABLE TRIGGER ALL` without a superuser. The owner can disable the table's own triggers, but not those that check foreign
-//! keys. These rest while the session acts as a replica, which it does only for statements that write to such a table.
+//! Emulates `DISABLE TRIGGER ALL` without a superuser. The owner can disable a table's own triggers, but not those that check foreign
+//! keys. These are suppressed with `session_replication_role = replica`, which is set only for statements that write to such a table.
 
 use super::statement::{AS_REPLICA, Statement};
 use std::collections::BTreeMap;
