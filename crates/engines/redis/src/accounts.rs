@@ -1,9 +1,8 @@
-//! Who may do what. The customer's user may use all data and may not touch what Mainstay keeps in
-//! order: roles, persistence, accounts, the server's files and settings.
+//! Accounts and permissions. The cluster's user can use all data, but cannot change what Mainstay manages: replication roles,
+//! persistence, accounts, and the server's files and settings.
 //!
-//! Rights are taken away by category, so that a management command of a later version is denied
-//! before anybody here has heard of it; what is harmless is given back by name. The lists do not
-//! replicate: every node gets its own.
+//! Commands are denied by ACL category, so that new administrative commands of later versions are denied too; harmless ones are allowed
+//! again by name. ACLs do not replicate, so they are set on every node.
 
 use crate::{
     RedisFamily,

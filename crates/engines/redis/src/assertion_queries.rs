@@ -1,8 +1,7 @@
-//! A user's own questions: one command that only reads, as the cluster's user.
+//! Runs an assertion query: one read-only command, as the cluster's user.
 //!
-//! The server knows which of its commands write, block or hold it up, also those of a later version;
-//! we ask it, and refuse what is not plainly a short look. The answer is read by ourselves, so that one
-//! that is larger than anybody means is not read to its end.
+//! `COMMAND INFO` tells which commands write, block or are dangerous, also in later versions, and all but plain reads are refused. The
+//! reply is read with a size limit, so that an oversized one is not read to its end.
 
 use crate::{
     RedisFamily,

@@ -1,9 +1,7 @@
-//! A backup: one file, the snapshot as the node's own replication would send it, and what was true
-//! when it was taken.
+//! Takes a backup: the RDB snapshot that the node would send to a replica, as one file, and the backup's metadata.
 //!
-//! The snapshot is of the moment the server forked, and its header says which position that was and
-//! how many keys the first database held. For further databases the counts are those around the
-//! backup, and exact only if nothing was written in between.
+//! The snapshot has the data at the time of the fork. Its header gives the replication offset and the first database's key count. The
+//! counts of other databases are taken before and after the backup, and are exact only if nothing was written in between.
 
 use crate::{
     cluster::{self, table::Table},

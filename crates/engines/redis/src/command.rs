@@ -1,4 +1,4 @@
-//! The command of an assertion.
+//! Splits the command of an assertion query into words.
 
 use mainstay_drivers::Result;
 use mainstay_model::Error;

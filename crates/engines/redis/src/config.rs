@@ -1,6 +1,5 @@
-//! The files a node runs with. They lie in `run` and are written anew before every start; the
-//! server is never asked to rewrite its configuration. What must outlive a start without us is one
-//! thing, the role, and it lies in the data directory.
+//! A node's configuration files. They are in `run` and are rewritten before every start; `CONFIG REWRITE` is never used. The role must
+//! survive a restart without Mainstay, so it is stored in the data directory.
 
 use crate::{
     access_list::access_list,

@@ -1,6 +1,5 @@
-//! Sessions of Mainstay's own: always as the administrator, always on the node's private socket,
-//! so that no password of ours crosses a network and an isolated instance is reached the same way. Only several primaries
-//! and the nodes of shards call each other, at loopback addresses.
+//! Mainstay's own sessions, as the administrator on the node's private socket. So no password of Mainstay crosses a network, and an
+//! isolated instance is reached the same way. Only multi-primary and sharded clusters also connect to other nodes, at loopback addresses.
 
 use crate::{
     dragonfly,

@@ -1,5 +1,4 @@
-//! Which versions this machine has: where packages put the server, and the same places below every
-//! folder into which somebody unpacked one.
+//! Finds the installed versions, in the usual package directories and in the same directories below each folder with unpacked packages.
 
 use crate::flavour::Flavour;
 use mainstay_drivers::{

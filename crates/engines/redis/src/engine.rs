@@ -1,4 +1,4 @@
-//! What Mainstay sees of this engine: its facts, and which module does what.
+//! Implements `Engine` for Redis, Valkey and KeyDB: description, capabilities, and delegation to the other modules.
 
 use crate::{
     RedisFamily, WIRE, cluster, config, connect::admin, discover, flavour::VALKEY, keydb, keydb_members, parameters, probe, replicate,

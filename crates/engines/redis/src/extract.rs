@@ -1,7 +1,7 @@
-//! Keys out of a backup that runs in isolation, by a pattern.
+//! Restores the keys that match a pattern from an isolated instance of a backup into the running cluster.
 //!
-//! Each value arrives under a name that begins with that of the copy, and a set lists the keys. One transaction renames
-//! them all, and leaves a mark by which a repeated call finds its work done.
+//! Each value is first written under a staging prefix, and a set lists the keys. One transaction then renames them all, and sets a marker
+//! key that shows a repeated call that the work is done.
 
 use crate::{
     RedisFamily,

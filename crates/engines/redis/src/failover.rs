@@ -1,9 +1,8 @@
-//! The planned hand-over: writers wait, the replica reaches the last position, roles change.
+//! Planned switchover: writes are paused, the replica catches up with the primary, and they swap roles.
 //!
-//! Writers are held by `CLIENT PAUSE`, which ends by itself after a given time. That time is long:
-//! whoever decided on the hand-over may be away for a while and then go on with the promotion, and
-//! must not lose writes that were acknowledged meanwhile. (To demand more replicas than there are
-//! holds for ever, but it is asked about first: writers would get errors instead of waiting.)
+//! `CLIENT PAUSE` blocks writers until a timeout. The timeout is long: the control plane may be down for a while and then continue with
+//! the promotion, which would lose any write acknowledged meanwhile. Raising `min-replicas-to-write` would need no timeout, but the
+//! server checks it before the pause, so writers would get errors instead of waiting.
 
 use crate::{
     RedisFamily,

@@ -1,5 +1,5 @@
-//! A hold on writes, for backups of several clusters at one point: `CLIENT PAUSE … WRITE`, which the
-//! server ends by itself when its time is over. Commands that write wait; keys do not expire.
+//! Pauses writes for a group backup with `CLIENT PAUSE … WRITE`, which the server ends by itself after the timeout. Meanwhile, write
+//! commands wait and keys do not expire.
 
 use crate::{
     RedisFamily,

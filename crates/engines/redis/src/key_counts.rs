@@ -1,8 +1,8 @@
-//! Whether a restored server has the keys that were counted at the backup.
+//! Checks that a restored server has as many keys as were counted at backup time.
 //!
-//! Keys expire while the backup lies in its storage and while it is checked, and so does a hash whose last field expires. The
-//! restored server counts all of these. The source's numbers of keys with an expiry are not from the moment of the snapshot,
-//! and only help with servers that do not.
+//! Keys expire while the backup is in storage and while it is checked, and so does a hash whose last field expires. The restored server
+//! counts all of these. The source's counts of expiring keys are not from the exact time of the snapshot, so they are only a fallback for
+//! servers without such counters.
 
 use crate::info::Info;
 use mainstay_model::backup::{Check, Facts};

@@ -1,12 +1,10 @@
-//! Redis, Valkey and KeyDB: one engine under three names. They differ in what their programs and their
-//! package's user are called, and KeyDB in what [`keydb`] says; replication, persistence and commands are the same.
+//! Redis, Valkey and KeyDB: one engine under three names. They differ in the names of their programs and OS users; KeyDB's other
+//! differences are in [`keydb`]. Replication, persistence and commands are the same.
 //!
-//! Three ideas carry this folder. **The role lies beside the append-only log**, as a file that the
-//! configuration includes: a server whose log was lost has lost its role too and refuses to start,
-//! instead of coming up empty and having its replicas copy the emptiness. **A backup is the
-//! replication stream**: we attach as a replica that wants the snapshot alone. **A restored file
-//! becomes a log before it is served**, because a server that keeps a log ignores the snapshot
-//! file and would start with nothing.
+//! **A node's role is stored beside the append-only file**, in a file that the configuration includes. A server that lost this directory
+//! refuses to start, instead of starting empty and making its replicas delete their data. **A backup uses the replication protocol**:
+//! Mainstay connects as a replica that requests only the snapshot. **A restored snapshot is converted to an append-only file before
+//! clients connect**, because a server with `appendonly yes` ignores the snapshot and would start empty.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests own their files"))]
 
 mod access_list;

@@ -1,5 +1,5 @@
-//! What users may set: typed, bounded, and nothing that names files, loads code, opens the network
-//! or takes away the log that restarts, replicas and restores rely on.
+//! The parameters that users can set, with types and limits. None of them names files, loads code, opens the network or disables the
+//! append-only file that restarts, replicas and restores need.
 
 use mainstay_drivers::Result;
 use mainstay_engine_support::Row;

@@ -1,8 +1,7 @@
-//! A connection that a server does not give up while nobody reads from it.
+//! Keeps a snapshot connection alive while its reader stalls.
 //!
-//! A server sends its snapshot as fast as it is read, and disconnects whoever took nothing for its
-//! `repl-timeout`. A storage may well take nothing for longer: it is slow, or held to a bandwidth. So whenever
-//! the reader has been away for a while, a little is read ahead for it.
+//! The server disconnects a replica that reads nothing for `repl-timeout`, and a slow or rate-limited storage can stall for longer. So
+//! whenever the reader has been idle for a while, a thread reads a little ahead into a buffer.
 
 use parking_lot::{Condvar, Mutex};
 use std::{

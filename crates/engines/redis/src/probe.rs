@@ -1,8 +1,8 @@
-//! One look at a node: a short login on the private socket and one `INFO`.
+//! Probes a node with a short session on the private socket, mainly from `INFO`.
 //!
-//! How far a replica is behind is not said here: it knows what it has read, not what its primary
-//! has written. The two positions say it. `master_last_io_seconds_ago` is no lag either; an idle
-//! primary speaks once in ten seconds.
+//! The probe does not report a connected replica's lag: a replica knows what it has received, but not what its primary has written, so
+//! the lag follows from the positions of both. `master_last_io_seconds_ago` is not the lag either, because an idle primary pings only
+//! every ten seconds.
 
 use crate::{
     cluster,

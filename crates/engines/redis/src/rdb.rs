@@ -1,5 +1,4 @@
-//! What must be known of a snapshot file without loading it: that it is whole, and what its first
-//! lines say of the moment it was taken.
+//! Inspects an RDB snapshot without loading it: verifies that it is complete and intact, and parses the metadata in its header.
 
 use mainstay_checksums::crc64;
 use std::collections::BTreeMap;

@@ -1,9 +1,8 @@
-//! From a snapshot file to a directory that a node serves.
+//! Restores an RDB snapshot into a data directory.
 //!
-//! A server that keeps a log reads the log at its start and ignores the snapshot file: with the
-//! file alone it comes up empty, and soon overwrites the file with that. So the isolated instance
-//! starts without a log, loads the file, and is then told to keep one, which makes it write all it
-//! holds. Only a directory with such a log gets a role, and without a role nothing starts from it.
+//! With `appendonly yes`, a server ignores the snapshot at startup: it would start empty, and soon overwrite the snapshot. So the
+//! isolated instance starts with `appendonly no`, loads the snapshot, and then turns the setting on, which writes all data to the
+//! append-only file. Only then does the directory get its role file, without which no node starts.
 
 use crate::{
     RedisFamily, aof_manifest,

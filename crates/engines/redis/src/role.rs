@@ -1,9 +1,8 @@
-//! Whether a node is primary or replica, written down where it shares the data's fate: in a file
-//! inside the directory of the append-only log, which the configuration includes.
+//! Stores a node's role in a file in the append-only directory, so that it is lost together with the data. The configuration includes
+//! that file.
 //!
-//! A server whose log directory was emptied or lies on a volume that is not mounted finds no role
-//! and refuses to start. Without that it would come up empty, as a primary, and its replicas would
-//! throw their data away to copy the emptiness.
+//! If the directory was emptied or its volume is not mounted, the server refuses to start. Otherwise it would start as an empty primary,
+//! and its replicas would delete their data to match it.
 
 use crate::info::Info;
 use mainstay_drivers::{

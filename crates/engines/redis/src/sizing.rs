@@ -1,4 +1,4 @@
-//! What settings take of a machine, and which ones suit it.
+//! Estimates the memory that settings need, and recommends `maxmemory` for a node's share of the host.
 
 use crate::info::Info;
 use mainstay_drivers::engine::{Need, Resource, Share};

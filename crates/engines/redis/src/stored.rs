@@ -1,4 +1,4 @@
-//! How far the append-only files of a node go in the replication stream.
+//! Estimates the replication offset that a node's append-only files have reached.
 //!
 //! The files have no offsets, but they grow by the same commands as the stream. So a probe notes the difference between the offset
 //! and the size of the files in an *anchor*. Pings and published messages are only in the stream, and change that difference.

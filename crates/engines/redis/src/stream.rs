@@ -1,9 +1,7 @@
-//! A snapshot as a replica receives it. The server forks, writes the snapshot of that moment to us
-//! as fast as we read, and goes on serving.
+//! Receives an RDB snapshot as a replica does. The server forks, streams the snapshot as fast as it is read, and keeps serving clients.
 //!
-//! The stream ends with a mark of 40 bytes that was announced at its beginning and is no part of
-//! the file, or after an announced length. A connection that ends before that is an error, never
-//! the end of the file.
+//! The stream ends either after an announced length, or with an announced 40-byte marker that is not part of the file. A connection that
+//! closes before that is an error, never the end of the file.
 
 use crate::{
     patient::Patient,

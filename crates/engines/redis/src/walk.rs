@@ -1,9 +1,8 @@
-//! Every value of a restored server, read once. That a file loads says that its frame is whole; a value that
-//! cannot be read shows only when somebody reads it, which may be months later, on the live server.
+//! Reads every value of a restored server once. A snapshot that loads is only structurally intact: a corrupt value shows only when it is
+//! read, which may be months later on the live server.
 //!
-//! The server reads them itself and answers with a digest of each, so that nothing large crosses the socket and a
-//! value of any size takes no memory here. `DEBUG`, which does that, is a command that servers are told apart from:
-//! only the isolated instance answers it, and only at its own socket.
+//! The server reads the values and returns a digest of each (`DEBUG DIGEST-VALUE`), so large values neither cross the socket nor take
+//! memory here. Only the isolated instance allows `DEBUG`, and only on its own socket.
 
 use crate::{
     connect::{Session, admin_within},

@@ -1,4 +1,4 @@
-//! Which module does what for a sharded cluster.
+//! Implements `Sharding` with the modules beside this one.
 
 use super::{form, large_keys, merge, move_settings, moving, slot};
 use crate::{RedisFamily, connect::admin};

@@ -1,4 +1,4 @@
-//! The answer to `CLUSTER NODES`: what one node knows of all.
+//! Parses `CLUSTER NODES`: one node's view of all nodes.
 
 use crate::connect::Session;
 use mainstay_drivers::Result;

@@ -1,5 +1,5 @@
-//! Commands that are Mainstay's, and what does them instead; and those that would change what the
-//! connection speaks, or never answer. The access list of the user is the border, this is for the answer.
+//! Refuses commands for things that Mainstay manages, naming the `mainstay` command to use instead, and commands that would change the
+//! connection's protocol or never return. This only improves the error: the user's ACL is the security boundary.
 
 use mainstay_drivers::{Result, console::Listener};
 use mainstay_model::console::{ConsoleDone, ConsoleSaid};

@@ -1,8 +1,7 @@
-//! The console: commands of a person's own, as the cluster's user.
+//! The console: runs a user's commands as the cluster's user.
 //!
-//! Which commands that user has is in its access list, and the server holds to it. Those that it would
-//! refuse are refused here, with the verb that does it instead, and so are the few that would change what
-//! the connection itself speaks. The protocol is read here, because an answer may be of any size.
+//! The server enforces that user's ACL. Commands that it would deny are refused here first, with the `mainstay` command to use instead,
+//! as are the few that would change the connection's protocol. Replies are parsed here, because they can be of any size.
 
 mod guard;
 mod reply;

@@ -1,5 +1,4 @@
-//! An answer as it comes (RESP2). What is beyond what is shown is read to its end all the same, so that the
-//! next answer is the next one's, and is not held.
+//! Reads a RESP2 reply as a stream. The part beyond the display limits is read and discarded, so that the connection stays in sync.
 
 use mainstay_drivers::Result;
 use mainstay_model::{

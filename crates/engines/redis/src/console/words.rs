@@ -1,5 +1,5 @@
-//! A command as it is typed: words apart by space, in quotes where they hold some. Inside double quotes the
-//! escapes of `redis-cli` work, so that any bytes can be typed; inside single ones only `\'`.
+//! Splits a typed command into words at spaces, except inside quotes. Double quotes allow the escapes of `redis-cli`, so that any bytes
+//! can be typed; single quotes allow only `\'`.
 
 /// Words of a command.
 const MOST: usize = 4096;

@@ -1,4 +1,4 @@
-//! Asks a running server.
+//! Commands to a running Dragonfly server: `INFO ALL` and `SAVE`.
 
 use super::config;
 use crate::{

@@ -1,4 +1,4 @@
-//! What is looked at before a migration. Each check says what to do about it.
+//! Preflight checks for a migration. Each check that finds a problem says how to fix it.
 
 use super::{DEMANDED, copy::memory, demand, left_out::extensions, login, setting, tracking::Tracking};
 use crate::{

@@ -1,4 +1,4 @@
-//! A snapshot file is loaded by a server of its own, which nobody can reach, and copied from there like any source.
+//! Migrates from an RDB file: a temporary isolated server loads it, and its keys are then copied as from any other source.
 
 use super::{
     copy::Copy,

@@ -1,4 +1,4 @@
-//! What a source has beside keys and functions, and so the cluster lacks.
+//! Lists what a migration does not copy, as it copies only keys and functions: users, settings, cached scripts and modules.
 
 use super::setting;
 use crate::{connect::Session, info::Info};

@@ -1,4 +1,4 @@
-//! Sessions at the source. The judged address is connected to, and the certificate has to be for the name that was typed.
+//! Connects to a migration source at its validated IP address. The certificate is verified against the host name that the user gave.
 
 use crate::connect::Session;
 use mainstay_drivers::{Result, migration::Source};

@@ -1,7 +1,7 @@
 //! Migration from a Redis or Valkey server that runs elsewhere, or from a snapshot file.
 //!
-//! Keys are read with `DUMP` and written with `RESTORE`, so the cluster stays a primary with its replicas and runs no
-//! command of the source. The source becomes read-only by demanding more replicas than it has.
+//! Keys are read with `DUMP` and written with `RESTORE`, so the cluster stays a primary with its replicas and runs no command of the
+//! source. The source is made read-only by setting `min-replicas-to-write` higher than its number of replicas.
 
 mod check;
 mod copy;
