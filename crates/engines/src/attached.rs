@@ -1,5 +1,5 @@
-//! What all engines have in common whose clusters run without Mainstay: no process, no restore, and a backup of plain files that
-//! has the steps of its restore in it.
+//! Shared code for the engines of attached clusters. Mainstay neither runs nor restores them; a backup consists of plain files, and
+//! includes the steps for a manual restore.
 
 use async_trait::async_trait;
 use mainstay_drivers::{

@@ -1,4 +1,4 @@
-//! For engines that are managed through JSON over HTTP.
+//! The HTTP client for engines that are managed through a JSON API.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{

@@ -1,6 +1,6 @@
-//! The engines Mainstay knows. [`all`] is THE LIST: forms, help texts, tables in the documentation
-//! and the conformance tests walk it, and no other crate names an engine. A new engine is one file
-//! or folder here and one line there. The three large families, and what all engines share, are crates in the folders beside `src`.
+//! The engines that Mainstay supports. [`all`] is the only list of them: forms, help texts, the manual's tables and the conformance tests
+//! iterate over it, and no other crate names an engine. To add an engine, add one file or folder here and one line to that list. The
+//! three large families, and the code that all engines share, are crates in the folders beside `src`.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests own their files"))]
 
 mod attached;

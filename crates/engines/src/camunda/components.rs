@@ -1,5 +1,5 @@
-//! The parts of a cluster, and how each starts, reports and deletes its part of a backup. One number names all parts, unless
-//! Zeebe numbers its backups itself.
+//! A Camunda cluster's components, and the calls that start, poll and delete each one's part of a backup. All parts share one backup ID,
+//! unless Zeebe assigns its own IDs.
 
 use super::{NEEDS_SEARCH, REPOSITORY, SEARCH_CA, SEARCH_URL, indices::Selection, setting};
 use crate::http::{Api, At, basic, each, text};

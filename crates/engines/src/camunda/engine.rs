@@ -1,4 +1,4 @@
-//! What Mainstay sees of Camunda: its facts, and which module does what.
+//! Implements `BackupSource` and `Attached` for Camunda: its description, and delegation to the other modules.
 
 use super::{
     Camunda, NEEDS_SEARCH, REPOSITORY, REPOSITORY_DIR, SEARCH_URL, STORE_DIR, capture,

@@ -1,7 +1,7 @@
-//! The pause of exporting, which must end whatever becomes of Mainstay: until then, the brokers delete none of their log.
+//! Pauses and resumes exporting. The pause must end even if Mainstay crashes, because the brokers delete none of their log meanwhile.
 //!
-//! A file says that exporting may be paused. It is on disk before the pause, and is deleted after Camunda has confirmed its end.
-//! Whoever backs up holds a lock, which the kernel takes from a process that dies. The file without the lock is a probe's trouble.
+//! A marker file is written before the pause, and deleted after Camunda has confirmed the resume. A running backup holds a file lock,
+//! which the kernel releases if the process dies. If the marker exists and nobody holds the lock, the probe reports a problem.
 
 use super::components::api;
 use mainstay_drivers::{Result, attached::URL, engine::Node, files};

@@ -1,4 +1,4 @@
-//! The restore, which a person does: only they can stop and start Camunda. The search server comes before Zeebe.
+//! The steps of a manual restore: only an administrator can stop and start Camunda. The search server is restored before Zeebe.
 
 use super::{
     REPOSITORY, REPOSITORY_DIR, S3_CA, S3_REGION, S3_URL, SEARCH_URL, STORE_DIR, buckets,

@@ -1,4 +1,4 @@
-//! SQL over HTTP: Mainstay's own, the state of a node, and users' questions.
+//! Runs SQL over HTTP: Mainstay's own statements, the probe, and assertion queries.
 
 use super::{
     ClickHouse,

@@ -1,4 +1,4 @@
-//! What Mainstay sees of this engine: its facts, and which module does what.
+//! Implements `Engine` for ClickHouse: its description, its capabilities, and delegation to the other modules.
 
 use super::{ClickHouse, NAME, api, config};
 use async_trait::async_trait;

@@ -1,5 +1,5 @@
-//! The customer's user, and `root`, who has no password. Every change of an account ends the tokens of all clients, which then log
-//! in again, so nothing is changed that is right already.
+//! Sets up the cluster's user, and `root`, which has no password. Any account change invalidates the tokens of all clients, which must
+//! then log in again, so only necessary changes are made.
 
 use super::{
     Etcd,

@@ -1,4 +1,4 @@
-//! etcd's JSON gateway as `root`, and the state of a node.
+//! Calls etcd's JSON gateway as `root`, and probes a node.
 
 use super::config::{self, CLIENT_SOCKET, METRICS_SOCKET};
 use crate::http::{Api, At, each, text};

@@ -1,4 +1,4 @@
-//! Questions about the keys.
+//! Assertion queries for etcd: the value of a key, or the number of keys with a prefix.
 
 use super::{
     Etcd,

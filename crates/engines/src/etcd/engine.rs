@@ -1,4 +1,4 @@
-//! What Mainstay sees of this engine: its facts, and which module does what.
+//! Implements `Engine` for etcd: its description, its capabilities, and delegation to the other modules.
 
 use super::{Etcd, NAME, accounts, api, config, members, restore};
 use async_trait::async_trait;

@@ -1,5 +1,5 @@
-//! How a cluster begins, and how nodes join and leave it. A node joins as a learner and gets its vote when it has caught up, so
-//! one that fails on the way costs no majority.
+//! Bootstraps a cluster, and adds and removes members. A node joins as a learner and becomes a voter once it has caught up, so a failed
+//! join does not endanger the quorum.
 
 use super::{
     Etcd,

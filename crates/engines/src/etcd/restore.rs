@@ -1,4 +1,4 @@
-//! From a snapshot to a cluster of one node, which others join.
+//! Restores a snapshot as a single-node cluster, which the other nodes then join.
 
 use super::{
     Etcd,

@@ -1,4 +1,4 @@
-//! What a broker knows of its cluster: brokers, partitions, offsets, and the controllers that vote.
+//! Reads cluster metadata from a broker: brokers, partitions, offsets and the controller quorum. Also reassigns partitions.
 
 use super::wire::{Link, TIMEOUT_MS, check_error_code, explained, text};
 use kafka_protocol::messages::{

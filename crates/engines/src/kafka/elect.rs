@@ -1,5 +1,5 @@
-//! A leader for partitions that Kafka leaves without one. After all brokers crashed at once, it waits for the last leader of each
-//! partition: for ever if that one has lost its disk, and if it returns empty, the others delete their copies.
+//! Elects a leader for partitions that Kafka leaves without one. After all brokers have crashed at once, Kafka waits for each partition's
+//! last leader. If that broker has lost its disk, the wait never ends; if it returns empty, the others delete their replicas.
 
 use super::{
     cluster::{Cluster, Partition, reassign},

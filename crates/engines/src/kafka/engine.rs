@@ -1,4 +1,4 @@
-//! What Mainstay sees of this engine: its facts, and which module does what.
+//! Implements `Engine` for Kafka: its description, its capabilities, and delegation to the other modules.
 
 use super::{Kafka, NAME, accounts, cluster, config, members};
 use crate::java;

@@ -1,4 +1,4 @@
-//! The offsets and the settings of groups, into a backup and back. A streams group commits its offsets as a consumer group does.
+//! Backs up and restores the offsets and settings of groups. A streams group commits its offsets as a consumer group does.
 
 use super::{
     cluster::Cluster,

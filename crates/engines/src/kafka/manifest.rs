@@ -1,4 +1,4 @@
-//! What a backup says of its topics, partitions and groups.
+//! A backup's manifest, `topics.json`: its topics, partitions and groups.
 
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, ops::Range};

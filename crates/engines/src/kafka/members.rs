@@ -1,5 +1,5 @@
-//! How nodes join and leave, and how a node stands. Kafka copies no partition by itself, so Mainstay sees to it that each has three
-//! copies, or one on every node.
+//! Adds, removes and probes nodes. Kafka does not reassign partitions by itself, so Mainstay gives each one three replicas, or one on
+//! every node of a smaller cluster.
 
 use super::{
     Kafka,

@@ -1,5 +1,5 @@
-//! From a backup to a cluster of one node, which others join. An empty server creates the topics and stops; the segments take the
-//! place of its empty ones; at the next start it builds their indices.
+//! Restores a backup as a single-node cluster, which the other nodes then join. An empty broker creates the topics and stops. The
+//! backup's segments then replace its empty ones, and it rebuilds their indexes at the next start.
 
 use super::{
     Kafka, batches,

@@ -1,6 +1,6 @@
-//! The cluster's user is `admin` of the master realm. Its password is set in the database, so that Mainstay needs no account in
-//! Keycloak and gets into restored data too. A mark says which password was set last: one that the owner sets in Keycloak stays
-//! until the cluster gets a new one.
+//! The cluster's user is `admin` of the master realm. Its password is set directly in the database, so that Mainstay needs no Keycloak
+//! account and can also access restored data. A marker identifies the password that Mainstay set last, so a password that the owner sets
+//! in Keycloak stays until the cluster gets a new one.
 
 use super::database::database;
 use aws_lc_rs::pbkdf2;

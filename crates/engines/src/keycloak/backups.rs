@@ -1,4 +1,4 @@
-//! Backups and the WAL archive are those of the database, under Keycloak's name and version.
+//! Delegates backups and WAL archiving to PostgreSQL, and labels the backups with Keycloak's name and version.
 
 use super::{
     Keycloak, NAME,

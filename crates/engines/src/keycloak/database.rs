@@ -1,4 +1,4 @@
-//! A node as PostgreSQL's driver sees it, and what is that driver's business alone.
+//! Maps a Keycloak node to its PostgreSQL node, and implements assertion queries and upgrades on that database.
 
 use super::Keycloak;
 use async_trait::async_trait;

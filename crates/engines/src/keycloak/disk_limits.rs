@@ -1,4 +1,4 @@
-//! The log and the temporary files are those of the database.
+//! Delegates the disk limits for WAL and temporary files to PostgreSQL.
 
 use super::{
     Keycloak,

@@ -1,4 +1,4 @@
-//! What Mainstay sees of this engine: its facts, and which module does what.
+//! Implements `Engine` for Keycloak: its description, its capabilities, and delegation to the other modules and to PostgreSQL.
 
 use super::{
     Keycloak, NAME,

@@ -1,4 +1,4 @@
-//! A promotion is that of the database. The server stops with the old primary and starts beside the new one.
+//! Delegates promotion to PostgreSQL. The Keycloak server stops with the old primary and starts beside the new one.
 
 use super::{
     Keycloak,

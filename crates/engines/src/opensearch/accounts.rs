@@ -1,4 +1,4 @@
-//! The customer's user, and what a new cluster's security plugin begins with.
+//! Sets up the cluster's user through the security plugin's API.
 
 use super::{
     OpenSearch,

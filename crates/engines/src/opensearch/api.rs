@@ -1,4 +1,4 @@
-//! The REST API as Mainstay, and the state of a node.
+//! Clients for a node's REST API, including the one that logs in as Mainstay's administrator.
 
 use super::config::{ADMIN, PID_FILE};
 use crate::{

@@ -1,4 +1,4 @@
-//! Questions about the documents.
+//! Assertion queries for OpenSearch: counts the documents of an index, optionally filtered by a query string.
 
 use super::{OpenSearch, accounts::as_user};
 use async_trait::async_trait;

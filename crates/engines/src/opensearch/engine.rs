@@ -1,4 +1,4 @@
-//! What Mainstay sees of this engine: its facts, and which module does what.
+//! Implements `Engine` for OpenSearch: its description, its capabilities, and delegation to the other modules.
 
 use super::{NAME, OpenSearch, accounts, capture, config, members::Standing, probe};
 use crate::java;

@@ -1,7 +1,7 @@
-//! OpenSearch with its security plugin. Its nodes vote; a backup is its own snapshot.
+//! OpenSearch with its security plugin. Its nodes form a quorum, and a backup is OpenSearch's own snapshot.
 //!
-//! **Mainstay has no password here.** It signs tokens with the key that it gives the server. The customer's user may do everything
-//! with indices, and nothing with the cluster. Accounts are in no backup: restored data gets those of its new cluster.
+//! **Mainstay has no password here.** It signs tokens with the key that it gives the server. The cluster's user can do everything with
+//! indices, but cannot manage the cluster. Backups contain no accounts: restored data gets those of its new cluster.
 
 mod accounts;
 mod api;

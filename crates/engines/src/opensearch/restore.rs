@@ -1,4 +1,4 @@
-//! From a snapshot to a cluster of one node, which others join: an empty server restores it.
+//! Restores a snapshot on an empty server, as a single-node cluster that the other nodes then join.
 
 use super::{
     OpenSearch,

@@ -1,4 +1,4 @@
-//! Questions about the queues.
+//! Assertion queries for RabbitMQ: the number of queues, or of the messages in a queue.
 
 use super::{
     RabbitMq,

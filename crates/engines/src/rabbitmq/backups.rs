@@ -1,4 +1,5 @@
-//! The two kinds of backups, and the way back from each to a first node that others join.
+//! Takes and restores both kinds of backup: a running broker's definitions, and a stopped broker's files. A restore creates the first
+//! node, which the others then join.
 
 use super::{
     NAME, RabbitMq,

@@ -1,4 +1,4 @@
-//! What a queue is when its client does not say: its type, and no delivery limit.
+//! Sets the defaults for queues whose clients specify none: the queue type, and no delivery limit.
 
 use super::{
     RabbitMq,

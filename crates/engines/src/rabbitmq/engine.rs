@@ -1,4 +1,4 @@
-//! What Mainstay sees of this engine: its facts, and which module does what.
+//! Implements `Engine` for RabbitMQ: its description, its capabilities, and delegation to the other modules.
 
 use super::{NAME, RabbitMq, api, config, defaults, member::Member, members};
 use async_trait::async_trait;

@@ -1,4 +1,5 @@
-//! What a node is in its cluster: a file in its data directory. Without the file, the data is lost and nothing starts.
+//! A node's cluster membership, stored in `member.json` in its data directory. Without that file, the data counts as lost and the node
+//! does not start.
 
 use mainstay_drivers::{Result, engine::Node, files::unblocked};
 use mainstay_engine_support::{data_lost, private_file};

@@ -1,4 +1,4 @@
-//! The type of queues whose clients name none, and what the configuration says of it.
+//! The default queue type and delivery limit, and their lines in `rabbitmq.conf`.
 
 use mainstay_drivers::engine::Node;
 
