@@ -1,4 +1,4 @@
-//! What engines have in common.
+//! Code shared by all engines.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests own their files"))]
 
 pub mod at_start;

@@ -1,4 +1,4 @@
-//! What the migrations of all engines have in common.
+//! Code shared by the migrations of all engines.
 
 use crate::host_files;
 use flate2::read::MultiGzDecoder;

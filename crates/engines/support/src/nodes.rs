@@ -1,4 +1,4 @@
-//! What any engine knows of a node without asking its server.
+//! Helpers for any engine that need no connection to the server, such as a node's process state and derived secrets.
 
 use aws_lc_rs::hmac;
 use mainstay_drivers::{

@@ -1,4 +1,4 @@
-//! Finds the table that a person means, and says why a copy cannot have a name.
+//! Resolves a table name that a user typed, and builds the errors for a copy whose name is taken or cannot be used.
 
 use mainstay_drivers::Result;
 use mainstay_model::{
