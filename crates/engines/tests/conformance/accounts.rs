@@ -1,4 +1,4 @@
-//! Who may come in, and what they may do.
+//! Tests logins, privileges, the secrecy of passwords, and password rotation.
 
 use crate::bed::*;
 use mainstay_model::{Secret, credentials::Credentials};

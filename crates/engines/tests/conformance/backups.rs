@@ -1,5 +1,4 @@
-//! A backup of a busy cluster, from its primary and from a replica, and the way back: into a new
-//! cluster under other names, and in place.
+//! Tests backups of a primary and a replica under write load, and their restore: to a new cluster with other names, and in place.
 
 use crate::{bed::*, load::Load};
 use mainstay_drivers::engine::Node;

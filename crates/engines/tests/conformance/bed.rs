@@ -1,5 +1,5 @@
-//! One installed version of one engine on a bed of its own: the real runtime, a real repository, and
-//! the verbs of an agent in an agent's order. Whatever a case starts ends with its bed.
+//! The test fixture for one installed version of one engine: the real runtime, a real repository, and helpers that call the engine in the
+//! same order as the agent. Dropping it kills every process that the test started.
 
 use crate::probes::{self, Probe, Session};
 pub use crate::ranges::*;

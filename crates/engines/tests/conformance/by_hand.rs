@@ -1,5 +1,5 @@
-//! Without Mainstay: a person with restic, a recovery key and the commands that a backup prints. The
-//! commands are run as they are printed, with the placeholders filled in and a port of our own.
+//! Tests a restore without Mainstay, using only restic, a recovery key and the commands that a backup prints. The commands run as
+//! printed, with the placeholders filled in and a port reserved for the test.
 
 use crate::{
     bed::*,

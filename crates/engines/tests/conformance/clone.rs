@@ -1,4 +1,4 @@
-//! MySQL copies its own data, and only what InnoDB keeps: what a copy would lack is told, never left out in silence.
+//! Tests that MySQL refuses backups and replicas if a clone would lack a table, as it copies only InnoDB data.
 
 use crate::bed::*;
 use mainstay_drivers::progress::Progress;

@@ -1,4 +1,4 @@
-//! What must never become a backup, and what must never be served from one.
+//! Tests that an interrupted backup is never stored, and that a damaged or incompatible one is never restored.
 
 use crate::bed::*;
 use mainstay_drivers::{

@@ -1,5 +1,4 @@
-//! A throw-away instance: what may be asked of it, what its own tools say, and that nothing of it gets
-//! out of this host's network.
+//! Tests the temporary instance of a restore test: assertion queries, the engine's own checks, and network isolation.
 
 use crate::bed::*;
 use mainstay_drivers::{

@@ -1,5 +1,5 @@
-//! PostgreSQL with TimescaleDB or Hydra: what was made with the extension comes back, where the host has the same version of
-//! it, and a newer package is taken up.
+//! Tests PostgreSQL with TimescaleDB or Hydra: the extension's objects are restored if the host has the same version of it, and a restart
+//! updates the extension to a newer package.
 
 use crate::bed::*;
 use mainstay_drivers::engine::Node;

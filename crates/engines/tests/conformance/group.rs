@@ -1,4 +1,4 @@
-//! Holds on writes, and a capture whose point is decided during one: what groups are made of.
+//! Tests the building blocks of group backups: pausing writes, and a backup whose consistency point falls within the pause.
 
 use crate::{bed::*, load::Load};
 use mainstay_drivers::{gate::Gate, progress::Progress};

@@ -1,4 +1,4 @@
-//! The planned hand-over under writes, its way back, and histories that must not be taken for one.
+//! Tests planned switchovers under write load, their cancellation, and that diverged histories are told apart.
 
 use crate::{bed::*, load::Load};
 use mainstay_drivers::{engine::Node, runtime::StopMode};

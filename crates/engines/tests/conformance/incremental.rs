@@ -1,4 +1,4 @@
-//! Backups built on earlier ones: whatever happened in between, what comes back is what was there.
+//! Tests that an incremental backup restores the right data, whatever changed since the previous backup.
 #![allow(clippy::disallowed_methods, reason = "cp copies a directory with its times")]
 
 use crate::bed::{Bed, is_primary, on_every_version, on_newest};

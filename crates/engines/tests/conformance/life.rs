@@ -1,4 +1,4 @@
-//! Made, stopped, started again: twice, and interrupted.
+//! Tests creating, stopping and restarting nodes, also when a step is repeated or interrupted.
 
 use crate::bed::*;
 use mainstay_drivers::{progress::Progress, runtime::StopMode};

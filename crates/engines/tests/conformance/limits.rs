@@ -1,5 +1,5 @@
-//! Settings that need a restart, on a cluster with replicas: whatever is raised or lowered, and whatever
-//! happens before everybody has it, each replica starts and follows.
+//! Tests settings that need a restart, on a cluster with replicas. Each replica must start and replicate, whether a value is raised or
+//! lowered, and whatever happens before all nodes have applied it.
 
 use crate::bed::*;
 use mainstay_drivers::{engine::Node, runtime::StopMode};

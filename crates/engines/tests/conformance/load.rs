@@ -1,5 +1,5 @@
-//! Customers that write all the time, each number once, and remember which were acknowledged. They
-//! go where the write path leads, are cut off when it turns, and come again.
+//! A write load: clients insert unique numbers continuously, and record which were acknowledged. When the target node changes, they
+//! disconnect and reconnect to the new one.
 
 use crate::{bed::Bed, probes::Probe};
 use mainstay_drivers::engine::Node;

@@ -1,10 +1,9 @@
-//! What every engine owes, tried on every version of every engine of the list that is installed
-//! here: real servers, the real runtime, a real repository. No engine is named; what differs between
-//! them is how a number is written and read back, and that is a row in `probes.rs`.
+//! Conformance tests for every installed version of every engine, with real servers, the real runtime and a real repository. The shared
+//! cases name no engine: `probes.rs` defines how each one writes and reads a number.
 //!
 //! Where versions of an engine do not differ, a case runs with the newest one; `make soak` runs all with every version.
 //!
-//! Each case runs the verbs in the order in which the agent and the control plane use them.
+//! Each case calls the engine in the same order as the agent and the control plane.
 #![allow(clippy::disallowed_methods, reason = "tests own their files")]
 
 mod accounts;

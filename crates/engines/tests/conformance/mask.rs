@@ -1,4 +1,4 @@
-//! What single engines derive from rows has no original value after a mask.
+//! Tests that masking leaves no original values in engine-specific derived data, such as row history and statistics.
 
 use crate::bed::*;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! How engines with the protocol of MySQL are spoken to.
+//! The test client and test statements for MariaDB and MySQL.
 
 use crate::probes::{Dump, Moving, Ordinary, Probe, Session, Target, Told, megabyte};
 use async_trait::async_trait;

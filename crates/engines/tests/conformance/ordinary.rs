@@ -1,4 +1,4 @@
-//! What ordinary databases hold, and tools that lie: nothing of it is lost in silence.
+//! Tests that backups contain all common kinds of database objects, and fail if the backup tool falsely reports success.
 
 use crate::bed::*;
 use std::{

@@ -1,4 +1,4 @@
-//! Nodes that all accept writes: written to, lost, joined under load, stopped as a whole, backed up and restored.
+//! Tests multi-primary clusters: writes on all nodes, the loss of a node, a join under load, a full stop, backup and restore.
 
 use crate::{bed::*, load::Load};
 use mainstay_drivers::{engine::Node, multi_primary::MultiPrimary, progress::Progress, runtime::StopMode};

@@ -1,6 +1,5 @@
-//! The one place of the suite that knows how engines are spoken to: a row for each URL scheme of
-//! [`Info::url_scheme`], or for an engine that has its own, and a session behind it that writes and reads numbers. A new
-//! engine of a known scheme needs nothing here.
+//! The suite's test clients: an entry for each URL scheme of [`Info::url_scheme`], or for an engine that needs its own, with a session
+//! that writes and reads numbers. A new engine with a known scheme needs nothing here.
 
 use async_trait::async_trait;
 use mainstay_drivers::engine::{Info, Node};

@@ -1,4 +1,4 @@
-//! Replicas: seeded empty and with data, behind and in step, cut off, and gone for good.
+//! Tests replicas: seeding from an empty or a filled primary, lag and catch-up, disconnection, and removal.
 
 use crate::{bed::*, load::Load};
 use mainstay_model::node::{EngineState, NodeRole};

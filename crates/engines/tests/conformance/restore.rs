@@ -1,4 +1,4 @@
-//! Backups as an agent makes and restores them, and the sink it writes through.
+//! Test helpers that take and restore backups as the agent does, and the sink that writes the restored files.
 
 use crate::bed::{Bed, give, is_ready, served};
 use mainstay_drivers::{

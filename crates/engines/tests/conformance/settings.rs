@@ -1,5 +1,4 @@
-//! Every listed parameter, on a real server: the default it is said to have, a changed value, whether
-//! that waits for a restart, and the way back.
+//! Tests every listed parameter on a real server: its stated default, a changed value, whether that needs a restart, and the reset.
 
 use crate::{
     bed::*,

@@ -1,4 +1,4 @@
-//! What a probe says in each state of an instance, and that it never says more than it saw.
+//! Tests the probe's result in each state of an instance, and that it reports nothing that it has not observed.
 
 use crate::bed::*;
 use mainstay_drivers::engine::Node;

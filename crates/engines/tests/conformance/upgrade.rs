@@ -1,4 +1,4 @@
-//! From each installed version to each newer one that does not serve its data as they are.
+//! Tests upgrades from each installed version to each newer one that cannot use its data unchanged.
 
 use crate::bed::*;
 use mainstay_drivers::{

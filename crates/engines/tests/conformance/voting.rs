@@ -1,4 +1,4 @@
-//! One node of an engine whose nodes vote. What several do together is tried with the whole product, which starts them.
+//! Tests a single node of each quorum-based engine. Clusters of several nodes are tested with the whole product, which starts them.
 
 use crate::{bed::*, load::Load};
 use mainstay_drivers::{

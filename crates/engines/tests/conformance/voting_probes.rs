@@ -1,4 +1,4 @@
-//! How engines without replicas are spoken to.
+//! The test clients and test statements for RabbitMQ, etcd, OpenSearch, Kafka and ClickHouse.
 
 use crate::probes::{Ordinary, Probe, Session, Target, Told, megabyte};
 use async_trait::async_trait;

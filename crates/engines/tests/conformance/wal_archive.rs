@@ -1,4 +1,4 @@
-//! The log: taken over as it is written, said how far it is complete, and replayed to a moment.
+//! Tests WAL and binary log archiving: continuous copying, the reported archive position, and replay to a point in time.
 
 mod mysql;
 

@@ -1,4 +1,4 @@
-//! Consoles against the real servers: what they say, how they are interrupted, and what they cannot reach.
+//! Tests the consoles against real servers: their output, the cancelling of statements, and what they must refuse.
 #![allow(clippy::disallowed_methods, reason = "tests own their files")]
 
 mod mysql_family;

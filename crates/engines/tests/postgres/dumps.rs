@@ -1,4 +1,5 @@
-//! A dump gives the same database as with `psql` or `pg_restore`, or is refused with the way out. `pg_dump` is the judge.
+//! Tests that loading a dump gives the same database as `psql` or `pg_restore`, or fails with advice. Results are compared with
+//! `pg_dump`.
 
 use super::*;
 use flate2::{Compression, write::GzEncoder};

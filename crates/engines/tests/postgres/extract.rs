@@ -1,4 +1,4 @@
-//! What belongs to a table comes back with it, or is listed. `pg_dump` is the judge.
+//! Tests that a restored table has all of its related objects, or that the missing ones are listed. Results are compared with `pg_dump`.
 
 use super::{
     dumps::{content, tool},

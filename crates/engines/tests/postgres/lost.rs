@@ -1,4 +1,4 @@
-//! A primary that is gone, and the log it left behind.
+//! Tests that a replica is given the WAL that a failed primary left in its data directory.
 
 use super::*;
 use std::os::unix::fs::FileExt;

@@ -1,5 +1,5 @@
-//! What ordinary databases hold and what owners do with theirs: none of it may stop a backup, a hold or a
-//! restore, or be lost in silence.
+//! Tests that common database contents and owners' settings never break a backup, a write pause or a restore, and are never lost
+//! silently.
 
 use super::*;
 use mainstay_model::backup::{DamagedTable, UnloggedTable};

@@ -1,4 +1,4 @@
-//! Dragonfly by its stub, and a snapshot as KeyDB writes it.
+//! Tests Dragonfly against its stub, and the restore of a snapshot in KeyDB's format.
 
 use super::*;
 

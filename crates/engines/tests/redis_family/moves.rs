@@ -1,4 +1,4 @@
-//! Moves of slots in states that only a failure at a certain moment leaves.
+//! Tests moves of hash slots from states that only a failure at a specific moment leaves behind.
 
 use super::*;
 use mainstay_drivers::sharding::Sharding;

@@ -1,4 +1,4 @@
-//! Storages that take nothing for a while, and applications that take everything.
+//! Tests a backup whose storage stalls, and a server whose clients use all connections.
 
 use super::*;
 

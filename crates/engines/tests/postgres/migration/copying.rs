@@ -1,4 +1,4 @@
-//! A copy while the source is read-only: what arrives, what is listed, and what is found to differ.
+//! Tests migration from a read-only source: what is copied, what is listed as left out, and which differences are detected.
 
 use super::*;
 

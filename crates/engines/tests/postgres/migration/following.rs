@@ -1,4 +1,4 @@
-//! A followed source takes every write, and what its log does not carry is copied or found.
+//! Tests live migration: the source keeps accepting all writes, and changes that replication does not carry are copied or detected.
 
 use super::*;
 
