@@ -1,4 +1,4 @@
-//! The capture of a sharded cluster: those of its primaries, at one point, as one source with a directory for each shard.
+//! Captures a sharded cluster: reads all its primaries at one point in time, and joins them into one source with a directory per shard.
 
 use crate::{
     agent::{Act, Agent},

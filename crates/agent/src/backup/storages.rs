@@ -1,4 +1,4 @@
-//! Verbs about a storage as a whole.
+//! Verbs for a whole storage: report its traffic, find deleted objects, and undelete them.
 
 use crate::agent::{Act, Agent};
 use mainstay_drivers::{

@@ -1,4 +1,4 @@
-//! Builds that no catalogue has: searches the channel for them, and keeps the list that the control plane has stored.
+//! Searches the package channel for builds that are in no catalogue, and saves the control plane's list of builds found this way.
 
 use crate::{
     agent::{Act, Agent},

@@ -1,4 +1,4 @@
-//! For how long the control plane has not called this agent.
+//! Tracks the time since the control plane last called this agent.
 
 use parking_lot::Mutex;
 

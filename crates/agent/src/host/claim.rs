@@ -1,4 +1,4 @@
-//! The control plane that this host obeys, and the first host after its control plane was replaced.
+//! Refuses calls from a control plane that was replaced, and cuts a replaced first host off from the other hosts.
 
 use crate::{
     agent::{Act, Agent},

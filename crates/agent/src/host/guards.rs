@@ -1,4 +1,4 @@
-//! What the firewall rules of each cluster are made from. After a start of the agent, that is what the gateway has saved.
+//! The inputs of each cluster's firewall rules. When the agent starts, they are read from the gateway's saved routes and tunnels.
 
 use crate::host::files::read_json;
 use mainstay_model::{

@@ -1,4 +1,4 @@
-//! This host among the others: its certificate, and the tunnels of its gateway.
+//! Networking between hosts: outgoing connections, this host's certificate, and the tunnels of its gateway.
 
 use crate::{
     agent::{Act, Agent},

@@ -1,4 +1,4 @@
-//! What a node does, has and has logged. Nothing here needs a generation.
+//! Inspects a node: sessions, top queries, data and logs. These calls need no generation.
 
 mod limits;
 mod log_search;

@@ -1,4 +1,4 @@
-//! Where this host's endpoints lead: as the control plane said, but to the primary that the key names.
+//! Applies the control plane's routes to this host's endpoints, with the primary taken from the cluster's leader key.
 
 use crate::{agent::Agent, lead::state::Shared};
 use mainstay_gateway::boot_time;

@@ -1,4 +1,4 @@
-//! Runs the state machine of one node: tells it what happens, and does what it says.
+//! Runs the failover state machine of one node: feeds it events, and performs the actions that it returns.
 
 use crate::{
     agent::Agent,

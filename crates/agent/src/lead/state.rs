@@ -1,4 +1,4 @@
-//! What the agent knows of other hosts and of each cluster's key, in memory and in `agent/lead/`.
+//! The agent's failover state: the other hosts and each cluster's leader key, in memory and in `agent/lead/`.
 
 use crate::host::files::{blocking, own_dir, read_json, remove_file, write_json};
 use mainstay_coordination::{Etcd, Kept, Lead};

@@ -1,4 +1,4 @@
-//! What the control plane and other agents ask about failover.
+//! The failover verbs that the control plane and other agents call.
 
 use crate::{
     agent::{Act, Agent},

@@ -1,4 +1,4 @@
-//! Keeps failover going: reads etcd, runs this host's member of it, and has a state machine for each node.
+//! The background loops of failover: poll etcd, keep this host's etcd member running, and run a state machine for each node.
 
 use crate::{
     agent::Agent,

@@ -1,4 +1,4 @@
-//! What failover does to an engine, and what it sees of it.
+//! Probes an engine for the failover state machine, and performs the actions on it, such as start, promote, follow and fence.
 
 use crate::{
     agent::{Act, Agent},

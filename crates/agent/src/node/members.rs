@@ -1,4 +1,4 @@
-//! Nodes of clusters where all of them accept writes: how they begin, and how others join.
+//! Nodes of multi-primary clusters: bootstrapping a cluster, joining it, and checking that a node may stop.
 
 use crate::{
     agent::{Act, Agent},

@@ -1,4 +1,4 @@
-//! How a node stands with the others, where all nodes of a cluster accept writes.
+//! Adds a node's membership in its multi-primary cluster to a probe.
 
 use mainstay_drivers::{
     engine::{Engine, Exposure, Node, NodePlan},

@@ -1,5 +1,5 @@
-//! The storages of a host that joined: it asks the first host to do the work. So every kind of storage serves every host,
-//! one process writes to each repository, and logins and keys stay on one machine.
+//! Storage access on a joined host: requests are forwarded to the first host. So every kind of storage works for every host, only one
+//! process writes to each repository, and credentials and keys stay on one machine.
 
 use crate::{
     backup::pipe::{CHUNK, TICK},

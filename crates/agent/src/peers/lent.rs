@@ -1,4 +1,4 @@
-//! The first host works in a repository for another host, as far as that one's ticket allows.
+//! Runs the repository requests of another host on the first host, as far as that host's ticket allows.
 
 use crate::{
     agent::{Act, Agent},

@@ -1,4 +1,4 @@
-//! Captures that have their point together.
+//! Group backups: all members are captured at the same point in time.
 
 use crate::{host::Host, restore::stored};
 use mainstay_drivers::{engine::NodePlan, storage::Stored};

@@ -1,5 +1,4 @@
-//! What the agent refuses: orders of the past, directories that are not the node's, names that are
-//! paths.
+//! The agent's safety checks: it refuses outdated generations, directories that do not belong to the node, and paths given as names.
 
 use crate::{host::Host, life::pair};
 use mainstay_drivers::engine::NodePlan;

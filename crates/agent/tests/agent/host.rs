@@ -1,5 +1,5 @@
-//! An agent in an async runtime of its own, so that it can be killed like a process: its tasks are
-//! gone at their next await, and the fake world around it goes on.
+//! A test agent in its own async runtime, so that it can be killed like a process: its tasks are dropped at their next await, while the
+//! fakes around it keep running.
 
 use mainstay_agent::{Agent, Parts};
 use mainstay_drivers::runtime::InstanceId;

@@ -1,4 +1,4 @@
-//! A node's life and a hand-over, on both styles of engine.
+//! A node's lifecycle and a switchover, on both fake engines.
 
 use crate::host::Host;
 use mainstay_drivers::{engine::Configured, runtime::InstanceState};

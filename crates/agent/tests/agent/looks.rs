@@ -1,4 +1,4 @@
-//! Looks, the endpoint and the host.
+//! Probes, logs, routes and the host's description.
 
 use crate::{host::Host, life::pair};
 use mainstay_agent::GatewayProcesses;

@@ -1,6 +1,5 @@
-//! A whole story, told once without trouble, and then once for every point at which something can
-//! go wrong: it fails there, its reply is lost there, or the agent is killed there. Each time the
-//! control plane makes the call again, and the world must come out the same.
+//! Fault injection. One scenario runs without faults, and then again for each point at which a call can fail, lose its reply, or have the
+//! agent killed. The call is retried, as the control plane would do, and the final state must be the same each time.
 
 use crate::{host::Host, restore::stored};
 use mainstay_drivers::engine::NodePlan;

@@ -1,5 +1,4 @@
-//! The agent as the control plane meets it: through its socket, in a fake world, killed and opened
-//! again as tests please.
+//! Tests the agent through its socket, as the control plane calls it. It runs among fakes, and tests can kill and restart it.
 
 mod etcd;
 mod group;
