@@ -1,4 +1,4 @@
-//! Reads and checks entries of builds. Their names become paths, so none is used before it came through here.
+//! Reads and validates the catalogue entries of builds. Their names become paths, so every entry is validated here before it is used.
 
 use crate::{
     advisories::{self, Advisory},

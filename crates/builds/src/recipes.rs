@@ -1,4 +1,5 @@
-//! What builds are made of, and what may take the place of a build's packages. `scripts/catalogue.py` reads the same recipes.
+//! The packages that make up each build, and the rules for which newer ones may replace them. `scripts/catalogue.py` reads the same
+//! recipes.
 
 use crate::releases::{Release, releases, series};
 use mainstay_model::build::{Build, Wanted, order};

@@ -1,4 +1,4 @@
-//! What the file name of a package says, and which of two packages or builds is the later one.
+//! Parses the file names of packages, and compares their versions.
 
 use mainstay_model::build::{Build, numbers};
 use rattler_conda_types::Version;

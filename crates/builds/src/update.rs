@@ -1,4 +1,4 @@
-//! Finds builds that no catalogue has in the channel: the successors of builds, and the build that a backup lists.
+//! Searches the package channel for builds that are in no catalogue: updates of known builds, and the build that a backup lists.
 
 use crate::{
     catalogue::{ARCH, Catalogue},
