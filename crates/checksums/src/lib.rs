@@ -1,5 +1,5 @@
-//! Checksums of engines that no library has. Every byte of a backup runs through them, also in tests, which are built
-//! without optimisation: a crate of its own can have it all the same. Functions that are inlined would lose it.
+//! Engines' checksums that no library provides. Every byte of a backup passes through them, so they have their own crate, which is
+//! optimised even in test builds. A function inlined into another crate would lose that optimisation.
 
 pub mod chunker;
 pub mod rabin;

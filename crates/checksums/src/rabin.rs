@@ -1,5 +1,5 @@
-//! Where restic cuts a stream into chunks: after 64 bytes whose Rabin fingerprint ends in zeros. Each step needs the one before it,
-//! so libraries wait for a table at every byte. Here four parts of the stream are searched side by side.
+//! Finds restic's chunk boundaries: after 64 bytes whose Rabin fingerprint ends in zeros. Each step depends on the previous one, so
+//! libraries stall on a table lookup at every byte. This code searches four parts of the stream at once.
 
 pub const WINDOW: usize = 64;
 const LANES: usize = 4;
