@@ -1,5 +1,5 @@
-//! Some engines hold a key whose certificate is of Mainstay's CA and names the address that the API has too. A server that shows
-//! such a certificate is left before anything is sent to it.
+//! Refuses a server that presents a database node's certificate, before any request is sent. Some engines hold the key of a certificate
+//! that Mainstay's CA signed for the same address as the API's, so they could pose as the API.
 
 use hyper_util::client::legacy::connect::Connection;
 use mainstay_model::fleet::NODE_MARK;

@@ -1,4 +1,4 @@
-//! Problem documents back into errors: the reverse of the server's one table.
+//! Converts the API's problem documents back into errors: the reverse of the server's mapping from errors to HTTP statuses.
 
 use mainstay_api_types::Problem;
 use mainstay_model::{Error, ErrorCode, Kind, Result};
