@@ -1,8 +1,8 @@
-//! What one node does about its cluster's key. No I/O: it is told what happened and what time it is, in milliseconds of a clock
-//! that never jumps, and says what to do.
+//! The failover state machine of one node, driven by its cluster's leader key. It does no I/O: it is given events and the time, in
+//! milliseconds of a monotonic clock, and returns actions.
 //!
-//! After every call its runner first saves [`Lead::kept`], then applies [`Lead::own_gate`] and [`Kept::cut_off_from`], and only
-//! then performs the actions or passes an answer on.
+//! After every call, the runner first saves [`Lead::kept`], then applies [`Lead::own_gate`] and [`Kept::cut_off_from`], and only then
+//! performs the actions or passes an answer on.
 
 mod heirs;
 mod primary;

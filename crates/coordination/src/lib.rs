@@ -1,7 +1,7 @@
-//! Who the primary is on several hosts.
+//! Decides which node is the primary of a cluster that spans several hosts.
 //!
-//! etcd has one [`Key`](mainstay_model::leader::Key) for each cluster. [`Lead`] is what one node does about it: a pure state
-//! machine, run by the node's agent and by the simulation in `tests/`. [`Etcd`] reads and replaces keys.
+//! etcd has one leader [`Key`](mainstay_model::leader::Key) for each cluster. [`Lead`] is one node's failover logic: a pure state machine,
+//! run by the node's agent and by the simulation in `tests/`. [`Etcd`] reads and replaces keys.
 
 mod etcd;
 mod lead;

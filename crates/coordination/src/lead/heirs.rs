@@ -1,8 +1,8 @@
-//! Who may take over.
+//! Maintains the heirs: the replicas that may take over.
 //!
-//! While the key says `confirmed`, the engine waits for at least one replica, and only for heirs. So a replica that joins, and
-//! the end of waiting, come into the key first and to the engine second. One that leaves, and the beginning of waiting, come to
-//! the engine first, and into the key only when a replica that stays has everything from before.
+//! While the leader key says `confirmed`, the engine waits for at least one replica to confirm each write, and only for heirs. So adding an
+//! heir, or turning synchronous replication off, changes the key first and the engine second. Removing an heir, or turning it on, changes
+//! the engine first, and the key only once a remaining replica has all earlier writes.
 
 use super::{Action, Lead, Look, Work};
 use mainstay_model::{

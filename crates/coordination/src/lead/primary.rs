@@ -1,4 +1,4 @@
-//! The node that has the role: it renews the key, and clients reach it only while nobody can have taken over.
+//! The primary's side of failover: it renews the leader key, and clients reach it only while no other node can have taken over.
 
 use super::{AGAIN, Action, Engine, Lead, Look, Own, Work, heirs::InStep};
 use mainstay_model::{

@@ -1,4 +1,4 @@
-//! Taking the role: claim the key, cut all nodes off from the old primary, and give it to the one with the most data.
+//! A takeover: claim the leader key, cut all nodes off from the old primary, and give the role to the heir with the most data.
 
 use super::{AFTER_OUTAGE, AGAIN, Action, Engine, FRESH, Lead};
 use mainstay_model::{

@@ -1,5 +1,5 @@
-//! Whom a primary waits for while the control plane decides the roles: without etcd, with failover off, and during operations.
-//! Nobody takes over by itself then, so the engine is simply told.
+//! Chooses a primary's synchronous replicas while the control plane decides the roles: without etcd, with failover off, and during
+//! operations. No node takes over by itself then, so the engine is configured directly.
 
 use super::{Action, Engine, Lead, heirs::ALONE};
 use mainstay_model::{
