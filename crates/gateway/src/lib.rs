@@ -1,33 +1,28 @@
-//! The client endpoint: one stable address a cluster that always leads to the right node.
+//! The gateway gives each cluster a stable address that always leads to the right node.
 //!
-//! The gateway is a process of its own, because a session lives exactly as long as the process
-//! that copies its bytes: agent and control plane may be killed or replaced while it runs. It
-//! decides nothing. It is told a [`ClusterRoute`](mainstay_model::route::ClusterRoute) a cluster
-//! over its control socket, writes it down before it obeys, and after a restart serves what was
-//! written without being told again.
+//! It is a separate process, because a session ends with the process that forwards its bytes: the agent and the control plane may be killed
+//! or replaced while the gateway runs. It makes no decisions. It receives one [`ClusterRoute`](mainstay_model::route::ClusterRoute) per
+//! cluster over its control socket, saves it before applying it, and serves the saved routes after a restart.
 //!
 //! Each folder is a layer that uses only those before it: [`system`], [`certificates`], [`transport`], [`routing`], [`sessions`],
 //! [`endpoints`], [`control`].
 //!
-//! # What is promised
+//! # Guarantees
 //!
-//! A route is applied whole. It is published in one swap ([`routing::policy`]), and everything that acts
-//! on it, an arriving connection or an open session, holds the very policy it was last judged by.
-//! When the last holder of the old one lets go, nobody lives under it any more: only then does
-//! `set` reply. So after the reply to a narrower allow-list or another primary there is no
-//! session left that the new route would not admit, and there was no moment in which half of it
-//! was in force.
+//! A route is applied atomically, in one swap ([`routing::policy`]). Every new connection and open session holds the policy that it was
+//! last checked against, and `set` replies only when the old policy has no holder left. So after the reply to a narrower allow-list or a
+//! new primary, no session remains that the new route would refuse, and the route was never half applied.
 //!
-//! No backend hears of a peer that is not allowed. It is told why, where its engine has words for that ([`sessions`]).
-//! While there is no target, connections wait with their bytes unread in the kernel: nothing is
-//! ever replayed, and a hand-over inside the hold limit is a pause rather than an error.
+//! A client that is not allowed never reaches a backend. It is told why, if its engine's protocol has a message for that ([`sessions`]).
+//! While a route has no target, connections wait with their bytes unread in the kernel: nothing is ever replayed, and a switchover within
+//! the hold limit is a pause rather than an error.
 //!
-//! A client that begins with TLS, or with its engine's request for it, speaks TLS with the gateway, and plain text
-//! goes on to the backend ([`transport::tls`]). Every other session is carried as it comes, unless the route requires TLS and the
-//! client begins in plain text. What became of each connection is logged ([`routing::connection_log`]).
+//! If a client begins with TLS, or with its engine's request for it, the gateway terminates TLS and forwards plain text to the backend
+//! ([`transport::tls`]). Every other session is forwarded unchanged, unless the route requires TLS and the client begins in plain text. The
+//! outcome of each connection is logged ([`routing::connection_log`]).
 //!
-//! Where the engine can, sessions of the read-write endpoint are followed: they pause for a planned promotion and continue on the
-//! new primary ([`routing::pause`]).
+//! For engines that support it, the gateway tracks the protocol of read-write sessions, so that they pause for a planned promotion and
+//! continue on the new primary ([`routing::pause`]).
 //!
 //! Nodes on other hosts are reached through the gateways there ([`transport::tunnels`]), and a primary only while it
 //! has its lease ([`transport::gates`]).
@@ -35,7 +30,7 @@
 //! A new gateway takes over the sockets of the serving one ([`control::hand_over`]). That one keeps its connections, and all of the
 //! above holds for them too ([`control::draining`]).
 //!
-//! # What is bounded
+//! # Limits
 //!
 //! Each session costs two descriptors and two small buffers, and the number of sessions is capped
 //! below what the descriptor limit allows, so that a flood of clients is turned away while open

@@ -1,5 +1,5 @@
-//! With no descriptor left the gateway turns clients away and goes on. A program of its own,
-//! because the limit is the whole process's.
+//! Without free file descriptors, the gateway refuses new clients and keeps running. This is a separate test binary, because the limit
+//! applies to the whole process.
 
 #[path = "gateway/world.rs"]
 #[allow(dead_code)]

@@ -1,4 +1,4 @@
-//! The installation's own CA. It signs what HTTPS and the clusters' endpoints are served with, and who hosts are.
+//! The installation's own CA. It signs the certificates for HTTPS and the clusters' endpoints, and those that identify hosts.
 //!
 //! `mainstay up` creates it; the gateway only reads it, so that two processes never create two.
 

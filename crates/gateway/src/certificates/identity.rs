@@ -1,7 +1,7 @@
-//! Who a host is towards the other hosts: its key, its certificate from the installation's CA, and mutual TLS with them.
+//! A host's identity towards other hosts: its key, its certificate from the installation's CA, and mutual TLS with both.
 //!
-//! The files are read for each connection, so that a renewed certificate counts at once in every process. Whether a host
-//! with a good certificate still belongs to the installation is for the caller to say.
+//! The files are read for each connection, so that every process uses a renewed certificate at once. The caller must check whether a host
+//! with a valid certificate still belongs to the installation.
 
 use crate::system::{
     files::{private_parent, write_atomically},

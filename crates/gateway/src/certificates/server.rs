@@ -1,8 +1,8 @@
-//! Which certificate a client is shown.
+//! Chooses the certificate that a client gets.
 //!
-//! Certificates are signed by the installation's CA when a client asks for the first time, one for each address that
-//! clients come to, and again a month before they expire: no session notices. What `mainstay up` notes in a file beside
-//! the CA's own is read again every few seconds, so nothing needs a restart.
+//! The installation's CA signs one certificate for each address that clients connect to: on first use, and again a month before it expires.
+//! Open sessions are not affected. The settings that `mainstay up` writes next to the CA's files are reloaded every few seconds, so no
+//! change needs a restart.
 
 use super::{authority::Authority, identity::provider};
 use crate::system::files::{private_parent, write_atomically};

@@ -1,7 +1,7 @@
 //! The gateways that this one has replaced, and that still hold connections.
 //!
-//! They are part of the fence. So every change is repeated to them before it counts as done, and one that does not confirm it is
-//! killed. They also end by themselves as soon as no serving gateway holds their lifeline.
+//! Fencing must cover their connections too. So every change is forwarded to them before it counts as done, and a gateway that does not
+//! confirm it is killed. They also exit by themselves as soon as no serving gateway holds their hand-over connection (`lifeline`) open.
 
 use super::{
     client::Client,

@@ -1,7 +1,7 @@
-//! What is said on the control socket: one JSON document a line, a request and its reply.
+//! The protocol of the control socket: requests and replies, each one line of JSON.
 //!
-//! An agent may be newer than the gateway it finds running, because the gateway outlives
-//! upgrades. So every line carries a version, and unknown fields are passed over.
+//! The gateway outlives upgrades, so an agent may be newer than the running gateway. Every line therefore carries a version, and unknown
+//! fields are ignored.
 
 use crate::system::process::ProgramId;
 use mainstay_model::{

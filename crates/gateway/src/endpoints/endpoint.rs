@@ -1,4 +1,4 @@
-//! One listening address: opened as soon as it can be, accepted from as long as it is wanted.
+//! One listening address. Binding is retried until it succeeds; then connections are accepted until the endpoint is closed.
 
 use crate::{
     routing::{cluster::Cluster, policy::Side},

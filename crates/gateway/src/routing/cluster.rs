@@ -1,4 +1,4 @@
-//! One cluster as the gateway serves it: the policy in force and its counts.
+//! The gateway's state for one cluster: its current policy and its connection counters.
 
 use super::{
     connection_log::ConnectionLog,

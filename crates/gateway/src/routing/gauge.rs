@@ -1,4 +1,4 @@
-//! Counts things for as long as they exist.
+//! A gauge that counts live guards: dropping a guard decrements it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A pause of a cluster's sessions before a planned promotion, and what became of them.
+//! Pauses a cluster's sessions before a planned promotion, and counts how many were kept or closed.
 
 use super::gauge::Gauge;
 use mainstay_drivers::sessions::Obstacle;

@@ -1,8 +1,7 @@
-//! A route in force, and the proof that it no longer is.
+//! A policy: the route that is in force, with a signal for when nothing uses it any more.
 //!
-//! Whoever was judged by a policy holds it until it was judged by the next one or has ended.
-//! `Drop` therefore is the event "nobody acts on this any more", and waiting for it costs the
-//! same for ten sessions and ten thousand.
+//! A connection holds the policy that it was checked against until it is checked against the next one, or ends. So `Drop` means that no
+//! connection acts on the policy any more, and waiting for that costs the same for ten sessions as for ten thousand.
 
 use super::pause::Pause;
 use mainstay_model::{

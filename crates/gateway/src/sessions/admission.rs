@@ -1,4 +1,4 @@
-//! Judges a new connection, and starts its session or refuses it.
+//! Checks a new connection against the route and the session limit, then starts its session or refuses it.
 
 use super::{follow::Followed, refusal, session::Session};
 use crate::{

@@ -1,4 +1,4 @@
-//! A session whose protocol is followed, so that it can pause for a planned promotion and continue on the new primary.
+//! A session whose wire protocol the gateway tracks, so that it can pause for a planned promotion and continue on the new primary.
 
 use super::{
     pump::Pump,

@@ -1,4 +1,5 @@
-//! Carries a session's bytes past its follower. All state is here, so polling can stop at any moment and go on with another node.
+//! Forwards a session's bytes and shows them to its protocol tracker (`Follower`). All state is kept here, so polling can stop at any
+//! moment and resume with another node.
 
 use super::session::BUFFER_BYTES;
 use mainstay_drivers::sessions::{Duplex, Follower, Standing};

@@ -1,8 +1,7 @@
 //! One client connection, from its acceptance to its end.
 //!
-//! Two stages: reaching a backend, which may mean waiting for one, and carrying bytes. In both
-//! the first thing looked at is whether the route changed, so that no byte passes under a route
-//! that was replaced.
+//! A session has two stages: connecting to a backend, which may mean waiting for one, and forwarding bytes. Both first check whether the
+//! route has changed, so that no byte passes under a replaced route.
 
 use super::{
     cancel_request::{ToldToo, of_another, pass_first_message, tell},

@@ -1,4 +1,4 @@
-//! Who listens on an address: the question behind every "address already in use".
+//! Finds the process that listens on an address, for example to explain "address already in use".
 
 use procfs::{
     net::TcpState,

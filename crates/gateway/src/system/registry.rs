@@ -1,4 +1,4 @@
-//! Lists things for as long as they exist.
+//! A set of live items: dropping an item's registration removes it.
 
 use parking_lot::Mutex;
 use std::{

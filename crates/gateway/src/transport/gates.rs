@@ -1,8 +1,8 @@
-//! Until when connections to a node are let through: the fence of automatic failover.
+//! The fence of automatic failover. A gate is a deadline until which connections to a node are let through.
 //!
-//! Engines listen on loopback only, so whatever comes from an endpoint or from another host passes here. A gate closes by itself
-//! when its time has come, whatever the agent does, and a gateway that is stopped or dead passes nothing. Only the addresses are
-//! saved: after a restart these gates are closed until the agent sets them again.
+//! Engines listen on loopback only, so all traffic from an endpoint or another host passes here. A gate closes at its deadline, whatever
+//! the agent does, and a stopped or dead gateway forwards nothing. Deadlines are not saved, only addresses: after a restart, those gates
+//! are closed until the agent sets them again.
 
 use crate::system::{
     files::write_atomically,

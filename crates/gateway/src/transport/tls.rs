@@ -1,7 +1,7 @@
-//! Sessions of clients that speak TLS: it ends here, and the backend gets plain text.
+//! Terminates the TLS of clients; the backend gets plain text.
 //!
-//! Whether a client wants TLS shows in its first bytes, which are only peeked at. So a session without it is carried
-//! by the same code, from the same sockets, as where there is no TLS at all.
+//! A client's first bytes show whether it wants TLS, and they are only peeked at. So a session without TLS uses the same code and the same
+//! sockets as on a gateway that has no TLS at all.
 
 use super::backend::{Backend, speaks};
 use crate::{

@@ -1,4 +1,4 @@
-//! Who is let in, who is kept out, and what a change of the list does.
+//! Admission of clients: the allow-list, changes to it, and the session limit.
 
 use crate::world::*;
 use mainstay_model::route::{Route, Target};

@@ -1,4 +1,4 @@
-//! The reports of the gateways lead from the address that a node sees to its client.
+//! The gateways' connection reports map the address that a node sees to the client's real address.
 
 use crate::{tls::now, tunnels::host, world::*};
 use mainstay_gateway::{Authority, Role};

@@ -1,4 +1,4 @@
-//! What the gateway is told, what it keeps, and who may tell it.
+//! The control socket: setting routes, saving them, and access to the socket.
 
 use crate::world::*;
 use mainstay_gateway::{Client, run};

@@ -1,5 +1,4 @@
-//! A gateway in a temporary directory, backends that say who they are, and clients that come
-//! from addresses of their choice.
+//! Test fixtures: a gateway in a temporary directory, backends that identify themselves, and clients with a chosen source address.
 
 use mainstay_gateway::{Client, Options, TlsOptions, replace, run};
 use mainstay_model::{
