@@ -1,7 +1,7 @@
 //! E-mail over SMTP.
 //!
-//! `smtps://` speaks TLS from the first byte, `smtp://` demands STARTTLS. Only to this very machine
-//! may it be plain, where nobody listens in and local relays have no certificate that would fit.
+//! `smtps://` uses TLS from the first byte, and `smtp://` requires STARTTLS. Plain text is allowed only to a loopback address: that traffic
+//! cannot be intercepted, and local relays have no matching certificate.
 
 use crate::{MAX_TEXT, TIMEOUT};
 use async_trait::async_trait;

@@ -1,8 +1,7 @@
-//! The channels that tell people: e-mail, signed webhook, and webhooks of chat services.
+//! Notification channels: e-mail, signed webhooks, and webhooks of chat services.
 //!
-//! What a user names here is where this machine connects to, so every address is looked at after it
-//! was resolved, and exactly that address is connected to ([`mainstay_drivers::outgoing`]). Names and messages that
-//! come from users are text in every channel and nothing else.
+//! Users choose where this machine connects to, so every address is checked after it was resolved, and the connection goes to exactly that
+//! address ([`mainstay_drivers::outgoing`]). Every channel treats names and messages from users as plain text.
 
 mod chat;
 mod email;

@@ -1,4 +1,4 @@
-//! Webhook: one POST of JSON a message, signed so that the receiver knows who sent it and when.
+//! Webhooks: one JSON POST per message, signed so that the receiver can verify who sent it and when.
 //!
 //! The signature is over the time and the body: `Mainstay-Signature: t=<seconds>,v1=<hex of
 //! HMAC-SHA256(secret, "<t>.<body>")>`. A receiver refuses old times, and drops a

@@ -1,4 +1,4 @@
-//! A receiver of webhooks, as good or bad as a test wants it.
+//! A webhook receiver for tests, which can be told to misbehave.
 
 use std::{
     net::SocketAddr,

@@ -1,4 +1,4 @@
-//! Real conversations: an SMTP server and an HTTP server of the test's own, good and bad ones.
+//! Sends notifications to the tests' own SMTP and HTTP servers, both working and faulty ones.
 
 mod http;
 mod smtp;

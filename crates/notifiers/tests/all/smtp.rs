@@ -1,4 +1,4 @@
-//! An SMTP server that keeps what it is sent, as good or bad as a test wants it.
+//! An SMTP server for tests, which records the mail that it receives and can be told to misbehave.
 
 use std::{
     net::SocketAddr,
