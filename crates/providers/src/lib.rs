@@ -1,4 +1,4 @@
-//! Where machines come from: the APIs of providers, and SSH to make a machine a host. A new provider is one file and one line here.
+//! Rents machines through the APIs of cloud providers, and sets them up as hosts over SSH. A new provider is one file and one line here.
 
 mod digitalocean;
 mod ec2;

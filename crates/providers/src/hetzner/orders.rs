@@ -1,4 +1,4 @@
-//! What belongs to an order besides its server: the SSH key, the placement group, and the actions that follow it.
+//! The other resources of a server order: the SSH key, the placement group, and Hetzner's asynchronous actions.
 
 use super::{Action, Hetzner};
 use crate::names;
