@@ -1,3 +1,3 @@
-//! Wrappers around a runtime: what cuts across all verbs lives here instead of inside a driver.
+//! Wrappers around a runtime, for behaviour that applies to all its calls and so does not belong in a driver.
 
 pub mod trace;

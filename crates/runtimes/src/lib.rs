@@ -1,6 +1,5 @@
-//! Runtimes: where engines run. Each is a driver behind the one contract of
-//! `mainstay_drivers::runtime`; the list below is all the rest of the product knows of them, and
-//! what the conformance tests walk.
+//! Runtimes run engines. Each is a driver that implements the contract in `mainstay_drivers::runtime`. The function `all` lists them, and
+//! the conformance tests run on each one in that list.
 
 pub mod browser;
 pub mod layers;

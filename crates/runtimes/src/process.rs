@@ -1,10 +1,8 @@
-//! Engines as plain processes, children of nobody.
+//! Runs engines as plain, detached processes.
 //!
-//! An instance runs in a session of its own, reads nothing, and writes into its log file without a
-//! pipe in between: nothing ties it to us, and killing us, even with all our group, does not touch
-//! it. We tie ourselves to it instead. A record on disk names its pid *and* start time, a pidfd
-//! tells of its end at once and aims every signal, and a mark it carries finds it when the record
-//! is incomplete (see `mark`, `record`, `held`, `family`).
+//! An instance has its own session and an empty standard input, and writes to its log file without a pipe. So killing Mainstay, even its
+//! whole process group, does not affect the instance. A record on disk has the instance's pid *and* start time, a pidfd reports its exit at
+//! once and delivers every signal, and a mark on the process finds it if the record is incomplete (see `mark`, `record`, `held`, `family`).
 
 mod cgroup;
 mod doing;

@@ -1,5 +1,4 @@
-//! What every runtime promises, tried on each one in the list. Nothing here may know how a runtime
-//! does it.
+//! Tests the runtime contract on every runtime in the list. No test here may depend on how a runtime is implemented.
 
 mod common;
 

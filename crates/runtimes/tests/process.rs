@@ -1,5 +1,4 @@
-//! What plain processes promise beyond the contract: where they live, how they are found, and who
-//! is never touched.
+//! Guarantees of the process runtime beyond the contract: instances are detached, are found again, and other processes are never signalled.
 
 mod common;
 

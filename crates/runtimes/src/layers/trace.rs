@@ -1,5 +1,5 @@
-//! Says every change of an instance's state as one sentence an operator can read. It changes
-//! nothing and decides nothing, and it is silent where a call found its work done.
+//! Logs each change of an instance's state as one sentence for operators. It does not affect the calls, and logs nothing if a call found
+//! the instance in the wanted state already.
 
 use async_trait::async_trait;
 use mainstay_drivers::{Result, runtime::*};

@@ -1,4 +1,4 @@
-//! Puts what was being done in front of an operating system's error.
+//! Adds the failed action as context to an OS error. Also runs blocking work, and work that must finish even if its caller is cancelled.
 
 use mainstay_model::{Error, Result};
 use std::{fmt::Display, io};

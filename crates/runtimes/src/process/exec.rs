@@ -1,6 +1,5 @@
-//! One run of a tool to its end. Whatever becomes of the caller, the tool does not outlive its
-//! wait: a forgotten `pg_basebackup` would go on writing into a directory that the next attempt
-//! believes its own. What a killed agent left behind is found by its mark at the next start.
+//! Runs a tool to completion. The tool is killed if its caller stops waiting: a leftover `pg_basebackup` would keep writing into a
+//! directory that the next attempt uses. Tools left by a killed agent are found by their mark and killed at the next start.
 
 use super::{
     doing::{Doing, blocking},

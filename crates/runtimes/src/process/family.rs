@@ -1,9 +1,8 @@
-//! All processes of one instance or tool: the main one and whatever came of it, near or far.
+//! The family of an instance or tool: its main process and all descendants.
 //!
-//! While the main process exists, be it as a zombie, its pid cannot be given away, so its session,
-//! its group and its descendants are its family. Once it is gone the number proves nothing any
-//! more, and only the mark does; the session is believed where marks are hidden from us and no
-//! process has taken the number.
+//! While the main process exists, even as a zombie, its pid cannot be reused, so its session, its process group and its descendants are the
+//! family. Once it is gone, only the mark identifies members. If a process's mark cannot be read, its session or group ID is trusted,
+//! provided that no process has reused the pid.
 
 use super::{
     doing::blocking,

@@ -1,10 +1,8 @@
-//! Files written whole or not at all, in places that others may write to as well.
+//! Writes files atomically, in directories that other users may write to as well.
 //!
-//! A node's directory belongs to its engine's user, and we may be root. So no path is handed to the
-//! kernel whole: directories are entered one by one, and a symbolic link is followed only inside
-//! a directory that nobody but root and us can change. An engine's user who plants a link gets
-//! nothing written or owned through it. Work then happens relative to the directory that was
-//! reached, which nobody can swap any more.
+//! A node's directory belongs to its engine's user, and Mainstay may run as root. So paths are opened one component at a time, and a
+//! symbolic link is followed only inside a directory that only root and Mainstay's user can change. A link planted by an engine's user
+//! cannot redirect a write or a change of owner. All work is then relative to the opened directory, which can no longer be swapped.
 
 use super::{doing::Doing, owner::Owner};
 use mainstay_model::{Error, ErrorCode, Result};

@@ -1,5 +1,4 @@
-//! A process held by a pidfd: the kernel says at once when it ends, and a signal sent through it
-//! can never reach a stranger who was given the same pid.
+//! A process tracked by a pidfd. The kernel reports its exit at once, and a signal can never reach another process that reused the pid.
 
 use super::{doing::Doing, procs, record::Main};
 use mainstay_model::{Error, ErrorCode, Result};

@@ -1,8 +1,7 @@
-//! Log files: their last lines, and keeping them small.
+//! Reads the last lines of log files, and rotates them.
 //!
-//! The engine holds its log open for as long as it runs and knows nothing of us, so a log cannot be
-//! renamed away: its end is copied aside and the file is cut to nothing. Lines written between
-//! the two are lost; that is the price of an output that no pipe of ours can block.
+//! An engine keeps its log open while it runs, so the file cannot be rotated by renaming. Its end is copied to another file, and the log is
+//! truncated. Lines written between these two steps are lost; in return, there is no pipe that could block the engine's output.
 
 use super::{
     doing::{Doing, blocking},

@@ -1,11 +1,9 @@
-//! A mark tells our processes from everybody else's when no pid is known of them: after a crash
-//! between a start and its record, or when a child left its parent's session (PostgreSQL's
-//! backends all do).
+//! A mark identifies Mainstay's processes when their pid is unknown: after a crash between a start and the write of its record, or when a
+//! child has left its parent's session (all PostgreSQL backends do).
 //!
-//! It is carried in two ways, because programs destroy either. A variable in the environment is
-//! what Redis and PostgreSQL overwrite with their process title. A standard input that is an
-//! empty, sealed memory file by the mark's name reads like `/dev/null` and is inherited by every
-//! child, but some children are given another input.
+//! An instance carries the mark in two ways, because programs can destroy either. One is an environment variable, which Redis and
+//! PostgreSQL overwrite with their process title. The other is the standard input: an empty, sealed memfd named after the mark. It reads
+//! like `/dev/null` and children inherit it, but some children are given another input.
 
 use super::{doing::Doing, record};
 use mainstay_drivers::runtime::InstanceId;

@@ -1,4 +1,4 @@
-//! What `/proc` says: who lives, since when, and who belongs to whom.
+//! Reads `/proc`: which processes exist, their start times, and their parents and sessions.
 
 use super::{doing::Doing, record::Main};
 use mainstay_model::{Result, Time};

@@ -1,5 +1,5 @@
-//! What is kept of an instance so that it is known again: one small file each, written whole and
-//! forced to disk before anything is done that it speaks of.
+//! The records by which instances are found again after a restart: one small file each, written atomically and synced before the action
+//! that it describes.
 
 use super::{
     doing::Doing,

@@ -1,5 +1,5 @@
-//! Limits the files that a process may use, with Landlock. That only has rules that allow, so what is beside a hidden directory and
-//! beside each of its parents is allowed one by one.
+//! Limits the files that a process may use, with Landlock. Landlock has only allow rules, so a directory is hidden by allowing each of its
+//! siblings, and each sibling of its ancestors.
 
 use landlock::{ABI, Access, AccessFs, Ruleset, RulesetAttr, RulesetCreatedAttr, RulesetStatus, make_bitflags, path_beneath_rules};
 use mainstay_drivers::runtime::Sandbox;

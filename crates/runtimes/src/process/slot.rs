@@ -1,5 +1,5 @@
-//! All that is known in memory of one instance. Its turn is held by the verb that changes it; what
-//! is known can be looked at meanwhile, so that an observer never waits for a slow stop.
+//! The in-memory state of one instance. A call that changes the instance holds its `turn` lock. The state can be read without that lock, so
+//! a reader never waits for a slow stop.
 
 use super::{
     held::Held,

@@ -1,7 +1,6 @@
-//! Who is killed for taking long. A database writes its last checkpoint before it goes, and a tool copies or
-//! reads through all data: on a slow disk that takes as long as it takes. Killed in the middle a database has
-//! to recover, and what it keeps out of its log is gone. So processes are given up for standing still, never
-//! for being slow.
+//! Decides when a stopping database or a running tool is killed: when it makes no progress, never because it is slow. A shutdown
+//! checkpoint, or a tool that reads all data, can take very long on a slow disk. A database that is killed meanwhile needs crash recovery,
+//! and loses its unlogged data.
 
 use super::{doing::blocking, family::Family, held::Held, usage};
 use mainstay_drivers::runtime::{InstanceSpec, Signal};

@@ -1,4 +1,4 @@
-//! What happens when an instance ends without having been asked to.
+//! Handles an instance's unexpected exit: records the crash, and restarts the instance with backoff or gives up.
 
 use super::{
     Options,

@@ -1,8 +1,7 @@
-//! What an instance uses, summed over its family.
+//! The resource usage of an instance, summed over all its processes.
 //!
-//! Memory is every member's private pages plus the largest part that any one shares: PostgreSQL's
-//! backends all map the same buffers, and counting them once each would say several times the
-//! truth. The exact figure (PSS) makes the kernel walk every page table, too dear to ask for often.
+//! Memory is the private pages of every process plus the largest shared size of any one. PostgreSQL's backends all map the same buffers, so
+//! a plain sum would count them many times. The exact figure (PSS) makes the kernel walk every page table, which is too costly to do often.
 
 use super::{
     family::Family,

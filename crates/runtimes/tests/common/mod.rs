@@ -1,5 +1,4 @@
-//! Places and processes of a test, cleaned up also when it fails: by the pids that the records
-//! name, and by nothing else.
+//! A test's directory and processes, cleaned up even if the test fails. Only pids from the records, or registered by the test, are killed.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
