@@ -1,7 +1,7 @@
-//! Backs a directory up into a local storage and restores it: the smallest source and sink there
-//! are, and a stopwatch.
+//! Backs up a directory to a local storage, or restores or verifies the backup, and prints the time taken. It shows a minimal source and
+//! sink.
 //!
-//! The restore's target must be there, the backup's place is made.
+//! TARGET must exist. PLACE, the storage's directory, is created.
 //!
 //! `directory backup PLACE DIR [chunk KiB]`, `directory restore PLACE TARGET`, `directory verify PLACE`
 

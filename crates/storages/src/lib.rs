@@ -1,11 +1,9 @@
-//! Storages: where backups are kept, and the list of the kinds of places there are.
+//! Backup storages, and the list of their kinds.
 //!
-//! A storage is a place ([`place`]) holding one repository for each cluster, at
-//! `<place>/<project id>/<cluster id>/`: damage, deletion and pruning stay within one cluster, and
-//! its keys open nothing else. A new kind of place is an implementation of [`place::Objects`] and
-//! its lines in [`KINDS`], `objects`, `check` and `discover` below. Borg ([`borg`]) has a format and a
-//! program of its own, and snapshots ([`snapshot`]) are the files themselves, so these are
-//! implementations of the whole contract.
+//! A storage is a location ([`place`]) with one repository for each cluster, at `<place>/<project id>/<cluster id>/`. So damage, deletion
+//! and pruning stay within one cluster, and its keys open nothing else. A new kind of location implements [`place::Objects`] and is added
+//! to [`KINDS`], `objects`, `check` and `discover` below. Borg ([`borg`]) has its own format and program, and reflink snapshots
+//! ([`snapshot`]) are plain files, so these two implement the whole storage contract.
 
 #![allow(clippy::result_large_err, reason = "the product's one error is as large as it is; it is rare and boxed nowhere")]
 

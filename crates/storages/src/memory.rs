@@ -1,5 +1,5 @@
-//! Storages that live in memory: for tests that need a storage with a state and no disk. The same
-//! promises are kept, the same guards are held; nothing is deduplicated or encrypted.
+//! In-memory storages, for tests that need a stateful storage without a disk. They follow the same contract and validate the same input as
+//! real ones, but nothing is deduplicated or encrypted.
 
 use crate::{
     KINDS,

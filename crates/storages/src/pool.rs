@@ -1,5 +1,5 @@
-//! Where blocking work runs. Few threads on purpose: a backup must not take the machine from the
-//! database it saves, and reading (drills, restores) must not wait behind writing.
+//! Runs the blocking work of storages. It uses few threads on purpose: a backup must not starve the database that it backs up, and reads
+//! (restore tests, restores) must not wait behind writes.
 
 use mainstay_drivers::{background::leave_a_processor, progress::Progress};
 use mainstay_model::{Error, Result};

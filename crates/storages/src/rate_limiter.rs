@@ -1,9 +1,8 @@
-//! What moves to and from one storage: counted, and held to its bandwidth.
+//! Counts the traffic of one storage, and limits it to the storage's bandwidth.
 //!
-//! Every piece books its time on the line behind the pieces before it, and goes when that has come. So
-//! those that share a storage take turns piece by piece, and a pause is never made up for by a burst longer
-//! than [`BURST`]. Pieces are small: who books much at once would hold up all others. Small requests may overtake, with up to half
-//! of the rate: at a low one, each of them would otherwise wait for a piece of every large transfer.
+//! Each piece of data reserves the next free time slot and waits for it. So transfers that share a storage take turns piece by piece, and
+//! idle time allows a burst of at most [`BURST`]. Pieces are small, as a large reservation would delay all others. Small requests may skip
+//! the queue, using up to half of the rate: at a low rate, each would otherwise wait for a piece of every large transfer.
 
 use crate::meter::Meter;
 use mainstay_drivers::{storage::StorageSpec, traffic::MeterReading};

@@ -1,5 +1,5 @@
-//! What every storage demands of a [`Source`], whatever library lies underneath: sane paths in
-//! order, every byte counted, every error remembered, everything read to its end.
+//! The checks on a [`Source`] that all storages share: paths are valid and sorted, all bytes are counted, errors are recorded, and every
+//! file is read to its end.
 
 use crate::record;
 use mainstay_drivers::{

@@ -1,4 +1,4 @@
-//! Who writes a backup leaves a processor free, with every thread but the one for idle time; who restores one does not.
+//! A backup leaves one processor free, except for its thread that uses only idle time. A restore uses all processors.
 
 mod common;
 

@@ -1,5 +1,5 @@
-//! A storage's bandwidth, where bytes really move. What is compared is bytes the limiter counted with the
-//! least time they may take: a slow machine is never too fast.
+//! A storage's bandwidth limit, with real transfers. The tests assert only the minimum time for the bytes that the limiter counted, so a
+//! slow machine cannot fail them.
 
 mod common;
 

@@ -1,7 +1,7 @@
-//! Where repositories lie, and what of a user's text may become part of an argument.
+//! Parses the address of a Borg storage, and validates the user input that becomes part of a command's arguments.
 //!
-//! Borg expands `{...}` in repository names and takes `::` for the beginning of an archive's; ssh
-//! takes a leading dash for an option. None of these has a place in an address.
+//! Borg expands `{...}` in repository names and reads `::` as the start of an archive name; ssh reads a leading dash as an option. An
+//! address may contain none of these.
 
 use crate::place::sftp;
 use mainstay_drivers::storage::BorgPlace;

@@ -1,4 +1,4 @@
-//! What archives there are. A backup is one whose name is a backup's id; its comment is its label.
+//! Lists and names a repository's archives. A backup is an archive named after the backup's id, with the label as its comment.
 
 use super::{child::QUICK, repo::Repo};
 use mainstay_drivers::{

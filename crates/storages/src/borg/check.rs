@@ -1,8 +1,7 @@
-//! Looks at a place for Borg repositories before backups depend on it, by doing what backups will do:
-//! a small repository without encryption is made, written, read and removed.
+//! The health check of a Borg storage. It does what backups do: a small unencrypted repository is created, written, read and deleted.
 //!
-//! Where the host does not let go of it the place is append-only. That is a good place, and one where
-//! old backups are removed by hand; the probe is then used again the next time.
+//! If the server refuses the deletion, the storage is append-only. It passes the check, but its old backups must be deleted by hand. The
+//! next check then reuses the test repository.
 
 use super::{address::Address, child::Borg, index::Index, plain::Plain, trouble};
 use crate::{

@@ -1,9 +1,9 @@
-//! Repositories on a disk that is full.
+//! Keeps repositories usable on a full disk.
 //!
-//! Borg writes to read (a lock) and to delete (a log of it, an index, and it wants room for a whole segment, half a
-//! gigabyte). So it reads without a lock there: nobody else writes to a full disk. And each repository on this host
-//! has a little room set aside, which is given back when something is to be deleted, with small segments for that
-//! time. On another host that is up to whoever looks after it.
+//! Borg needs to write in order to read (a lock) and to delete (a log entry, an index, and free space for a whole segment of half a
+//! gigabyte). So on a full disk it reads without a lock, as no other process can write there. Each local repository also has a reserve
+//! file. A deletion that runs out of space frees it, and uses small segments meanwhile. On a remote host, its administrator must free
+//! space.
 
 use super::{address::Address, child::LONG, repo::Repo};
 use crate::{

@@ -1,7 +1,6 @@
-//! Which repositories lie on another host. `borg serve` lists none, and whoever has lost everything but
-//! the place and a key has no catalogue to ask. So a small repository beside them, without encryption,
-//! holds an empty archive for each, named `<project>.<cluster>`, as the directories are: no more than their paths tell anyway.
-//! Nothing in it is believed; what it names has still to be opened with a key.
+//! The list of repositories on a Borg server. `borg serve` cannot list them, and disaster recovery has only the storage's address and a
+//! key. So a small unencrypted repository next to them holds an empty archive for each, named `<project>.<cluster>`. That reveals no more
+//! than their paths do. The list is not trusted: each repository in it must still be opened with a key.
 
 use super::{address::Address, plain::Plain, trouble};
 use mainstay_drivers::storage::{Spot, directory_name, parse_directory};

@@ -1,10 +1,8 @@
-//! Further keys to a repository. Borg has one passphrase for each, so every further key gets a small
-//! Borg repository of its own beside it, `<repository>.key-<mark>`, that opens with that key and holds
-//! the passphrase. Whoever has a recovery key and stock Borg needs nothing else.
+//! Additional keys of a repository. Borg allows one passphrase per repository, so each additional key gets a small repository next to it,
+//! `<repository>.key-<mark>`, which opens with that key and holds the passphrase. A recovery key and stock Borg are enough to restore.
 //!
-//! Which there are is written down in the repository as archives named `key-<mark>`, because `borg
-//! serve` lists nothing. Taking a key away removes both; who read the passphrase before keeps it, as
-//! whoever opened any repository keeps its master key.
+//! `borg serve` cannot list repositories, so the main repository records each key as an archive named `key-<mark>`. Removing a key deletes
+//! that archive and the small repository. Anyone who has read the passphrase still knows it, as with the master key of any repository.
 
 use super::{
     archives::Archive,

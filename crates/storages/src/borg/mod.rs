@@ -1,18 +1,15 @@
-//! Real Borg repositories, written and read by the real `borg`, on this host or over ssh.
+//! Borg repositories, written and read by the `borg` program, on this host or over ssh.
 //!
-//! There is no library here, only a program, and a program is worth what is checked of its work. It
-//! is told nothing through a shell and nothing secret through arguments or environment: the
-//! passphrase goes to its standard input (`BORG_PASSPHRASE_FD=0`), all data through named pipes in a
-//! private directory that is removed after each run. A backup is written as `pending-<id>`, read back
-//! whole, each file's hash compared with what was fed, and only then renamed to its id: that one
-//! rename is what makes it exist. An archive under any other name is nobody's backup.
+//! Borg has no library, so the program is run and its work is verified. It runs without a shell, and with no secret in its arguments or
+//! environment: the passphrase goes to its standard input (`BORG_PASSPHRASE_FD=0`), and all data through named pipes in a private directory
+//! that is removed after each run. A backup is written as `pending-<id>` and read back completely, and each file's hash is compared with
+//! the source's. Only then is the archive renamed to its id, which publishes it. An archive with any other name is not a backup.
 //!
-//! What Borg cannot carry through pipes (modes and times of the source, and hashes of our own)
-//! lies beside the data in `mainstay.files`; it is what Mainstay itself restores by. Borg's own
-//! `extract` gives the same bytes.
+//! Metadata that cannot pass through pipes (the source's modes and times, and Mainstay's hashes) is stored with the data in
+//! `mainstay.files`, which Mainstay's restores use. `borg extract` gives the same file contents.
 //!
-//! Borg has one passphrase for a repository: Mainstay's own key of it. How a recovery key opens it
-//! all the same is told in [`keys`]. The WAL archive has a repository of its own: see [`log`].
+//! A repository has one passphrase: Mainstay's own key for it. See [`keys`] for how a recovery key opens it too. The WAL archive has a
+//! repository of its own: see [`log`].
 
 mod address;
 mod archives;

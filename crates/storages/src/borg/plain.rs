@@ -1,5 +1,4 @@
-//! A repository without encryption, for what is no secret: the probe of a place, and the list of what
-//! lies in it.
+//! An unencrypted repository for data that is not secret, such as the health check's test archive and the list of repositories.
 
 use super::{
     address::Address,

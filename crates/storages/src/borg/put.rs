@@ -1,15 +1,15 @@
-//! A backup: feed, read back, rename.
+//! Writes a backup: streams the files to Borg, reads the archive back, and renames it.
 //!
-//! `borg create` is given the tree as it comes, one path at a time, through a pipe; each file is a
-//! named pipe too (`--read-special`), which is how a stream gets in whose length nobody knows. Three
-//! things about that are worth knowing:
+//! `borg create` gets the paths one at a time through a pipe. Each file is a named pipe too (`--read-special`), so that a stream of unknown
+//! length can be stored.
 //!
-//! * Borg asks for paths in blocks of 4096 characters and waits until one is full, so every path is
-//!   lengthened to just that with `./././`, which Borg takes off again. Otherwise a source that waits
-//!   for a file to be read, and Borg, would wait for each other.
-//! * It follows links to pipes. Links are therefore given last, when no pipe is left.
-//! * A run that is killed ends its pipes, and ended pipes look like ended files. It is never the
-//!   program's good end alone that counts, and what it stored has no name but a provisional one.
+//! Borg reads paths in blocks of 4096 characters and waits until a block is full. So every path is padded to that length with `./././`,
+//! which Borg strips. Otherwise Borg would deadlock with a source that waits for a file to be read.
+//!
+//! Borg follows symbolic links to pipes, so links are passed last, when no pipe is left.
+//!
+//! Killing a run closes its pipes, and a closed pipe looks like the end of a file. So Borg's exit status alone never counts as success, and
+//! the archive has only a temporary name until it is verified.
 
 use super::{
     archives::{self, pending},

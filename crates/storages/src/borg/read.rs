@@ -1,5 +1,5 @@
-//! Reading archives, always as one stream out of `borg export-tar`: data in order, checked by Borg's
-//! authentication and by our own hashes, which also see an archive that was "repaired" with zeroes.
+//! Reads archives, always as one ordered stream from `borg export-tar`. The data is checked by Borg's authentication and by Mainstay's own
+//! hashes, which also detect an archive that was "repaired" with zeroes.
 
 use super::{
     archives::backup_of,

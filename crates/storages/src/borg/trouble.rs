@@ -1,6 +1,5 @@
-//! What Borg says when something is wrong, as the product's one error. Borg writes one JSON object a
-//! line (`--log-json`) and ends with 1 after warnings: a warning is a failure here, for it may be a
-//! file that was left out.
+//! Converts Borg's error output into Mainstay's errors. Borg writes one JSON object per line (`--log-json`), and exits with 1 after
+//! warnings. A warning counts as a failure here, because it may mean that a file was skipped.
 
 use mainstay_drivers::runtime::ExecOutput;
 use mainstay_model::{Error, ErrorCode, Kind, Result};

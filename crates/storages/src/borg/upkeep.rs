@@ -1,8 +1,7 @@
-//! Giving up archives and the space they took, as far as the repository lets go of it.
+//! Deletes archives and frees their space, unless the repository is append-only.
 //!
-//! In an append-only repository a deletion is only another entry: the archive vanishes from lists,
-//! its record and its data stay until somebody compacts on the other side, and until then they can
-//! be brought back. Calling that a deletion would be untrue in both directions, so it is refused.
+//! In an append-only repository, a deletion only appends an entry: the archive is no longer listed, but its record and data stay, and can
+//! be recovered, until the repository is compacted on the server. The archive would be neither kept nor gone, so the deletion is refused.
 
 use super::{address::Address, archives::Archive, child::QUICK, repo::Repo, trouble};
 use crate::{

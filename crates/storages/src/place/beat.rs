@@ -1,4 +1,4 @@
-//! The last moment something moved: what is given up is silence, however long all of it takes.
+//! The time of a transfer's last progress. A transfer times out when it stalls, however long it takes in total.
 
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};

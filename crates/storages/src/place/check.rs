@@ -1,4 +1,4 @@
-//! Looks at a directory before backups depend on it, by doing what backups will do.
+//! The health check of a local directory. It tries the operations that backups need.
 
 use super::local::{make_dir, sync_dir, trouble};
 use mainstay_drivers::storage::StorageReport;

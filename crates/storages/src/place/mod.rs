@@ -1,9 +1,8 @@
-//! Where a repository's objects lie. The one seam between the repository format and the outside: a
-//! second kind of place is a second implementation of [`Objects`] and nothing else.
+//! The backends that store a repository's objects. [`Objects`] is the only interface between the repository format and a backend, so a new
+//! kind of backend only has to implement it.
 //!
-//! The contract is small because the format is: objects are written once under the hash of their
-//! content and never changed, so "write" means durable and never replacing, and there is no append
-//! and no rename to ask a place for.
+//! The contract is small because objects are written once, under the hash of their content, and never changed. A write is durable and never
+//! replaces an object, and a backend needs neither append nor rename.
 
 mod beat;
 pub mod check;

@@ -1,5 +1,5 @@
-//! Addresses that no storage may lie at: link-local ones, where clouds keep the credentials of the machine.
-//! Checked where the connection is made, so that a name cannot change its meaning in between.
+//! Refuses link-local addresses for storages, because clouds serve the machine's credentials there. The check runs when the connection is
+//! made, so that a host name cannot resolve to another address in between.
 
 use mainstay_drivers::outgoing::Outgoing;
 use mainstay_model::{Error, ErrorCode, Result};

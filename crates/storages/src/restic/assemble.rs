@@ -1,5 +1,5 @@
-//! Writes the trees of a snapshot, once its files are stored. What was not read but kept gets the chunks of the earlier snapshot here:
-//! a chunk is named by the hash of its content, so nothing is believed but what the engine says of the file as a whole.
+//! Writes the trees of a snapshot, once its files are stored. Unchanged data, which was not read, gets the chunks of the earlier snapshot
+//! here. Chunks are named by the hash of their content, so the only thing taken on trust is what the engine reports about each file.
 
 use super::{
     base::LOST,

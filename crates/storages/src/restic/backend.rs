@@ -1,4 +1,4 @@
-//! The library's view of a place, for opening and creating a repository.
+//! Adapts a storage's objects to the backend traits of `rustic_core`, for opening and creating a repository.
 
 use crate::place::Objects;
 use bytes::Bytes;

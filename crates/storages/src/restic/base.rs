@@ -1,4 +1,4 @@
-//! What of an earlier snapshot is there to be taken over into a new one.
+//! Lists the files of an earlier snapshot that a new one can reuse.
 
 use super::{blobs::Blobs, nodes, repo::Repo, snapshots, trees::Content};
 use mainstay_drivers::storage::{Base, Held, SnapshotEntryKind};

@@ -1,4 +1,4 @@
-//! Reading what the index points to, every blob held against its own hash.
+//! Reads blobs through the index, and verifies each against its hash.
 
 use super::{
     checked_read::{ADVICE, SLICE},

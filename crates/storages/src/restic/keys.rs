@@ -1,11 +1,10 @@
-//! Who can open a repository: one restic key file for each password, all holding the same master
-//! key, so that keys come and go without a byte of data being touched.
+//! A repository's key files: one for each password, all holding the same master key. So keys are added and removed without touching data.
 //!
-//! A key file tells which password it is for by a fingerprint in its user name, keyed with the
-//! master key. Without it every look would cost a key derivation for each pair of file and password.
+//! A key file's user name has a fingerprint of its password, keyed with the master key. Without it, finding a password's file would cost a
+//! key derivation for each pair of file and password.
 //!
-//! The library derives keys as for passwords that people choose: half a second and 128 MiB each time. These
-//! passwords are made by Mainstay and cannot be guessed, so the key files here ask for little work.
+//! The library's key derivation is sized for passwords that people choose: half a second and 128 MiB each time. Mainstay generates its
+//! passwords and they cannot be guessed, so these key files use cheap parameters.
 
 use super::{
     backend::{Backend, options, unwrapped},

@@ -1,5 +1,5 @@
-//! Entries of a source and nodes of a tree, one into the other. Modes in trees are Go's file modes,
-//! which keep the type and the set-id bits elsewhere than Unix does.
+//! Converts between a source's entries and the nodes of a restic tree. Trees use Go's file modes, which have the type and set-id bits in
+//! other positions than Unix.
 
 use mainstay_drivers::storage::{Entry, EntryKind, SnapshotEntry, SnapshotEntryKind};
 use mainstay_model::Time;

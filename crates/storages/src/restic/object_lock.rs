@@ -1,5 +1,5 @@
-//! Locking a snapshot where the place can: everything that is needed to read it, and the record last,
-//! so that a record that is locked is one whose data is.
+//! Applies object lock to a snapshot, if the storage supports it. Every object needed to read the snapshot is locked, and its record last,
+//! so a locked record implies locked data.
 
 use super::{
     blobs::Blobs,

@@ -1,7 +1,7 @@
-//! A backup: store the files, write the trees, look at the result as a reader does, publish the record.
+//! Writes a backup: stores the files, writes the trees, verifies the result as a reader sees it, and publishes the snapshot record.
 //!
-//! What counts is that the source came to a good end, that what was written reads back from the place, and that the files and bytes
-//! in the stored trees are the ones that were counted on the way in. Only then the record is written, and with it the backup exists.
+//! The source must end without an error, everything written must read back from the storage, and the stored trees must have as many files
+//! and bytes as were read. Only then is the record written, which makes the backup exist.
 
 use super::{
     archive::Archiver,

@@ -1,12 +1,11 @@
-//! Who is at work on a repository, told to restic and by restic in lock files of its format.
+//! Repository locks in restic's format, so that Mainstay and restic respect each other's work.
 //!
-//! Who writes a backup holds an ordinary lock, who removes data an exclusive one, and neither begins while
-//! the other's is there. Without this a `restic prune` would remove the packs of a backup that is being made, for
-//! no snapshot names them yet. A lock counts as long as its owner is alive: it is written anew every few
-//! minutes, and one of half an hour ago is nobody's, nor is one of a process of this host that is gone.
+//! A backup holds a shared lock, removing data needs an exclusive one, and neither starts while the other exists. Otherwise a
+//! `restic prune` would delete the packs of a running backup, which no snapshot references yet. The owner refreshes its lock every few
+//! minutes. A lock is stale after half an hour, or if its process ran on this host and is gone.
 //!
-//! Mainstay's own locks carry who wrote them, so that what a killed process left is known at once. They name
-//! no process of this host: restic would send it a signal to see whether it lives.
+//! Mainstay's locks name their owner, so that those of a killed process are recognised at once. Their host name has a suffix, so that
+//! restic does not take the pid for a local one and send it a signal to see whether it is alive.
 
 use super::{
     lock_file::{LockFile, Owner, STALE, Standing, host},

@@ -1,4 +1,4 @@
-//! Snapshot records: the only definition of what backups there are.
+//! Reads restic's snapshot records. They alone define which backups exist.
 
 use super::{
     blobs::Blobs,

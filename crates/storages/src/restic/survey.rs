@@ -1,5 +1,4 @@
-//! What a snapshot consists of, seen as a reader sees it: trees through the index, files through
-//! their pieces, pieces through their packs.
+//! Checks a snapshot's structure as a reader sees it, from trees to chunks to packs, and counts its files, bytes and packs.
 
 use super::{
     blobs::Blobs,

@@ -1,5 +1,5 @@
-//! Small reads of a far place, gathered into large ones. A snapshot's directories lie side by side in a pack; asked for one by one,
-//! each would take a round trip.
+//! Combines small reads from a remote storage into large ones. A snapshot's trees are adjacent in a pack, and reading them one by one would
+//! take a round trip each.
 
 use crate::place::Objects;
 use bytes::Bytes;

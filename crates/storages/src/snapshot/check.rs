@@ -1,4 +1,4 @@
-//! Whether blocks can be shared between the databases' files and the place, by doing it.
+//! The health check of a reflink storage. It clones a test file from the databases' directory into the storage.
 
 use crate::place::{check, local::trouble};
 use mainstay_drivers::storage::StorageReport;

@@ -1,4 +1,4 @@
-//! Keeping files by sharing their blocks.
+//! Stores files as reflink clones, which share their disk blocks with the originals.
 
 use super::directory::Staging;
 use crate::{

@@ -1,4 +1,4 @@
-//! What lies on the disk: snapshots with their names, and what is on its way to have one.
+//! One cluster's snapshot directory: published snapshots in `snapshots/`, and unfinished ones in `tmp/`.
 
 use crate::{
     place::{

@@ -1,4 +1,4 @@
-//! Reading snapshots: every byte is held against its hash, wherever it goes.
+//! Restores and verifies reflink snapshots. Every restored file is checked against its hash, whether it is cloned or copied.
 
 use super::directory::{FILES, SnapshotDirectory, Tree};
 use crate::{

@@ -1,18 +1,15 @@
-//! Snapshots on the machine itself: each file of a backup is kept by sharing its blocks with the
-//! database's own (`FICLONE`: Btrfs, XFS with reflink), and given back to a restore in the same way.
+//! Local reflink snapshots. Each file of a backup is a clone that shares its blocks with the database's file (`FICLONE`: Btrfs, XFS with
+//! reflink), and a restore clones it back.
 //!
-//! A snapshot is taken through the engine like every other backup: it begins and ends where the
-//! engine says, and holds the log between. Sharing only takes the place of copying. What is kept is then
-//! read once, for the checksums; what was written because it is no file of the engine's is read
-//! back. A directory is filled in `tmp/`, synced, and gets its name last, so that what has a name in
-//! `snapshots/` is whole:
+//! A snapshot is taken through the engine like every other backup: the engine decides where it begins and ends, and it includes the log in
+//! between. Cloning only replaces copying. Cloned files are read once, for their checksums. Data that is not a file of the engine is
+//! written and read back. A directory is filled in `tmp/`, synced, and renamed last, so every directory in `snapshots/` is complete:
 //!
 //! ```text
 //! <project>/<cluster>/snapshots/<id>/{files/…, mainstay.json, mainstay.files, mainstay.published}
 //! ```
 //!
-//! It is not encrypted, and it lies on the disk of the database: it brings back seconds after a
-//! mistake and is gone with the disk.
+//! A snapshot is not encrypted, and is on the database's disk: it restores within seconds after a mistake, but is lost with that disk.
 
 mod check;
 mod clones;

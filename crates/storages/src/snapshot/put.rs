@@ -1,4 +1,4 @@
-//! A snapshot: keep, read once, write what is no file, read that back, seal, name.
+//! Writes a reflink snapshot: clones and hashes the files, writes and reads back data that cannot be cloned, then seals and publishes it.
 
 use super::{
     clones::{Clones, new_file},

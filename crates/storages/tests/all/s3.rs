@@ -1,5 +1,5 @@
-//! Repositories in a bucket: against restic itself, and against everything a server and the way to it
-//! do wrong. What counts is always the same: nothing is called good that is not, and nothing is left.
+//! Repositories in a bucket, checked with restic itself and under server and network faults. In every case, no bad backup may be reported
+//! as good, and nothing may be left behind.
 
 mod answers;
 

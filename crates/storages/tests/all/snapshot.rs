@@ -1,5 +1,5 @@
-//! Snapshots on real file systems: what was kept is what the file was at that moment, it costs no
-//! space, it comes back by sharing, and whatever goes wrong leaves nothing that looks like one.
+//! Reflink snapshots on real file systems: a clone keeps the file's content of that moment and takes no space, a restore clones it back,
+//! and a failure leaves nothing that looks like a snapshot.
 
 use crate::common::*;
 use mainstay_drivers::{Result, engine::Chunking, progress::Progress, storage::*};

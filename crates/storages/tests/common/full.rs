@@ -1,5 +1,4 @@
-//! A disk without a byte left: what lies there is found, read and opened with another key, and deleting a backup
-//! gives its space back.
+//! A shared test for a full disk: backups can still be listed, read and opened with another key, and deleting one frees its space.
 
 use super::*;
 use std::{fs::File, io::Write};

@@ -1,5 +1,5 @@
-//! Repositories in buckets of moto's S3 server, which is of another make than the one in `s3.rs` and knows versions
-//! and object lock. It checks no signatures: what those are good for is tried elsewhere.
+//! Repositories in buckets of moto's S3 server. It is a different implementation from the one in `s3.rs`, and supports versioning and
+//! object lock. It checks no signatures, so those are tested elsewhere.
 
 use super::{OWN, RECOVERY};
 use mainstay_drivers::{engine::Chunking, storage::*};

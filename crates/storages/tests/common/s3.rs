@@ -1,5 +1,5 @@
-//! A real S3 server in the test's own process, that checks signatures, honours conditions and knows
-//! uploads in parts; and in front of it a script of what goes wrong.
+//! A real S3 server inside the test process, with signature checks, conditional writes and multipart uploads. Scripted faults can be
+//! injected in front of it.
 
 use super::{OWN, RECOVERY};
 use axum::{

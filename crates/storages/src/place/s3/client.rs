@@ -1,10 +1,9 @@
-//! One signed request to an S3 server, and what is done when it does not come to a good end.
+//! Sends one signed request to an S3 server, with retries.
 //!
-//! Refusals that mean "later" (429, 5xx), timeouts, resets and bodies that are cut short are tried again
-//! with growing, random pauses: for the storage's patience if it is silent, and much longer while it
-//! answers. Then the storage is given up with a transient error; calls that follow try only briefly
-//! until one succeeds, so that cleaning up behind a dead storage does not take hours. Time is
-//! counted without progress: a slow upload that moves is no silence.
+//! Retryable statuses (429, 5xx), timeouts, resets and truncated bodies are retried with exponential backoff and jitter: for
+//! `Limits::patience` if the server is silent, and much longer while it answers. Then the call fails with a transient error. Later calls
+//! retry only briefly until one succeeds, so that cleaning up after a dead storage does not take hours. Only time without progress counts,
+//! so a slow upload does not time out.
 
 use super::{
     listing::page,

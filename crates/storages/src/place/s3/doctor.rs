@@ -1,7 +1,7 @@
-//! Looks at a bucket by doing what backups will do, and at what it can do beyond that.
+//! The health check of a bucket. It tries the operations that backups need, and reports the bucket's optional features.
 //!
-//! Rows that backups cannot do without fail the look; rows about protection a bucket does not have
-//! are said to be absent, and what cannot be seen is said to be unknown.
+//! The check fails if something that backups need does not work. Protection that the bucket lacks is reported as absent, and a setting that
+//! cannot be read as unknown.
 
 use super::{
     lifecycle::Rules,

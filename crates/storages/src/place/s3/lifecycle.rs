@@ -1,5 +1,5 @@
-//! The rules by which a bucket removes or freezes objects by itself, in the two forms there are: Amazon's,
-//! which most servers speak, and Google's. A rule that is not understood is unknown, never harmless.
+//! Checks whether a bucket's lifecycle rules would delete or archive backups. There are two formats: Amazon's, which most servers use, and
+//! Google's. A rule that is not understood is reported as unknown, never as harmless.
 
 use super::xml::text;
 use mainstay_model::error::shown;

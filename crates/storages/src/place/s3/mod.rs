@@ -1,9 +1,8 @@
 //! A bucket of any S3-compatible server, laid out as restic lays out its own.
 //!
-//! Objects are named by the hash of their content and go up whole or not at all, so nothing
-//! half-written can ever be listed, a repeated upload after a lost reply is harmless, and what comes
-//! back is held against its name. Where the server can, a name that is taken is refused by it
-//! (`If-None-Match`). Only `config` can be replaced by other bytes, so only for it the server is asked first.
+//! Objects are named by the hash of their content and uploaded atomically. So a partial object is never listed, repeating an upload after a
+//! lost reply is harmless, and a downloaded object is verified against its name. Servers that support `If-None-Match` refuse to overwrite
+//! an object. Only `config` could be overwritten with other content, so only its existence is checked before a write.
 
 mod bucket;
 mod client;

@@ -1,5 +1,5 @@
-//! Objects too large for one request. An upload that does not come to its end is taken back, and
-//! that it is gone is looked at: its parts are in no list of objects, but on the bill.
+//! Multipart uploads, for objects too large for one request. A failed upload is aborted and then checked to be gone, because its parts are
+//! billed although no object listing shows them.
 
 use super::{
     multipart_journal::Begun,

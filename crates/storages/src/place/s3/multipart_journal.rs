@@ -1,10 +1,8 @@
-//! Large uploads under way, noted on our own disk before each begins.
+//! A journal on the local disk of the multipart uploads in progress. Each entry is written before its upload begins.
 //!
-//! A process that is killed in the middle of one leaves parts behind that no list of objects shows and
-//! that are paid for. What it was writing is encrypted anew by whoever does the work again, so its parts are
-//! of no use to anybody: whoever comes after it finds the note, takes the upload back, and looks that nothing
-//! of it is left. The name is noted and not the upload's id, because between the server's giving one and our
-//! noting it we may be killed too.
+//! A process that is killed during an upload leaves parts that are billed although no object listing shows them. A retry encrypts the data
+//! anew, so the parts cannot be reused. The next process finds the entry, aborts the upload, and checks that it is gone. The entry has the
+//! object's key and not the upload's id, because the process could be killed between receiving the id and recording it.
 
 use crate::place::local::{make_dir, sync_dir, trouble};
 use mainstay_model::{Result, StorageId};

@@ -1,8 +1,7 @@
-//! Object lock: what nobody removes before its time, whoever has the access key.
+//! S3 Object Lock: protects objects from deletion until a given time, even by someone who has the access key.
 //!
-//! Time is the server's: the clock of this machine may be what an attacker, or a flat battery, set.
-//! A lock is only ever made longer. In a bucket with object lock a plain removal leaves the locked
-//! version behind a mark, so pruning goes on as ever and the bytes stay until their time is over.
+//! Times come from the server's clock, as an attacker or a flat battery may have changed this machine's. A lock is only ever extended.
+//! Deleting a locked object only adds a delete marker, so pruning works as usual, and the data stays until its lock expires.
 
 use super::{
     prefix::{Lock, S3},

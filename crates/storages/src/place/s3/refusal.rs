@@ -1,4 +1,4 @@
-//! What the refusals of S3 servers mean.
+//! Converts the error responses of S3 servers into Mainstay's errors, with advice.
 
 use super::{
     client::Client,

@@ -1,5 +1,4 @@
-//! What S3 servers answer, read leniently: names are matched without their namespace, and what is
-//! not there is empty.
+//! Parses the XML responses of S3 servers leniently: namespaces are ignored, and a missing element reads as empty.
 
 use mainstay_model::{Error, ErrorCode, Result};
 use roxmltree::{Document, Node};

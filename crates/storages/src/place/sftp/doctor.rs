@@ -1,4 +1,4 @@
-//! Looks at a directory on another machine by doing what backups will do.
+//! The health check of an SFTP storage. It tries the operations that backups need.
 
 use super::{
     directory::{Sftp, room},

@@ -1,5 +1,5 @@
-//! Which host is spoken to: the one that shows the pinned key. Providers often tell only a key's fingerprint; then
-//! the host is asked for its keys until one has it, and that one is pinned.
+//! Pins an SFTP server's host key. Providers often publish only a fingerprint; then the server's keys are tried until one matches, and that
+//! key is pinned.
 
 use crate::place::outgoing;
 use mainstay_logins::ssh::{self, NotConnected};

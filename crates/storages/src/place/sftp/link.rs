@@ -1,6 +1,5 @@
-//! The connection to an SFTP server: one for a storage, opened when it is needed, thrown away when it
-//! breaks. The host must show the key that was pinned when the storage was added; whoever shows another
-//! is not spoken to.
+//! The connection to an SFTP server: one per storage, opened on demand and dropped when it breaks. The server must present the host key
+//! that was pinned when the storage was added; any other key is refused.
 
 use super::host::{self, transient};
 use crate::{

@@ -1,4 +1,4 @@
-//! What is asked of a server over one connection. What it says of a request is the outcome, good or bad.
+//! SFTP requests over one connection. The server's status, success or error, is returned to the caller as an `Outcome`.
 
 use super::link::{Outcome, Said, Session, said};
 use bytes::{Bytes, BytesMut};

@@ -1,4 +1,4 @@
-//! What tells Mainstay's own delete markers from somebody else's, and the way back.
+//! Telling Mainstay's own delete markers from those of others, and undeleting objects.
 
 use super::*;
 use mainstay_drivers::{

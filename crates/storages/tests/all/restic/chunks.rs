@@ -1,4 +1,4 @@
-//! Sources that cut their files themselves, and what the storage makes of wrong claims.
+//! Sources that chunk their files themselves, and how the storage handles wrong chunk IDs and sizes.
 
 use super::*;
 use mainstay_checksums::chunker::Chunker;

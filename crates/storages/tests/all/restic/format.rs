@@ -1,4 +1,4 @@
-//! What is written, judged by restic.
+//! Checks the written repository format with restic itself.
 
 use super::{PAGES, restic, text};
 use crate::common::*;

@@ -1,4 +1,4 @@
-//! What providers' servers answer and a plain one never does.
+//! Responses that the S3 servers of real providers give, and a plain test server does not.
 
 use super::*;
 
