@@ -1,4 +1,4 @@
-//! Which host numbers of the installation's loopback blocks are given out, and to whom.
+//! Allocates the host numbers of the installation's loopback blocks, and records their owners.
 
 use crate::error::error;
 use mainstay_model::{Error, ErrorCode, Kind, Result};

@@ -1,4 +1,4 @@
-//! What users want proven of a cluster's data, the whole list of a cluster in one row.
+//! The assertions that restore tests check on a cluster's data, with one row for each cluster's whole list.
 
 use crate::{doc, error::error};
 use mainstay_model::{ClusterId, Result, assertion::Assertion};

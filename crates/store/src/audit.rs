@@ -1,9 +1,8 @@
-//! The audit: appended to, never changed, and a change shows.
+//! The audit log: append-only and tamper-evident.
 //!
-//! Each row carries a hash of the row before it and of its own text, and the end of the chain is
-//! kept apart; so a row that was edited, taken out, put in or cut off is found by [`verify`]. The
-//! chain has no key: whoever may write the whole database can compute all of it anew. Against that
-//! helps only a hash kept elsewhere, which is what [`head`] is for.
+//! Each row has a hash of the previous row's hash and its own text, and the head of the chain is stored separately. So [`verify`] detects a
+//! row that was edited, deleted or inserted, and a truncated log. The chain has no key: anyone who can write the whole database can
+//! recompute it. The only protection against that is a hash stored elsewhere, which [`head`] provides.
 
 use crate::{Page, Paging, doc, error::error, select::Select};
 use aws_lc_rs::digest::{Context, SHA256};

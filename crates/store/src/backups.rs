@@ -1,5 +1,5 @@
-//! Backups with their copies. The copies lie in the backup's document; a table beside it repeats
-//! which storages hold one, so that a storage can be asked what is in it.
+//! Backups and their copies. The copies are in the backup's document. A second table repeats which storages hold one, so that backups can
+//! be queried by storage.
 
 use crate::{
     Page, Paging, doc,

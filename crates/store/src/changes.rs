@@ -1,12 +1,11 @@
-//! What changed: for whoever shows objects as they are now.
+//! The change feed, for readers that show the current state of objects.
 //!
-//! Each write to one of the tables below moves the object's row in `changes` to the end, in the same
-//! transaction, by a trigger: so a change and its note are one, no function that writes can forget it,
-//! and who follows reads what is new since a number and nothing else. An object that changed a hundred
-//! times in between is read once.
+//! On each write to a watched table, a trigger gives the object's row in `changes` the next sequence number, in the same transaction. So no
+//! writer can forget to record a change, and a reader fetches only the rows after the last number that it saw. An object that changed a
+//! hundred times in between is read once.
 //!
-//! Triggers are written differently in SQLite and PostgreSQL, so they are no migration: whenever a store is opened,
-//! those that are not as [`WATCHED`] has them are created again.
+//! SQLite and PostgreSQL have different trigger syntax, so the triggers are not in a migration. Whenever a store is opened, those that
+//! differ from [`WATCHED`] are recreated.
 
 use crate::{Kind, error::error};
 use mainstay_model::Result;

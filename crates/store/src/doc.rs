@@ -1,4 +1,4 @@
-//! Nouns as JSON documents.
+//! Converts model objects to and from the JSON documents in the `doc` columns.
 
 use crate::error::error;
 use mainstay_model::{Error, Result};

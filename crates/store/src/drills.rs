@@ -1,4 +1,4 @@
-//! What came of each drill, so that there is a history of how long restores take.
+//! The results of restore tests, which are also a history of how long restores take.
 
 use crate::{Page, Paging, doc, error::error, select::Select};
 use mainstay_model::{

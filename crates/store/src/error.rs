@@ -1,9 +1,8 @@
-//! Where the errors of both databases become ours, once.
+//! Converts the errors of SQLite and PostgreSQL into Mainstay's errors.
 //!
-//! The kinds that matter to callers are told apart by code, never by message: a unique value that
-//! is taken, no space, a store that is busy or away, and a device that failed to write. The last
-//! one has the code `store_failed`: after a failed fsync nobody knows what is on disk, so the process
-//! must stop rather than try again.
+//! The cases that matter to callers are told apart by code, never by message: a unique violation, a full disk, a busy or unreachable store,
+//! and an I/O error. The last has the code `store_failed`: after a failed fsync the state on disk is unknown, so the process must stop
+//! rather than retry.
 
 use mainstay_model::{Error, ErrorCode, Kind, Result};
 use sqlx::{Any, Transaction, error::DatabaseError};

@@ -1,4 +1,4 @@
-//! What was given up and lies in storages still.
+//! Undeletable objects: backup data that is no longer wanted, but is still in a storage.
 
 use crate::{doc, error::error};
 use mainstay_model::{ClusterId, Result, StorageId, Time, left_behind::LeftBehind};

@@ -1,4 +1,4 @@
-//! How keeping the log of a cluster stands, and the parts of it that lie in storages.
+//! The state of each cluster's WAL archiving, and the parts of its WAL archive in the storages.
 
 use crate::{doc, error::error};
 use mainstay_model::{

@@ -1,4 +1,4 @@
-//! What nodes used: a row for each stretch of time, with all nodes in it.
+//! The resource usage of nodes: one row for each time interval, covering all nodes.
 
 use crate::{doc, error::error};
 use mainstay_model::{Result, metrics::Bucket};

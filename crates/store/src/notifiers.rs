@@ -1,5 +1,5 @@
-//! Notifiers. What one sends to and with lies sealed with the secrets, under the notifier's id: the
-//! address of a webhook alone is often enough to post to it.
+//! Notification channels. A channel's address and credentials are stored encrypted with the secrets, under its id: the URL of a webhook
+//! alone is often enough to post to it.
 
 use crate::{
     Sealer, doc,

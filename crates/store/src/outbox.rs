@@ -1,7 +1,7 @@
-//! The outbox: notices on their way, written in the transaction that changes what they tell of.
+//! The transactional outbox of notifications. Each is written in the same transaction as the change that it reports.
 //!
-//! A notice that is here was not lost, and one whose change was rolled back is not here. Each
-//! notifier has a row of its own for each notice, and works through its own rows in their order.
+//! So no notification is lost, and none exists for a change that was rolled back. Each channel has its own row for each notification, and
+//! delivers its rows in order.
 
 use crate::{doc, error::error};
 use mainstay_model::{Error, NoticeId, NotifierId, Result, Time, notice::Notice};

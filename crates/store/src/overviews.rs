@@ -1,4 +1,4 @@
-//! What is shown with clusters, read with one query for a whole page of them. A round trip takes longer than a search in an index.
+//! The details shown with clusters, read with one query for a whole page of clusters: a round trip costs more than an index lookup.
 
 use crate::{doc, error::error, retention::Notes};
 use mainstay_model::{

@@ -1,4 +1,4 @@
-//! When the data in each storage was last read again: one row for a cluster and a storage.
+//! When stored backup data was last read and verified, such as by a scrub: one row per cluster and storage.
 
 use crate::{doc, error::error};
 use mainstay_model::{ClusterId, Result, StorageId, reading::Reading};

@@ -1,4 +1,4 @@
-//! What was said about a cluster's backups as a whole, and what retention last had to say of them.
+//! Each cluster's backup policy, and the warnings of its last retention run.
 
 use crate::{doc, error::error};
 use mainstay_model::{ClusterId, Result, Time, retention::BackupPolicy};

@@ -1,11 +1,9 @@
-//! Schedules, and what became of their times.
+//! Schedules and their runs.
 //!
-//! A time of a schedule is used by [`claim`], once: the key of its row decides between two control
-//! planes, and between one and itself before it was killed. What was only missed may still be used,
-//! should the clock come back to it.
+//! [`claim`] takes each scheduled time only once. The key of the run's row prevents a second run, whether by another control plane or by
+//! the same one after a crash. A time that was only recorded as missed can still be claimed, if the clock is set back to it.
 //!
-//! The column `cluster` holds the id of what a schedule backs up, which may be a group: ids of different
-//! kinds never look alike.
+//! The column `cluster` holds the id of the cluster or group that a schedule backs up. Ids of different kinds never collide.
 
 use crate::{
     Page, Paging, doc,

@@ -1,8 +1,7 @@
-//! Migrations: numbered files, applied in order, each store remembering how far it got.
+//! Migrations: numbered files, applied in order. Each store records its version.
 //!
-//! They only go forward. A store that is ahead of this binary is left exactly as it is: an older
-//! Mainstay would not understand what it reads and might write what the newer one cannot. Because
-//! there is no way back in the store itself, one in a file is copied before it is changed.
+//! There are no down migrations. A store that is newer than this binary is left untouched: an older Mainstay would not understand its data,
+//! and might write data that the newer one cannot read. As a migration cannot be undone, an SQLite file is copied first.
 
 use crate::{Kind, changes, error::error, sqlite};
 use mainstay_model::{Error, ErrorCode, Result};

@@ -1,8 +1,7 @@
-//! Sealing: secrets at rest are only ever stored encrypted, with a key that is not in the store.
+//! Sealing: the encryption of secrets at rest, with a key that is not in the store.
 //!
-//! AES-256-GCM-SIV, because a nonce that repeats by accident then reveals no more than that two
-//! secrets are equal. What a secret belongs to is authenticated with it, so that a sealed text
-//! copied to another row, to be shown or used there, does not open.
+//! The cipher is AES-256-GCM-SIV, so an accidentally repeated nonce reveals only that two secrets are equal. A secret's owner and kind are
+//! authenticated with it, so a ciphertext that is copied to another row cannot be decrypted there.
 
 use aws_lc_rs::{
     aead::{AES_256_GCM_SIV, Aad, NONCE_LEN, Nonce, RandomizedNonceKey},

@@ -1,4 +1,4 @@
-//! Secrets, sealed for the owner and kind they are kept under.
+//! Encrypted secrets, each bound to the owner and kind that it is stored under.
 
 use crate::{Sealer, error::error};
 use mainstay_model::{Error, Result, Secret};

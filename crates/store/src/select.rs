@@ -1,6 +1,5 @@
-//! Lists with optional filters, as SQL that holds only the filters given: `x = $1 OR $1 IS NULL`
-//! would keep both databases from using an index. The text is put together from constants; what
-//! callers bring is always bound.
+//! Builds list queries with optional filters. The SQL has only the filters that are set, as `x = $1 OR $1 IS NULL` would keep both
+//! databases from using an index. The text is assembled from constants, and callers' values are always bound as parameters.
 
 use crate::{doc, error::error};
 use mainstay_model::{Error, Result};

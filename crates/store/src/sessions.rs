@@ -1,4 +1,4 @@
-//! Sessions, by the hash of what the browser shows.
+//! Sign-in sessions, looked up by the hash of the browser's token.
 
 use crate::error::error;
 use mainstay_model::{Error, Result, SessionId, Time, UserId, user::Session};

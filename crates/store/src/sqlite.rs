@@ -1,4 +1,4 @@
-//! What only a store in a file needs: its path, its permissions, its copy.
+//! Code for SQLite only: the path and permissions of the database file, and copying it.
 
 use mainstay_model::{Error, ErrorCode, Result};
 use sqlx::{AnyConnection, sqlite::SqliteConnectOptions};

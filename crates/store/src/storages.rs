@@ -1,5 +1,4 @@
-//! Storages. Where one lies is the business of its driver and is kept as JSON; what it needs to
-//! log in is kept with the secrets, under the storage's id.
+//! Backup storages. A storage's location is JSON that its driver defines. Its credentials are stored with the secrets, under its id.
 
 use crate::{
     doc,

@@ -1,4 +1,4 @@
-//! API tokens, by the hash of what the caller shows.
+//! API tokens, looked up by their hash.
 
 use crate::{
     doc,

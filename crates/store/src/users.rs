@@ -1,4 +1,4 @@
-//! Users, and beside each the hash of the password: it is in no document.
+//! Users. The password hash has its own column, and is never part of the user's document.
 
 use crate::{
     doc,
