@@ -1,5 +1,5 @@
-//! The dashboard is built by `make web` before this. `cargo install --git` knows no `make`: a release without the dashboard builds
-//! it here, in a copy, if npm is installed. Otherwise the binary has a page that says so.
+//! Finds the dashboard, which `make web` builds beforehand. `cargo install --git` does not run `make`, so a release build without the
+//! dashboard builds it here, in a copy of the sources, if npm is installed. Otherwise the binary serves a notice instead.
 #![allow(clippy::disallowed_methods, reason = "no runtime starts programs while the program is built")]
 
 use std::{

@@ -1,4 +1,4 @@
-//! What stands between an installation and production.
+//! The production readiness checks of `mainstay doctor`.
 
 use mainstay_model::Time;
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,5 @@
-//! What a token that is limited to copies may read. Sentences of engines, agents and storages can quote rows that are not masked yet,
-//! or name other objects, so it gets none of them.
+//! Redacts responses for tokens that are limited to copies of a cluster. Messages from engines, agents and storages can quote rows that are
+//! not masked yet, or name other objects, so such a token gets none of these messages.
 
 use crate::problem::{self, Fault};
 use axum::response::{IntoResponse, Response};

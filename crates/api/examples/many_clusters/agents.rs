@@ -1,4 +1,4 @@
-//! Agents whose nodes are all well, and whose keys change only by renewals.
+//! Simulated agents. All their nodes are healthy, and their leader records never change.
 
 use mainstay_drivers::{
     progress::Progress,

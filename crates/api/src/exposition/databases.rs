@@ -1,6 +1,6 @@
-//! The series with the labels `engine`, `host` and `shard`: what clusters and nodes are, their counters and their backups.
+//! The series with the labels `engine`, `host` and `shard`: status and info of clusters and nodes, their counters and their backups.
 //!
-//! None has the label `role`, so that a failover does not split it.
+//! No series has the label `role`, so that a failover does not split a series.
 
 use super::families::{Families, Labels};
 use crate::{shared::Shared, views::host_name};

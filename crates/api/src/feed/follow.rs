@@ -1,4 +1,4 @@
-//! Follows what changes and renders it.
+//! The task behind the event stream: it watches for changed objects and renders them.
 
 use crate::{
     feed::{Feed, objects},

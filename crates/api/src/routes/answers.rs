@@ -1,4 +1,4 @@
-//! How routes answer: accepted operations, plans, pages, and the tags that `If-Match` takes.
+//! Helpers for responses: accepted operations, dry-run plans, pagination, and ETags for `If-Match`.
 
 use crate::{
     audit::Begun,

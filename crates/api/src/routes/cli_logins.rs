@@ -1,4 +1,4 @@
-//! `mainstay login`: what the command line asks, and what the user decides in the browser.
+//! `mainstay login`: the CLI starts and polls a login, and the user approves or denies it in the browser.
 
 use crate::{
     auth::{self, Visitor},

@@ -1,4 +1,4 @@
-//! What stands between the installation and production.
+//! The production readiness checks of `mainstay doctor`.
 
 use crate::{
     auth::Caller,

@@ -1,4 +1,4 @@
-//! Migrations. One runs exactly after the checks that were confirmed.
+//! Migrations. A migration starts only with the hash of the checks that the caller confirmed.
 
 use crate::{
     auth::Caller,

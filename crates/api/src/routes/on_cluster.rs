@@ -1,4 +1,4 @@
-//! Finding the cluster that a route names, and checking the tag it was seen with.
+//! Helpers for routes on a cluster: resolve the cluster in the path, and check its ETag against `If-Match`.
 
 use crate::{
     auth::Caller,

@@ -1,4 +1,4 @@
-//! Opened backups: what they have, queries, and tables as files.
+//! Opened backups: listing their contents, running queries, and exporting tables.
 
 use crate::{
     auth::Caller,

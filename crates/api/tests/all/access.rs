@@ -1,4 +1,4 @@
-//! Every route with every role: who may, and who may not; and the audit of both.
+//! Authorization of every route for every role, and the audit log of allowed and refused requests.
 use crate::support::{Served, serve};
 use mainstay_control::requests::people::{projects, tokens};
 

@@ -1,4 +1,4 @@
-//! The document says what is served.
+//! The OpenAPI document is current and consistent, and its page loads nothing from other servers.
 
 use crate::support::serve;
 

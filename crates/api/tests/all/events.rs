@@ -1,4 +1,4 @@
-//! A second listener sees what each verb changes within a second, as the routes answer it, and nothing else.
+//! The event stream delivers each change within a second, in the format of the object's route, and only to the object's project.
 
 use crate::support::{Served, serve, serve_world};
 use futures::StreamExt;

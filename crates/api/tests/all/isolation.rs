@@ -1,4 +1,4 @@
-//! What belongs to another project is not there: every route, with the real ids of real objects.
+//! Project isolation: no route finds an object of another project, even with its real ID.
 
 use crate::{
     access::body,

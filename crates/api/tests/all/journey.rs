@@ -1,4 +1,4 @@
-//! The main job through the API alone: deploy, look, back up, lose, restore, hand over, delete.
+//! The main workflow through the API alone: create, inspect, back up, lose data, restore, promote, delete.
 
 use crate::support::{Served, serve_world};
 use mainstay_model::{NodeId, role::Role};

@@ -1,5 +1,5 @@
-//! The API over a real store and a real socket: with an agent that does nothing where what is tested
-//! comes before it, with the real one in a fake world where things are to happen.
+//! Tests of the API with a real store and a real socket. Tests of what happens before an agent is called use a stub agent. Tests that run
+//! operations use the real agent with fake drivers.
 
 mod access;
 mod cli_logins;

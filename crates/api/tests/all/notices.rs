@@ -1,4 +1,4 @@
-//! Notifiers and alerts: what each takes, and that what is secret goes in and never comes out.
+//! Notification channels and alerts: input validation, and that secrets are never returned.
 
 use crate::support::{Served, serve};
 use mainstay_control::{requests::monitoring::notifiers, state::monitoring::alerts};

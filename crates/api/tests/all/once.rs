@@ -1,4 +1,4 @@
-//! The same request twice is done once, also where the caller hung up.
+//! Idempotency keys: a repeated request is executed once, even if the caller disconnected.
 
 use crate::support::{Served, serve};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! People: first start, invitations, signing in and out, what ends a session, and who may do what where.
+//! Users: the first administrator, invitations, signing in and out, the end of sessions, and roles in projects.
 
 use crate::support::{Served, serve};
 use mainstay_control::requests::people;

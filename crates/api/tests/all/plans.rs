@@ -1,4 +1,4 @@
-//! Plans: those of the operator's file, what a mistake in it does, and clusters that are made with them.
+//! Plans (node sizes): `plans.toml`, errors in that file, and creating clusters with a plan.
 
 use crate::support::{Served, serve, serve_world};
 use mainstay_model::role::Role;

@@ -1,4 +1,4 @@
-//! How long backups are kept, what brings them back, and the recycle bin.
+//! Backup retention, undoing the deletion of backups, and the recycle bin.
 
 use crate::support::{Served, serve_world};
 use serde_json::{Value, json};

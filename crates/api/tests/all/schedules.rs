@@ -1,4 +1,4 @@
-//! Schedules: the one a cluster is born with, set, shown, paused, removed; and what is refused.
+//! Schedules: the default of a new cluster; setting, showing, pausing and removing; invalid input.
 
 use crate::support::{serve, serve_world};
 use mainstay_model::Time;

@@ -1,4 +1,5 @@
-//! The second factor: codes work once, guesses wait, and a requirement has no way around it. Also common passwords.
+//! The second factor: codes work once, guessing is throttled, and a required second factor cannot be bypassed. Also tests that common
+//! passwords are refused.
 
 use crate::{
     people::{Browser, PASSWORD, browser, code, first, member, open, sign_in},

@@ -1,4 +1,4 @@
-//! Settings and extensions, from what can be set to what is in force.
+//! Engine settings, including those that wait for a restart, and extensions.
 
 use crate::support::serve_world;
 use serde_json::json;

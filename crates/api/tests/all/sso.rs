@@ -1,4 +1,4 @@
-//! Single sign-on: who gets in with which role, what ends that, and every token that must be refused.
+//! Single sign-on: roles from the provider's groups, loss of access, and ID tokens that must be refused.
 
 use crate::{
     people,

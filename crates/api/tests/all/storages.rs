@@ -1,4 +1,4 @@
-//! Storages of every kind: what each takes, and that what logs in goes in and never comes out.
+//! Backup storages of every kind: input validation, and that credentials are never returned.
 
 use crate::support::{serve, serve_world};
 use mainstay_control::{state::storages, tasks::storages::check_storages};

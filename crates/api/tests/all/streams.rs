@@ -1,4 +1,4 @@
-//! Events of operations: they come, they end, and they hold up nobody.
+//! Event streams of operations: events arrive, and streams end without delaying the server's shutdown. Also `/metrics`.
 
 use crate::support::{Served, serve, serve_world};
 use mainstay_control::requests::people::tokens::{self, NewToken};

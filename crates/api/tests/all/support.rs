@@ -1,4 +1,4 @@
-//! A served API, and callers of every kind.
+//! Test helpers: a running API server, and tokens and clients to call it with.
 
 use async_trait::async_trait;
 use mainstay_api_types::{Operation, OperationStatus};

@@ -1,4 +1,4 @@
-//! Terminals: who may, from which page, what ends them, how many there may be, and what is kept of them.
+//! Terminals: permissions, origin checks, what closes them, limits on their number, and their entries in the audit log.
 
 use crate::{
     people::{Browser, first, member, sign_in},
