@@ -1,5 +1,5 @@
-//! Every verb on every engine: done, or refused before anything begins. What an engine cannot do never holds its
-//! cluster.
+//! Every request on each fake engine either succeeds or is refused before an operation starts. A request that an engine does not support
+//! never leaves the cluster locked.
 
 use crate::scene::Shop;
 use mainstay_control::{

@@ -1,4 +1,4 @@
-//! Backups: made, verified, tried, deleted.
+//! Creating, verifying, restore-testing, deleting and expiring backups.
 
 use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;

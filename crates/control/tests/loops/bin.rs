@@ -1,4 +1,4 @@
-//! The recycle bin: a cluster that was deleted comes back, or goes for good.
+//! The recycle bin: restoring a deleted cluster, and deleting it permanently.
 
 use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;

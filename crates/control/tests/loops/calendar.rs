@@ -1,4 +1,4 @@
-//! A clock that a test turns, and one cluster whose backups are kept by it.
+//! Fixture for retention tests: a manual clock, and one cluster whose backups expire by that clock.
 use mainstay_control::{
     App,
     requests::{

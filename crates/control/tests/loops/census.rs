@@ -1,4 +1,4 @@
-//! What background tasks have in memory is what the store has.
+//! The in-memory cache of clusters that background tasks read matches the store.
 
 use mainstay_control::state::clusters::topology::{Topology, census};
 use mainstay_model::{Secret, credentials::Accounts};

@@ -1,4 +1,4 @@
-//! A cluster comes, stops, starts and goes.
+//! Creating, attaching, stopping, starting, restarting and deleting a cluster.
 
 use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;

@@ -1,4 +1,4 @@
-//! A change in the rules for sorting text is never shown as good, and one operation ends it.
+//! After a collation change, a cluster is degraded and has an alert until it is reindexed.
 
 use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;

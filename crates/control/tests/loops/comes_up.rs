@@ -1,4 +1,4 @@
-//! A cluster that is wanted running comes up again, whatever was under way and whatever is stuck.
+//! A cluster that should be running is started again, even if an operation was interrupted or is stuck.
 
 use crate::scene::Shop;
 use async_trait::async_trait;

@@ -1,4 +1,4 @@
-//! Copies of a backup in several storages, one of which is not always well.
+//! Copies of a backup in several storages, one of which fails at times.
 
 use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;

@@ -1,4 +1,4 @@
-//! One row of a backup comes back, and everything else stays as it is.
+//! Extracting one row from a backup leaves all other data unchanged. Also opening a backup.
 
 use crate::{
     backups::oldest,

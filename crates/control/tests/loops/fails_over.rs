@@ -1,4 +1,4 @@
-//! A primary that crashes and does not start again: who takes over, what is told, and a kill in the middle.
+//! Automatic failover when a primary crashes and does not start again: the promotion, its alerts, and a kill in the middle.
 
 use crate::{comes_up::DiesAt, scene::Shop};
 use mainstay_control::{

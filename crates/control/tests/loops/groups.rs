@@ -1,4 +1,4 @@
-//! Groups: all members at one point, or nothing that is taken for it.
+//! Group backups and restores: they succeed for all members at one point in time, or fail as a whole.
 
 use crate::scene::{Story, wrong};
 use async_trait::async_trait;

@@ -1,4 +1,4 @@
-//! Mainstay's database forgets what happened long ago.
+//! Pruning old operations and other history from Mainstay's own database.
 
 use crate::calendar::{DAY, Stand, stand};
 use mainstay_control::{

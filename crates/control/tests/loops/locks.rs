@@ -1,4 +1,4 @@
-//! What is locked where a storage can lock, for how long, and what of it is put off.
+//! Object lock: which backups and parts of the WAL archive are locked, for how long, and when locks are extended.
 use mainstay_control::{
     App, requests,
     state::{self, backups::new_backup::NewBackup},

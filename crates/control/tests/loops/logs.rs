@@ -1,4 +1,4 @@
-//! The log: kept, no longer kept, and a moment brought back from it.
+//! Point-in-time recovery: enabling and disabling WAL archiving, restoring to a point in time, and expiring the archive.
 
 use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;

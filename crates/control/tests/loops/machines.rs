@@ -1,4 +1,4 @@
-//! Whatever goes wrong, every machine that runs has a row, and no row is left without its machine.
+//! Machines at providers: after any fault, every running machine has a row in the store, and every row has its machine.
 
 use crate::{
     MEMO,

@@ -1,5 +1,5 @@
-//! Every operation, with something going wrong at every place there is: real control plane, real
-//! agent, real store; a fake outside that is compared as a whole, and clients that write all along.
+//! Fault injection: every operation is run with a fault at each of its fault points. The control plane, agent and store are real. The
+//! drivers are fakes whose whole state is compared, and clients write throughout.
 
 mod able;
 mod backups;

@@ -1,4 +1,4 @@
-//! What the loops do not tell: faults outside of Mainstay, and what people do about them.
+//! Failures that the fault-injection loops do not cover: faults outside of Mainstay, and how users recover from them.
 
 mod drills;
 

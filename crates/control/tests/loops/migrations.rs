@@ -1,4 +1,4 @@
-//! Data comes from elsewhere: all of it, or none and the source is as it was.
+//! Migrations: either all data arrives, or none does and the source is unchanged.
 
 use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;

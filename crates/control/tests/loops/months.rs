@@ -1,6 +1,5 @@
-//! Months of backups on a clock of the test's: storages that go away, clocks that leap, people who pin
-//! and change their minds. At each step nothing that was promised is gone, and the last good backup is
-//! there, whole.
+//! Retention over months on a manual clock, with storage outages, clock jumps, and users who pin backups and undo deletions. After each
+//! step, no backup is deleted before its retention ends, and the last good backup is intact.
 
 use crate::calendar::{DAY, Dice, HOUR, Stand, stand};
 use mainstay_control::{

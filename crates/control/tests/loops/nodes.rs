@@ -1,4 +1,4 @@
-//! Nodes come and go, restart, take over and are seeded again.
+//! Adding, removing, restarting, moving, promoting and resyncing nodes.
 
 use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;

@@ -1,4 +1,4 @@
-//! Clusters whose nodes all take writes: the stories of others, and what only they have.
+//! Multi-primary clusters: the other modules' scenarios in this mode, and tests that are specific to it.
 
 use crate::{
     THREE,

@@ -1,4 +1,4 @@
-//! Backups that stop being good: damaged where they lie, or refused by a restore test.
+//! Backups that stop being good: damaged in their storage, or failed in a restore test.
 
 use crate::calendar::{DAY, HOUR, Stand, stand};
 use mainstay_control::{

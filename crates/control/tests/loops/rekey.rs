@@ -1,4 +1,4 @@
-//! Other master keys for what is backed up from now on, and all that was backed up before as good as ever.
+//! Rekeying a storage: new backups use new master keys, and earlier backups stay restorable.
 
 use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;

@@ -1,5 +1,4 @@
-//! Restores: beside, in place, and back again. Each time exactly what the backup holds, and nothing
-//! of what was there before is lost.
+//! Restores to a new cluster and in place, and their undo. The result is exactly the backup's data, and the previous data is not lost.
 
 use crate::{
     backups::oldest,

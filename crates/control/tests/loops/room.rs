@@ -1,4 +1,4 @@
-//! Storages with little room, or none: what they hold is theirs to give, and what fits still goes there.
+//! Storages that are low on space or full: copies that fit are still written, and the credentials can still be changed.
 
 use crate::{
     copies::{Stand, age, partial, task},

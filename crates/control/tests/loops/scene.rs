@@ -1,5 +1,5 @@
-//! A story (what there is, what is asked for, what must have come of it) as a scenario of the
-//! harness, each time in a world of its own.
+//! Adapts a `Story` (setup, request and expected result) to a scenario of the fault-injection harness. Each run starts from a fresh copy of
+//! the same world.
 
 use crate::pauses::Pauses;
 use async_trait::async_trait;

@@ -1,4 +1,4 @@
-//! What is set on a cluster: settings, list of who may come, password.
+//! Changing a cluster's configuration: engine settings, allow list, TLS, endpoint, pooling and password. Also recovery keys.
 
 use crate::{
     backups::oldest,

@@ -1,4 +1,4 @@
-//! Sharded clusters: the stories of others, and what only they have.
+//! Sharded clusters: the other modules' scenarios with shards, and scenarios that are specific to shards.
 
 use crate::{
     backups::oldest,

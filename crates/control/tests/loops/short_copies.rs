@@ -1,4 +1,4 @@
-//! Copies with a time of their own: a week here, longer elsewhere, of one backup.
+//! Retention per copy: one backup is kept for a week in one storage and longer in another.
 
 use crate::{
     calendar::{DAY, Hand},

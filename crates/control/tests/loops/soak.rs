@@ -1,8 +1,7 @@
-//! Random verbs, one upon another, with random faults, crashes and cancels; then a lull, in which
-//! everything must come to a good end, and the world must be as it must be.
+//! Random, overlapping requests with random faults, crashes and cancellations. In a following period without faults, every operation must
+//! finish and all invariants must hold.
 //!
-//! `MAINSTAY_SEED` repeats the decisions of a run, `MAINSTAY_SOAK_VERBS` says how many verbs: 100, or 5000 with
-//! `make soak`.
+//! `MAINSTAY_SEED` repeats the decisions of a run. `MAINSTAY_SOAK_VERBS` sets the number of requests: 100, or 5000 with `make soak`.
 
 use crate::dice::Dice;
 use async_trait::async_trait;

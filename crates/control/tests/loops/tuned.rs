@@ -1,5 +1,4 @@
-//! Settings that need a restart: in what order nodes get them, and what becomes of those that a server does
-//! not start with.
+//! Settings that need a restart: the order in which nodes get them, and their rollback if a server does not start with them.
 
 use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;

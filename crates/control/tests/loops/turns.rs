@@ -1,5 +1,5 @@
-//! More backups than a storage takes at once: they wait for their turn, in order, hold up nobody else, and
-//! stand in the same order after Mainstay was killed.
+//! The write queue of a storage: backups above its concurrency limit wait in order, do not block other operations, and keep their order
+//! after Mainstay is killed.
 use mainstay_control::{
     App,
     requests::{self, backups},

@@ -1,4 +1,4 @@
-//! A storage that shows its bucket as it was takes backups again when, and only when, its objects are back.
+//! A storage that shows its bucket as of an earlier time accepts backups again if and only if its objects were undeleted.
 
 use crate::scene::{Story, wrong};
 use async_trait::async_trait;

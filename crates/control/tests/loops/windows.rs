@@ -1,4 +1,4 @@
-//! Maintenance windows, by a clock that the test turns.
+//! Maintenance windows, on a manual clock.
 
 use crate::{
     calendar::{DAY, HOUR, Stand, stand},

@@ -1,7 +1,6 @@
-//! Schedules and retention together, in four zones, with everything that a year brings: the control plane and
-//! the agent are killed and come back, clocks leap both ways, storages fail and stay away. After each step what was
-//! promised is there, and of each cluster the last good backup, whole. `make soak` runs the year; otherwise it is the
-//! two months in which all these clocks change.
+//! Schedules and retention together over a year, in four time zones: the control plane and the agent are killed and restarted, the clock
+//! jumps both ways, and storages have outages. After each step, no backup is deleted before its retention ends, and each cluster's last
+//! good backup is intact. `make soak` runs the year; other runs cover the two months in which all four zones change their clocks.
 
 use crate::calendar::{Dice, HOUR, Hand};
 use mainstay_control::{

@@ -1,4 +1,4 @@
-//! Conditions that hold, and the watchdog that looks for them.
+//! Raising and resolving alerts, and the watchdog for overdue backups.
 
 use super::*;
 use mainstay_control::{

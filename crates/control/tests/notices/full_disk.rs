@@ -1,4 +1,4 @@
-//! What gives way on a disk that is almost full, and notifications while the store cannot be written.
+//! A disk that is almost full: the data from before a restore is kept, and notifications are sent once while the store cannot be written.
 
 use super::*;
 use mainstay_control::requests::restores;

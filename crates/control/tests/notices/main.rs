@@ -1,5 +1,5 @@
-//! Who is told of what, and when: real control plane, real agent, real store, and notifiers that
-//! take, refuse, hang or are gone.
+//! Tests of alerts and notifications. The control plane, agent and store are real. The notification channels are fakes that accept, refuse,
+//! hang or are unreachable.
 
 mod alerts;
 mod full_disk;

@@ -1,4 +1,4 @@
-//! Drills by themselves: when, of what, one at a time, and what is remembered.
+//! Automatic restore tests: when they are due, which backup they use, that one runs at a time, and their history.
 
 use crate::plan::at;
 use mainstay_control::{

@@ -1,4 +1,4 @@
-//! Schedules of groups: each time is one backup of all members, or of none.
+//! Schedules of groups: each run backs up all members or none.
 
 use crate::{
     plan::{at, timing},

@@ -1,4 +1,4 @@
-//! Schedules from a cluster's birth to its end, with a real runner and agent in a fake world.
+//! Schedules from the creation of a cluster to its deletion, with a real runner and agent and fake drivers.
 
 use crate::world::wish;
 use mainstay_control::{

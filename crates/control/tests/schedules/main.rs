@@ -1,5 +1,4 @@
-//! Schedules: the planner by itself, and the standing task with a real store and journal on a clock
-//! that tests turn.
+//! Tests of schedules: the planner alone, and the scheduler task with a real store and journal on a manual clock.
 
 mod drill;
 mod groups;

@@ -1,4 +1,4 @@
-//! The planner: tables for what clocks do in known places, and what holds anywhere.
+//! The schedule planner: table tests for clock changes in real time zones, and property tests.
 use mainstay_control::plan::backups::schedule::{self, Decision, Rules, afresh, decide, jitter, slots, upcoming};
 use mainstay_model::{
     ClusterId, ClusterName, Name, ProjectId, ScheduleId, StorageId, Time,

@@ -1,4 +1,4 @@
-//! The standing task: exactly once, whatever is killed, held, stopped or turned.
+//! The scheduler task starts each run exactly once, despite kills, locked or stopped clusters and clock changes.
 
 use crate::{
     plan::{at, timing},

@@ -1,4 +1,4 @@
-//! That a backup is overdue is seen from the backups there are, whatever the scheduler does or believes.
+//! The watchdog detects overdue backups from the existing backups alone, independently of the scheduler and its records.
 
 use crate::{
     plan::{at, timing},

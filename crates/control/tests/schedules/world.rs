@@ -1,5 +1,5 @@
-//! A control plane on a clock of the test's, with a real store and journal. Nothing works on its
-//! operations: tests say how backups end.
+//! Fixture: a control plane on a manual clock, with a real store and journal. No runner executes its operations: tests set the results of
+//! backups.
 use mainstay_control::{
     App, Options, Parts,
     requests::{self, backups::schedules},

@@ -1,5 +1,5 @@
-//! A year in four zones, with downtimes, restarts and a clock that jumps; and very many schedules. `make soak` runs the
-//! year; otherwise it is the two months in which all these clocks change.
+//! A year of schedules in four time zones, with downtimes, restarts and clock jumps; and a test with very many schedules. `make soak` runs
+//! the year; other runs cover the two months in which all four zones change their clocks.
 
 use crate::{
     plan::{at, schedule as planned, timing},

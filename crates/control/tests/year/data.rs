@@ -1,5 +1,5 @@
-//! What the cluster contains, and what it contained at each moment. The fake engine has rows, which its log has too, and a file of
-//! tables, which only backups have.
+//! The expected contents of the cluster at each point in time. The fake engine has rows, which are also in its log, and a file of tables,
+//! which is only in backups.
 
 use mainstay_model::Time;
 use mainstay_testkit::now;

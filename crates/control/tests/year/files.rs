@@ -1,4 +1,4 @@
-//! Directories that storages may be changing meanwhile.
+//! Measures and copies directories while a storage may be writing to them.
 
 use std::{
     collections::BTreeMap,

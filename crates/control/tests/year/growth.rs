@@ -1,4 +1,4 @@
-//! What is measured at the end of each month, and that none of it grows.
+//! Measures resource use at the end of each month, and asserts that it stays bounded.
 
 use crate::{
     files,

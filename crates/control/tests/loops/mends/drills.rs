@@ -1,4 +1,4 @@
-//! Restore tests that find a loss, cannot run, or ask the assertions of users.
+//! Restore tests that find data loss, cannot run, or evaluate user-defined assertions.
 
 use super::*;
 
