@@ -1,4 +1,4 @@
-//! Exit codes, and which error has which: here and nowhere else.
+//! Exit codes, and the only mapping from errors to exit codes.
 
 use mainstay_api_types::{Operation, OperationStatus};
 use mainstay_model::{Error, ErrorCode, Kind, error::shown, text::operation_title};

@@ -1,5 +1,5 @@
-//! Following an operation to its end, whatever becomes of the connection meanwhile: the operation
-//! is durable, so a server that restarts is only a pause.
+//! Follows an operation until it ends, and reconnects if the connection is lost. Operations are durable, so a restart of the server only
+//! pauses them.
 
 use crate::{
     exit::{Exit, Failure, Outcome},

@@ -1,4 +1,4 @@
-//! Files that a command is given, and standard input, read as they were meant however they were saved.
+//! Reads files and standard input for commands. Accepts UTF-8 and UTF-16, a byte order mark, and any line endings.
 
 use crate::{
     exit::{Failure, Outcome},

@@ -1,5 +1,5 @@
-//! The binary: arguments, then configuration, then the run. The only crate that wires
-//! implementations, and the only one that reads arguments and environment.
+//! The binary: parses the arguments, builds the configuration and runs the command. This is the only crate that wires implementations
+//! together, and the only one that reads arguments and the environment.
 
 mod advice;
 mod args;

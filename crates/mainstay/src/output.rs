@@ -1,6 +1,5 @@
-//! What a command says: results on standard output in the form that was asked for, everything else
-//! on standard error. Nothing here panics when the reader has gone, and no byte that would steer a
-//! terminal gets out, wherever the text came from.
+//! Output of commands: results go to standard output in the requested format, everything else to standard error. A closed pipe causes no
+//! panic, and terminal control characters are never printed, wherever the text came from.
 
 use crate::exit::{Failure, Outcome};
 use clap::ValueEnum;

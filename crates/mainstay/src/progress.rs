@@ -1,5 +1,4 @@
-//! How an operation's course is shown while a command waits: a bar on a terminal, a line a step
-//! otherwise, always on standard error.
+//! Shows the progress of an operation on standard error: a bar on a terminal, otherwise one line for each step.
 
 use crate::output::{clean, note};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};

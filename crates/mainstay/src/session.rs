@@ -1,5 +1,5 @@
-//! One command's conversation with a server: reads, verbs, confirmations and waiting, all as the
-//! common flags say, so that a verb's file only says what is special about it.
+//! A command's session with the server: requests, confirmations and waiting for operations. It applies the common flags, so that each
+//! command's file contains only what is specific to that command.
 
 use crate::{
     args::Common,

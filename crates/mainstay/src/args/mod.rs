@@ -1,5 +1,5 @@
-//! Arguments, one file a noun. What a flag means is said in its help; what it may be is checked
-//! where it is used, by the server, so that scripts and people get the same answer.
+//! Command-line arguments, one file for each noun. The help text documents each flag. The server validates the values, so that scripts and
+//! people get the same answer.
 
 pub mod assertions;
 pub mod attach;

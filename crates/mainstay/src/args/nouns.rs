@@ -1,4 +1,4 @@
-//! The nouns with few verbs: plan, storage, operation, project, token, audit.
+//! Arguments of the commands `plan`, `storage`, `operation`, `project`, `token` and `audit`.
 
 use clap::{Args, Subcommand, builder::PossibleValuesParser};
 use mainstay_model::role::Role;

@@ -1,4 +1,4 @@
-//! The verbs for the storages of clusters, and for a cluster or a storage that is lost.
+//! `mainstay cluster start`, `cluster storages`, `storage use` and `storage retire`
 
 use super::{List, cluster::Named, names};
 use clap::Args;

@@ -1,4 +1,4 @@
-//! Who may reach a cluster and how: credentials, allow-list.
+//! Commands for access to a cluster: credentials, CA certificate and allow list.
 
 use crate::{
     args::cluster::Allow,

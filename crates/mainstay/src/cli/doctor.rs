@@ -1,4 +1,4 @@
-//! `mainstay doctor`: what stands between the installation and production.
+//! `mainstay doctor`: the production readiness checks.
 
 use crate::{
     args::doctor::{self, Verb},

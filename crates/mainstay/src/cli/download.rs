@@ -1,4 +1,4 @@
-//! `mainstay backup download`: whole under its name, or not at all.
+//! `mainstay backup download`. The file gets its name only when it is complete.
 
 use crate::{
     args::backup::Download,

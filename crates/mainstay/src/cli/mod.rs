@@ -1,4 +1,4 @@
-//! The verbs, one file a noun: what is asked of the server, and how its answers are shown.
+//! The commands, one file for each noun: their requests to the server, and how the responses are shown.
 
 mod access;
 mod activity;

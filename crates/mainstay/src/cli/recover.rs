@@ -1,4 +1,4 @@
-//! `mainstay recover`: asked of a server where one is meant, done in this process where there is none.
+//! `mainstay recover`: sent to a server if one is named or runs on the data directory, otherwise executed in this process.
 use super::{cluster, kit, recover_list::listed};
 use crate::{
     args::{Common, named_dirs, nouns::Place, recover::Recover},

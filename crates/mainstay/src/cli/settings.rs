@@ -1,4 +1,4 @@
-//! `mainstay cluster settings`: what is set, what is in force, and what waits for a restart.
+//! `mainstay cluster settings`: configured values, effective values, and changes that wait for a restart.
 
 use super::engine;
 use crate::{

@@ -1,4 +1,4 @@
-//! `mainstay status`: one look at everything.
+//! `mainstay status`: an overview of clusters, alerts and operations.
 
 use crate::{
     exit::{Exit, Outcome},

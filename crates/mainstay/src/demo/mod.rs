@@ -1,5 +1,5 @@
-//! `mainstay demo`: the main job in front of whoever looks, on real engines through the same API and
-//! endpoints that everybody else uses. What is printed in the end was measured on the way.
+//! `mainstay demo`: creates, backs up, damages and restores clusters on real engines, through the same API and endpoints as any user. The
+//! figures that it prints at the end are measured during the run.
 
 mod data;
 mod disaster;

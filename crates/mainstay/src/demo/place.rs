@@ -1,5 +1,4 @@
-//! Where the demo lives: a directory of its own, a server in this process, and the way to leave
-//! nothing of either behind.
+//! The demo's directory and its in-process server, and the cleanup of both.
 
 use crate::process::{
     self, data_dir,

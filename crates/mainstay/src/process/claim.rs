@@ -1,4 +1,4 @@
-//! What `mainstay up` does about the claim of its control plane: lead, or serve as a replaced one that changes nothing.
+//! Checks the control plane's claim for `mainstay up`: it either leads, or was replaced and then serves without changing anything.
 
 use super::{clones, data_dir, network, serving::Serving};
 use mainstay_control::{App, requests::hosts::claims, state::hosts};

@@ -1,4 +1,5 @@
-//! A machine that lacks its host's address tells the first host so. If that host runs elsewhere, this machine is a clone of it.
+//! Detects cloned machines. A machine that lacks its host's address reports that to the first host. If the host is running elsewhere, this
+//! machine is a clone.
 
 use mainstay_agent::lacks_address;
 use mainstay_control::App;

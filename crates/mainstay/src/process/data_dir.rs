@@ -1,4 +1,4 @@
-//! The data directory: who holds it, the key in it, and where its sockets are.
+//! The data directory: its lock, the key that encrypts secrets, and the paths of its sockets.
 
 use mainstay_model::{Error, ErrorCode, Kind, Result};
 use mainstay_store::Sealer;

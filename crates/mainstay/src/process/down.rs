@@ -1,5 +1,5 @@
-//! `mainstay down`: stops `up`, and with `--engines` every database and the gateway as well. What
-//! was wanted running stays wanted: the next `up` starts it.
+//! `mainstay down`: stops `up`, and with `--engines` also every database and the gateway. The desired state of clusters does not change, so
+//! the next `up` starts those that should run.
 
 use super::{data_dir, hand_over, member, orphans, up};
 use crate::output::note;

@@ -1,9 +1,9 @@
-//! `mainstay finish`: ends what keeps clients waiting at their endpoint when Mainstay is gone.
+//! `mainstay finish`: completes operations that have paused client connections, when Mainstay is not running.
 //!
-//! A promotion or a restore holds new connections for a moment. Where Mainstay is killed in that moment nobody
-//! is left to let them in: so the gateway, which outlives it, starts this process. It is Mainstay without
-//! address and page: it takes the same lock, goes on from the same journal, and ends as soon as no client
-//! waits any more. A Mainstay that is started meanwhile asks it to go and takes over.
+//! A promotion or a restore pauses new connections briefly. If Mainstay is killed during that pause, nothing would resume them, so the
+//! gateway, which outlives Mainstay, starts this process. It is Mainstay without the API and the dashboard: it takes the same lock,
+//! continues from the same journal, and exits as soon as no client is waiting. A Mainstay that starts meanwhile asks it to exit and takes
+//! over.
 
 use super::{data_dir, shutdown_on_signals, up};
 use mainstay_control::tasks::clusters::keep_running;

@@ -1,5 +1,5 @@
-//! Databases that still run although their data directory was deleted or replaced. Clients reach them, not what is
-//! started in that place now, so a user has to stop them first.
+//! Databases that still run although their data directory was deleted or replaced. Clients would reach these instead of newly started
+//! databases, so the user has to stop them first.
 
 use super::up;
 use crate::output::note;

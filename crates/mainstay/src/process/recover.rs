@@ -1,8 +1,8 @@
-//! Recovering on a machine that has nothing: what a storage holds, the control plane from a copy of
-//! itself, and a Mainstay in this process for as long as a cluster is brought back.
+//! Recovery on an empty machine: lists the contents of a storage, restores the control plane from its own backup, and runs an in-process
+//! server while a cluster is restored.
 //!
-//! A copy is fetched into a directory beside, opened and put right there, and its database is moved in
-//! last: a data directory either has no control plane or a whole one, whenever this is interrupted.
+//! The control plane's backup is fetched into a staging directory and reconciled there, and its database is moved into place last. So after
+//! any interruption, the data directory has either a complete control plane or none.
 
 use super::{
     data_dir, orphans,

@@ -1,5 +1,5 @@
-//! Whether this process is the first host or only an agent. With a seat that can change: the process then starts anew in the other
-//! role, as after a crash, which databases and endpoints outlive.
+//! Decides whether this process is the first host or only an agent. With a `Seat` (the control plane's database is in PostgreSQL) the role
+//! can change. The process then restarts in the other role as after a crash, and databases and endpoints keep running.
 
 use super::{data_dir, data_disk, member, outlive_hangups, seat::Seat, shutdown_on_signals, up};
 use mainstay_gateway::boot_time;

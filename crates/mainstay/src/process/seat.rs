@@ -1,5 +1,5 @@
-//! What a host needs to run the control plane of an installation whose database is in PostgreSQL. The first host makes it, and
-//! gives it to its standbys.
+//! The seat: the settings and secrets that a host needs to run the control plane when Mainstay's database is in PostgreSQL. The first host
+//! creates the seat and gives it to its standbys.
 
 use super::{data_dir, member, tls, up};
 use mainstay_agent::{DATABASE, STANDBY};

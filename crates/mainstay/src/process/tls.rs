@@ -1,9 +1,8 @@
-//! The certificate that HTTPS is served with: one that was given, or one of this installation's own CA; and what the
-//! gateway is told of both.
+//! The certificate for HTTPS: supplied by the user, or signed by the installation's own CA. Also writes the gateway's TLS settings.
 //!
-//! The CA is made once and lies in the data directory; what it signs is made anew at each start, for
-//! the names the server has then. A browser has to be told once to trust the CA, by its fingerprint.
-//! With `--acme`, clients that ask for the public name get the public certificate instead.
+//! The CA is created once and stored in the data directory. The server's certificate is issued again at each start, for the server's
+//! current names. A browser must be told once to trust the CA, by its fingerprint. With `--acme`, clients that ask for the public name get
+//! the public certificate instead.
 
 use super::up::{self, Config};
 use mainstay_gateway::{Authority, TlsNotes};

@@ -1,5 +1,4 @@
-//! Typing on a terminal: lines that can be edited, with those of before at hand for as long as this runs
-//! and nowhere after it. The library waits for keys on a thread of its own.
+//! Line editing for the console. The history is kept in memory only. The line editor blocks, so it runs on its own thread.
 
 use crate::exit::Outcome;
 use mainstay_model::{Error, ErrorCode};

@@ -1,4 +1,4 @@
-//! What a console shows and how it is typed into.
+//! Input and output of the interactive console.
 
 pub mod keyboard;
 pub mod paper;

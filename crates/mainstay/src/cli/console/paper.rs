@@ -1,5 +1,5 @@
-//! What a console says, as text for people: rows in the shape of a table, replies as the family's own
-//! command line shows them. Whatever a value holds, no byte of it steers the terminal.
+//! Renders console output as text: rows as a table, and replies as `redis-cli` shows them. Control characters in values never reach the
+//! terminal.
 
 use crate::output::{self, escaped, nullable};
 use mainstay_api_types::{ConsoleColumn, ConsoleError, ConsoleSaid, ConsoleValue};
