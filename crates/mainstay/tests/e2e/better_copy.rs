@@ -1,4 +1,4 @@
-//! A primary comes back with less than its replica has.
+//! A primary restarts with less data than its replica has.
 
 use crate::{
     checked::{is_ready, open},

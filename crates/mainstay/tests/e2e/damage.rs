@@ -1,4 +1,4 @@
-//! A backup whose source dies or whose bytes are damaged raises no hope anywhere.
+//! A backup whose source dies or whose data is damaged is never shown as restorable.
 
 use crate::support::{Mainstay, files};
 use mainstay_testkit::until;

@@ -1,4 +1,4 @@
-//! Drills with assertions of the user's own, on a real server.
+//! Restore tests with user-defined assertions, on a real server.
 
 use crate::support::Mainstay;
 use mainstay_testkit::until;

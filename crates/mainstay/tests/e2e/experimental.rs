@@ -1,4 +1,4 @@
-//! Engines whose real server no package has, with what can be had of them.
+//! Experimental engines. No package has their real server, so the tests use stubs or other substitutes.
 
 use crate::{
     clients::{Client, change, id_of, kill, project, restore, runs, stubbed, with},

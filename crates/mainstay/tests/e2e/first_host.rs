@@ -1,4 +1,5 @@
-//! The first host dies: somebody is told, the other hosts can be asked, and a new machine takes them back.
+//! Loss of the first host: an alert is sent, nodes on other hosts stay accessible through their agents, and a recovery on a new machine
+//! adopts those hosts.
 
 mod its_loss_and_return;
 mod replaced;

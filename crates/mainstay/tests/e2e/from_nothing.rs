@@ -1,6 +1,5 @@
-//! The worst day, with the backups where they belong: on other machines. A bucket, a directory behind
-//! SFTP, Borg repositories behind ssh; the data directory and every process are gone, and each of the
-//! three alone, with a recovery key, is enough to bring back everything, to any moment.
+//! Disaster recovery from off-site storages: an S3 bucket, an SFTP directory, and Borg repositories over SSH. The data directory and all
+//! processes are gone. Each storage alone, with a recovery key, is enough to restore everything, to any point in time.
 
 use crate::{
     servers::{Bucket, SshHost},

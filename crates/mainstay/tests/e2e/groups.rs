@@ -1,5 +1,4 @@
-//! Groups: a bank whose money moves between two clusters is backed up while it works, and comes back
-//! as of one point.
+//! Groups: a bank that transfers money between two clusters is backed up under load, and restored to one consistent point.
 
 use crate::support::{Load, Mainstay, Resp, files};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Clusters whose nodes are on several hosts, and hosts that come, fail and go.
+//! Clusters whose nodes are on several hosts, and hosts that join, fail and are removed.
 
 use crate::{
     fleet::{Fleet, placed, token},

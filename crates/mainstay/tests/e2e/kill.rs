@@ -1,5 +1,5 @@
-//! `kill -9` of `mainstay up` in the middle of everything: what was begun is finished or undone
-//! after a new start, engines and open sessions go on, and nothing is left over.
+//! `kill -9` of `mainstay up` during operations: after a restart each operation is finished or undone, engines and open sessions continue,
+//! and nothing is left over.
 
 use crate::support::Mainstay;
 use mainstay_testkit::until;

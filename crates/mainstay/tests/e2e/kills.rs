@@ -1,8 +1,7 @@
-//! `kill -9` of `mainstay up` right after each named step of the verbs that move data began, and at
-//! moments in between. Whatever the moment: what was begun comes to an end after the next start, nothing
-//! is published half, nothing good is gone, nothing is left over, and what is called completed restores.
+//! `kill -9` of `mainstay up` at and shortly after the start of each step of the operations that move data. After the next start, the
+//! operation ends, no partial backup is published, no good backup is lost, nothing is left over, and completed backups restore.
 //!
-//! A few moments of each verb here; every step and several moments in each with `MAINSTAY_KILLS=all`.
+//! By default each operation is killed at a few points. `MAINSTAY_KILLS=all` kills it at several points in every step.
 
 use crate::{
     servers::Bucket,

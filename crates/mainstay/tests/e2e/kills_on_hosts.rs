@@ -1,5 +1,5 @@
-//! The verbs for nodes on three hosts, under load, with the control plane and an agent killed at each of their steps: each ends,
-//! finished or undone, and nothing is lost or left over.
+//! Node operations on three hosts, under load, with the control plane and an agent killed at each step. Each operation is finished or
+//! undone, and nothing is lost or left over.
 
 use crate::{
     checked::{is_ready, open},

@@ -1,5 +1,5 @@
-//! Deploy, write, back up, damage, restore in place and to a new cluster, with the tools of a
-//! second terminal; and `restic` on the same storage.
+//! The main workflow with the CLI and the engines' own clients: create, write, back up, damage, and restore in place and to a new cluster.
+//! Also reads the same storage with `restic`.
 
 use crate::support::{Mainstay, binary, files, said};
 use mainstay_testkit::tripwire;

@@ -1,5 +1,5 @@
-//! Many clusters on three hosts: what keeping their roles costs, and that they all fail over at once. `make soak` runs it.
-//! `MAINSTAY_CLUSTERS` says how many (45, as two cores run three hosts).
+//! Many clusters on three hosts: the CPU cost of maintaining their roles, and simultaneous failovers when a host is lost. `make soak` runs
+//! it. `MAINSTAY_CLUSTERS` sets the number of clusters (default 45, because two cores run all three hosts).
 
 use crate::{fleet::Fleet, soak::unpacked_dir};
 use mainstay_testkit::until;

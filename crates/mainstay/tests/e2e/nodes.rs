@@ -1,4 +1,4 @@
-//! Adding, removing, resyncing and rebooting nodes, and giving a primary up. Planned promotions are in `soak`.
+//! Adding, removing, resyncing and rebooting nodes, and forced promotions. Planned promotions are in `soak`.
 
 use crate::support::{Mainstay, sql_load};
 use mainstay_testkit::until;

@@ -1,5 +1,4 @@
-//! People are told: a real receiver, a signature it can check, and a receiver that hangs, is gone, or
-//! comes back after Mainstay was killed.
+//! Webhook notifications with a real receiver: signatures, and a receiver that hangs, is down, or returns after Mainstay was killed.
 
 use crate::support::Mainstay;
 use mainstay_testkit::until;

@@ -1,4 +1,4 @@
-//! Mainstay is killed while clients wait at an endpoint, and is not started again: the clients are let in all the same.
+//! Mainstay is killed while client connections are paused at an endpoint, and is not restarted. The connections still resume.
 
 use crate::support::Mainstay;
 use mainstay_testkit::until;

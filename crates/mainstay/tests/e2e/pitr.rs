@@ -1,5 +1,5 @@
-//! Any moment: a canary is written each second with the second it was written in, and a restore to a
-//! moment holds all from before it and none from after, to the second. Promotions in between are in `soak`.
+//! Point-in-time recovery: a canary writes timestamped rows, and a restore to a point in time has all rows from before it and none from
+//! after it, to the second. Recovery across promotions is in `soak`.
 
 use crate::{
     servers::Bucket,

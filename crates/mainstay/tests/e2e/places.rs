@@ -1,6 +1,5 @@
-//! One backup in a directory, a bucket and a Borg repository behind ssh at once: two of them break, the
-//! third is as good as ever, people are told once, and what was missed is made good for. In the end a
-//! person with `restic` and `borg` and nothing of Mainstay gets it all back.
+//! One backup in a directory, an S3 bucket and a Borg repository over SSH. Two storages fail: the third copy stays good, each outage raises
+//! one alert, and the failed copies are retried. Finally the data is restored with `restic` and `borg` alone, without Mainstay.
 
 use crate::{
     servers::{Bucket, SECRET, SshHost, by_hand},

@@ -1,4 +1,4 @@
-//! Plans: the operator's file, and what a plan makes of a real server.
+//! Plans (node sizes): `plans.toml`, and the settings that a plan gives a real server.
 
 use crate::support::Mainstay;
 use serde_json::json;

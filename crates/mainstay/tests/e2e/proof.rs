@@ -1,4 +1,4 @@
-//! Which backup is good, and which one a recovery takes: never damaged data, never older data by itself.
+//! Which backups count as good, and which one a recovery uses: never damaged data, and never an older backup unless the user chooses it.
 
 use crate::{
     recover::Kept,

@@ -1,4 +1,4 @@
-//! Buckets, webhooks and providers are asked for through the proxy of Mainstay's process. Their names have no address.
+//! Requests to buckets, webhooks and providers go through the proxy in Mainstay's environment. The host names in the test do not resolve.
 
 use crate::support::{Mainstay, binary};
 use std::{

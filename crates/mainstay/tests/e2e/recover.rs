@@ -1,4 +1,4 @@
-//! The worst day: the machine's data is gone, and what is left is a storage and a recovery key.
+//! Disaster recovery: the machine's data is gone, and only a storage and a recovery key are left.
 
 use crate::support::{Mainstay, Said, binary, lose, said};
 use mainstay_testkit::until;

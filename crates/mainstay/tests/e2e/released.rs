@@ -1,4 +1,4 @@
-//! Today's program takes over from the last release: its unfinished operations, and its gateway.
+//! Upgrade from a released version: the current binary takes over its unfinished operations and its gateway.
 
 use crate::{
     gateways::{self, Knocker},

@@ -1,4 +1,4 @@
-//! Damage is remembered by a restarted and by a recovered Mainstay, and `storage repair` mends what can be mended.
+//! Known damage in a storage is remembered after a restart and a recovery, and `storage repair` repairs it where possible.
 
 use crate::{
     pitr::{reaches, text},

@@ -1,4 +1,4 @@
-//! Schedules from a second terminal.
+//! Managing schedules with the CLI.
 
 use crate::support::Mainstay;
 use serde_json::json;

@@ -1,5 +1,5 @@
-//! Where backups go in the tests, beside directories: an S3 server behind a door that can be shut, and
-//! an OpenSSH server that lets in to Borg and to SFTP. Both on loopback, both gone when the test ends.
+//! Storage servers for tests: an S3 server behind a proxy that can cut connections, and an OpenSSH server for Borg and SFTP. Both listen on
+//! loopback and stop when the test ends.
 
 use crate::support::{Said, said};
 use mainstay_testkit::servers::{Moto, SshServer};

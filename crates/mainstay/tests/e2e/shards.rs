@@ -1,4 +1,4 @@
-//! Sharded Valkey and Redis: the whole job.
+//! The life cycle of sharded Valkey and Redis clusters: resharding, backups, restores and access.
 
 use crate::{
     checked::signal,

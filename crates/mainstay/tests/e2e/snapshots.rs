@@ -1,5 +1,5 @@
-//! Snapshots on a real Btrfs and a real XFS: taken under load through the engine, back in place in a
-//! moment, and a storage like every other for all that is done with backups.
+//! Reflink snapshots on real Btrfs and XFS: taken under load through the engine, and restored in place quickly. All backup commands work
+//! with them as with any other storage.
 
 use crate::support::{Mainstay, files, sql_load};
 use mainstay_testkit::Disk;

@@ -1,5 +1,5 @@
-//! Planned promotions, one after the other, while a client writes: no acknowledged write is lost. Then moments from
-//! before, between and after them come back. Three promotions of each engine, or a hundred with `make soak`.
+//! Repeated planned promotions while a client writes: no acknowledged write is lost. Then point-in-time recovery to times before, between
+//! and after the promotions. Three promotions for each engine, or a hundred with `make soak`.
 
 use crate::{
     nodes::{none_lost, promoted},

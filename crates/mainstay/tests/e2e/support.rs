@@ -1,4 +1,4 @@
-//! A Mainstay of a test's own, and the tools a person would use.
+//! Test helpers: a separate Mainstay installation for each test, the CLI, database clients and write loads.
 
 use mainstay_testkit::{saw, until};
 use serde_json::Value;

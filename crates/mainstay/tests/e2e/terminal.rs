@@ -1,4 +1,4 @@
-//! Terminals: `cluster connect` for scripts and by hand, and what is left of one when Mainstay dies.
+//! Terminals: `cluster connect` in scripts and interactively, and what remains of a session when Mainstay is killed.
 
 use crate::support::{Mainstay, Said, said};
 use mainstay_testkit::{saw, until};

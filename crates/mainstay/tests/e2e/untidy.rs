@@ -1,4 +1,5 @@
-//! An untidy database goes every way that data can go, and stays the same. The engine's own dump tool is the judge.
+//! A database with unusual schemas and values stays the same through restores, point-in-time recovery, migrations and extracts. The data is
+//! compared with the engine's own dump tool.
 
 mod content;
 mod database;

@@ -1,4 +1,4 @@
-//! Ordinary work on hosts while clients write: another lease, new machines for old ones, and upgrades.
+//! Maintenance of hosts while clients write: changing the lease, replacing machines, and upgrading Mainstay.
 
 use crate::{
     checked::{Checked, is_ready, open, open_with, signal},

@@ -1,4 +1,4 @@
-//! The whole job for engines whose nodes vote.
+//! The life cycle of clusters whose nodes vote (etcd, Kafka, OpenSearch, RabbitMQ): node failures, backups and restores.
 
 use crate::{
     clients::{Client, Kind, amqp, change, curl, etcdctl, id_of, kafka, kill, restore, runs, with},

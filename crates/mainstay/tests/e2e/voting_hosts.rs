@@ -1,4 +1,4 @@
-//! Nodes that vote, on three hosts that see no other's files.
+//! Clusters whose nodes vote, on three hosts that cannot see each other's files.
 
 use crate::{
     clients::{Client, Kind, change, restore, runs},

@@ -1,4 +1,4 @@
-//! Ways of failing over that are wrong on purpose. If one of them passes, the checker is blind.
+//! Deliberately unsafe failover setups. The durability checker must report a violation for each.
 
 use crate::{
     checked::{Checked, open, signal},

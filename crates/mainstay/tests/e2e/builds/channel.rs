@@ -1,4 +1,4 @@
-//! A channel on loopback that has the real packages of Valkey, and gains releases.
+//! A package channel on loopback with the real packages of Valkey. Tests can publish new releases to it.
 
 use mainstay_testkit::builds::{Mirror, replaced, rewritten};
 use serde_json::{Map, Value, json};

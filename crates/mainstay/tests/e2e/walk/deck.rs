@@ -1,4 +1,4 @@
-//! Random draws that leave nothing out.
+//! Random draws without replacement: every item is drawn before any is repeated.
 
 use rand::{rngs::StdRng, seq::SliceRandom};
 
