@@ -1,4 +1,4 @@
-//! A file system of a test's own, in a file: for what only a real one can show.
+//! A loop-mounted file system for one test, for behaviour that needs a real file system.
 
 #![allow(clippy::disallowed_methods, reason = "a test's disk is made by the tools a person would use")]
 

@@ -1,4 +1,4 @@
-//! An endpoint that remembers its routes and keeps the gateway's promises about generations.
+//! A fake endpoint that stores its routes. Like the gateway, it refuses a route of an older generation.
 
 use crate::Faults;
 use async_trait::async_trait;

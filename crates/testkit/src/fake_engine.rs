@@ -1,11 +1,9 @@
-//! An engine whose database is two files: `log`, one written id a line, and `db.json`, which says
-//! what the database is (history, role, accounts, slots) and is written last, so that a directory
-//! with it is complete.
+//! A fake engine whose database is two files. `log` has one written ID on each line. `db.json` has the metadata (history, role, accounts,
+//! slots) and is written last, so a directory that has it is complete.
 //!
-//! Replication is what a real engine's users see of it: a running replica has every row its running
-//! upstream has, at once, unless the switch `engine.replication_stopped` is on; it follows only a
-//! history its own log is the beginning of; promotion begins a new one. Two styles stand for the two
-//! ways engines hand over: one pauses writes ([`Style::Pausing`]), one stops ([`Style::Halting`]).
+//! Replication is instant: a running replica has every row of its running upstream, unless the switch `engine.replication_stopped` is on. A
+//! replica follows only an upstream whose log starts with its own, and a promotion begins a new timeline. Two styles model how engines stop
+//! writes for a promotion: one pauses writes ([`Style::Pausing`]), the other stops the server ([`Style::Halting`]).
 
 mod accounts;
 pub mod attached;

@@ -1,5 +1,4 @@
-//! Notifiers that keep what they are sent. Where they send to says what they do: `ok`,
-//! `refuses`, `hangs`.
+//! Fake notification channels that record their messages. The URL selects the behaviour: `ok`, `refuses` or `hangs`.
 
 use async_trait::async_trait;
 use mainstay_drivers::notifier::{Channel, Notifier, NotifierSpec, Notifiers, Sent};

@@ -1,8 +1,8 @@
-//! A runtime whose processes are rows in a table. The table is the machine's, not the agent's: drop
-//! the agent, open another on the same runtime, and everything still runs.
+//! A fake runtime whose processes are rows in a table. The table outlives the agent: if a test drops the agent and opens another on the
+//! same runtime, all processes still run.
 //!
-//! A program is a function that is asked whether it comes up ([`FakeRuntime::install`]). Files are
-//! real: configuration, directories and logs are written where the contract says.
+//! A program is a function that decides whether the process starts successfully ([`FakeRuntime::install`]). Files are real: configuration,
+//! directories and logs are written where the runtime contract specifies.
 
 use crate::{Faults, now};
 use async_trait::async_trait;

@@ -1,4 +1,4 @@
-//! Seals by writing it otherwise: what is sealed for one place opens there alone.
+//! Fake encryption of secrets by hex encoding. A value opens only with the owner and kind that it was sealed for.
 
 use mainstay_model::{Error, Result, Seal};
 

@@ -1,5 +1,5 @@
-//! Storages that keep repositories in memory, outside any agent's life. A snapshot is there when its
-//! record is, which is written last; bytes can be damaged to see who notices.
+//! Fake storages that keep repositories in memory and outlive any agent. A snapshot exists once its record does, which is written last.
+//! Tests can corrupt stored bytes to check that the damage is detected.
 
 mod damage;
 

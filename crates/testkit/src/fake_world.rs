@@ -1,6 +1,5 @@
-//! Everything outside Mainstay, in one place: a machine, two engines, a storage, an endpoint and a
-//! directory. Agents and control planes come and go in it; [`FakeWorld::snapshot`] says what there
-//! is, so that two ways to the same end can be compared.
+//! All fakes in one place: a machine, two engines, a storage, an endpoint and a directory. They outlive agents and control planes.
+//! [`FakeWorld::snapshot`] describes their state, so that the results of two runs can be compared.
 
 use crate::{
     FakeEndpoint, FakeEngine, FakeRuntime, FakeStorages, Faults,

@@ -1,6 +1,5 @@
-//! Faults on order. Every fake passes named points (`engine.promote`, `runtime.ensure`,
-//! `storage.publish`): before its effect, and after it. A test sets a fault at a point, and the
-//! next visitor meets it.
+//! Fault injection. Every fake passes named points (`engine.promote`, `runtime.ensure`, `storage.publish`) before and after its effect. A
+//! test sets a fault at a point, and the next call that reaches the point triggers it.
 
 use crate::fake_engine::{attached::ATTACHED, voters::VOTES};
 use mainstay_model::{Error, ErrorCode, Result};

@@ -1,10 +1,8 @@
-//! Fakes with state: a whole world without a database, in which tests of the agent and of the
-//! control plane run the real code against real directories.
+//! Stateful fakes, with which tests run the real agent and control plane on real directories, without a database engine.
 //!
-//! Each fake implements a driver contract for good: its engine keeps rows in files and replicates
-//! them, its runtime has a process table that outlives the agent, its storage publishes last. What
-//! is fake is only the outside: nothing is spawned and nothing listens. [`Faults`] makes any of
-//! them fail, lose a reply, wait or hang at a named point.
+//! Each fake is a working implementation of a driver contract: the engine keeps rows in files and replicates them, the runtime has a
+//! process table that outlives the agent, and the storage publishes a snapshot last. No process is spawned and nothing listens. [`Faults`]
+//! makes any fake fail, lose a reply, wait or hang at a named point.
 //!
 //! Real programs that tests talk to are in [`servers`].
 

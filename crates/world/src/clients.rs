@@ -1,5 +1,5 @@
-//! The clients of every cluster: before and after each effect they write one row through the
-//! endpoint, remember what was acknowledged, and look whether two nodes take writes at once.
+//! Simulated clients of every cluster. Before and after each step of an operation they write one row through the endpoint, record
+//! acknowledged writes, and check that no two nodes accept writes at once.
 
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{ClusterId, NodeId, Result, Time, route::Target};

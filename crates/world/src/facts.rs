@@ -1,4 +1,4 @@
-//! What must be true of the world whenever no operation is under way, whatever happened before.
+//! Invariants that must hold whenever no operation is running, whatever happened before.
 
 use super::{Ack, World, snapshot::Rows};
 use mainstay_control::state::clusters::{

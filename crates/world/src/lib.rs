@@ -1,10 +1,8 @@
-//! A control plane and an agent in the fake world, each of which can be killed and started again.
+//! A control plane and an agent with fake drivers. Each can be killed and restarted.
 //!
-//! The halves are what they are in production: the control plane has a real store, journal and
-//! runner, and reaches the agent through its contract, over a Unix socket. The store and everything
-//! outside (processes, directories, repositories, routes) outlive both. An agent runs in an async
-//! runtime of its own, so that killing it drops its work wherever it stands; a control plane dies
-//! with its runner.
+//! Both work as in production: the control plane has a real store, journal and runner, and calls the agent through `rpc` over a Unix
+//! socket. The store and the fakes (processes, directories, repositories, routes) outlive both. An agent has its own async runtime, so that
+//! killing it drops its tasks wherever they are; a control plane dies with its runner.
 
 mod clients;
 pub mod cloud;

@@ -1,6 +1,5 @@
-//! The world as text that can be compared: rows and outside, without what differs from run to run.
-//! Ids become numbers in the order of their making; times, ports' blocks, passwords and the rows of
-//! clients are left out.
+//! Renders the store's rows and the state of the fakes as text that can be compared between runs. IDs become numbers in the order of their
+//! creation; times, address blocks, passwords and the rows that clients wrote are left out.
 
 use super::{World, clients::is_clients};
 use mainstay_model::{

@@ -1,4 +1,4 @@
-//! Accounts, and the door that is shut to clients.
+//! Accounts of the fake engine, and refusing client connections.
 
 use super::{FakeEngine, REFUSES, Style, accounts_of};
 use async_trait::async_trait;

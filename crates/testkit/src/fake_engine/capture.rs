@@ -1,4 +1,4 @@
-//! Capture, and what a restore asks of an engine.
+//! Backup capture and the restore steps of the fake engine.
 
 use super::{
     FakeEngine, RECOVERY, Style, accounts_of,

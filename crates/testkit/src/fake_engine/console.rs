@@ -1,7 +1,7 @@
-//! A console of the fake: statements up to a semicolon, over the rows of its database.
+//! The console of the fake engine. Statements end with a semicolon and work on the rows of its database.
 //!
-//! `rows`, `many N`, `write ROW`, `fail`, `sleep` (until it is interrupted), `begin`, `commit`, `quit`.
-//! What was begun and not committed is written by nobody.
+//! The statements are `rows`, `many N`, `write ROW`, `fail`, `sleep` (until it is interrupted), `begin`, `commit` and `quit`. Rows of an
+//! uncommitted transaction are never written.
 
 use super::FakeEngine;
 use async_trait::async_trait;

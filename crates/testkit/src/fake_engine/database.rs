@@ -1,4 +1,4 @@
-//! The files a fake database is.
+//! Reads and writes the files of a fake database: `db.json` and `log`.
 
 use super::extract::Staged;
 use mainstay_drivers::{Result, engine::Upstream};

@@ -1,4 +1,4 @@
-//! Single rows out of a backup: those that begin with what was asked for.
+//! Extracts single rows from a backup: those that start with the requested name.
 
 use super::{
     FakeEngine,

@@ -1,4 +1,4 @@
-//! The hand-over, in both styles.
+//! Promotion in the fake engine, for both styles of stopping writes.
 
 use super::{
     FakeEngine, Style,

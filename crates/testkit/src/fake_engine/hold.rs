@@ -1,4 +1,4 @@
-//! Holds on writes, which end with the session that asked for them.
+//! Write barriers for consistent backups. A barrier ends with the session that requested it.
 
 use super::FakeEngine;
 use async_trait::async_trait;

@@ -1,5 +1,5 @@
-//! Nodes that all take writes. A process belongs to its group once it began it, or found one that does. What one of them
-//! writes all have at once.
+//! Multi-primary mode. A process is a member of its group once it has bootstrapped the group or found a running member. Writes reach all
+//! members instantly.
 
 use super::{
     FakeEngine, accounts_of,

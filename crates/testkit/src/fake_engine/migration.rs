@@ -1,5 +1,5 @@
-//! A source is a directory with rows, and the name of its database is its path. What was copied from it is told by how
-//! its rows begin, so that clients of the target can have rows of their own.
+//! Migrations into the fake engine. A source is a directory with rows, and its database name is its path. Copied rows get a prefix, so that
+//! they can be told from rows that clients write to the target.
 
 use super::{FakeEngine, append_to_log, log_length, read_log, write_log};
 use async_trait::async_trait;

@@ -1,4 +1,4 @@
-//! A rewind, which keeps the old directory if that has rows of its own.
+//! Rewind of a former primary. The old directory is kept if it has rows that the upstream lacks.
 
 use super::{
     FakeEngine,

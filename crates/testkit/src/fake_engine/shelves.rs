@@ -1,4 +1,4 @@
-//! Settings of the fake engines: pages change at once, shelves with the next start.
+//! Settings of the fake engines: `pages` applies immediately, and `shelves` needs a restart.
 
 use super::FakeEngine;
 use crate::fake_runtime;

@@ -1,4 +1,4 @@
-//! An upgrade: the same files, and a history of their own from then on.
+//! Upgrade of the fake engine: it copies the files and begins a new timeline.
 
 use super::{
     FakeEngine,

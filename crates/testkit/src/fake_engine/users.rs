@@ -1,4 +1,4 @@
-//! Users, which are with the other accounts, and databases, which are only names.
+//! Database users, which are stored with the other accounts, and databases, which are only names.
 
 use super::{FakeEngine, Style, accounts_of, read_db};
 use async_trait::async_trait;

@@ -1,4 +1,4 @@
-//! With the switch [`VOTES`], nodes serve only while a majority runs of the members that their data names.
+//! With the switch [`VOTES`], nodes serve only while a majority of the members that are recorded in their data is running.
 
 use super::{
     FakeEngine,

@@ -1,5 +1,5 @@
-//! Keeping the log: its rows are copied into the spool, each with the moment it was first seen there.
-//! Nobody has to run for that. A place in the log is a number of rows, and each segment is named after its first.
+//! WAL archiving of the fake engine: rows are copied into the spool, each with the time when it was first seen. No receiver process is
+//! needed. A log position is a row count, and each segment is named after the number of its first row.
 
 use super::{
     FakeEngine,

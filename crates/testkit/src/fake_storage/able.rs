@@ -1,4 +1,4 @@
-//! What only some kinds of storages can do.
+//! The optional capabilities of the fake storage: keys, incremental bases, object lock and versioning.
 
 use super::*;
 use mainstay_drivers::{

@@ -1,4 +1,4 @@
-//! What becomes of data in a storage behind everybody's back.
+//! Corrupts or tampers with data in a fake storage, without Mainstay's knowledge.
 
 use super::{FakeStorages, Piece, piece};
 use mainstay_drivers::storage::SnapshotEntry;
