@@ -1,4 +1,4 @@
-//! Compares what clients were told with what the cluster has.
+//! Compares the outcomes of the clients' writes with the cluster's final contents.
 
 use crate::history::{Contents, History, Outcome, Write, is_transfer};
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! Which crate may depend on which. A crate exists to enforce an arrow.
+//! Checks which crate may depend on which. Crates exist to enforce the direction of dependencies.
 
 use std::{collections::BTreeMap, path::Path};
 

@@ -1,5 +1,5 @@
-//! Lengths by ratchet: a file has at most 500 lines and a function 60 (that one is clippy's), and what is
-//! longer already may not grow. `xtask/lengths.txt` names those with their length.
+//! Checks file lengths: a file has at most 500 lines (clippy limits functions to 60). A longer file must be listed with its length in
+//! `xtask/lengths.txt`, and may not grow.
 
 use crate::source::File;
 use std::{collections::BTreeMap, path::Path};

@@ -1,5 +1,5 @@
-//! Checks of the structure that the compiler does not make: who may depend on whom, who may say
-//! what, and how long things may get. `cargo run -p xtask -- check`; seconds, no dependencies.
+//! Structure checks that the compiler does not make: dependencies, restricted APIs, wording and file lengths. Run them with
+//! `cargo run -p xtask -- check`, which takes seconds and has no dependencies.
 
 mod arrows;
 mod imports;

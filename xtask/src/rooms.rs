@@ -1,4 +1,4 @@
-//! Who may say what: words that belong to one room.
+//! Checks that restricted code (SQL queries, spawning processes, engine names and more) appears only where it is allowed.
 
 use crate::source::File;
 

@@ -1,5 +1,5 @@
-//! Phrases that texts do not use: code, API descriptions and the dashboard. The command line's help is held against the
-//! same list by a test of its own.
+//! Checks that the code, the API descriptions and the dashboard use none of the phrases in `phrases.txt`. A separate test checks the
+//! command line's help against the same list.
 
 use crate::source::File;
 use std::{path::Path, sync::LazyLock};
