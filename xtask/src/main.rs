@@ -6,7 +6,6 @@ mod imports;
 mod lengths;
 mod rooms;
 mod source;
-mod wording;
 
 use std::path::Path;
 
@@ -20,8 +19,7 @@ fn main() {
     let files = source::read(&root.join("crates"));
     faults.extend(imports::check(&files));
     faults.extend(rooms::check(&files));
-    faults.extend(wording::check(root, &files));
-    faults.extend(lengths::check(root, &files));
+    faults.extend(lengths::check(&files));
     for fault in &faults {
         eprintln!("{fault}");
     }

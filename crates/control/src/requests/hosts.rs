@@ -9,7 +9,6 @@ pub mod coordination;
 pub mod destruction;
 pub mod disk_use;
 pub mod disks;
-pub mod engines;
 pub mod first;
 pub mod join;
 pub mod machines;

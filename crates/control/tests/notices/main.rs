@@ -41,7 +41,6 @@ async fn view(app: &Arc<App>, row: &NotifierRow) -> notifiers::NotifierView {
     notifiers::view(app, row).await.unwrap()
 }
 
-/// Looks until it is so.
 fn ids(notices: &[Notice]) -> Vec<&str> {
     notices.iter().map(|n| n.id.as_str()).collect()
 }

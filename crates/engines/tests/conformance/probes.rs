@@ -58,7 +58,7 @@ pub struct Probe {
     pub allowed: &'static [&'static str],
     /// What would endanger the host, other customers or the cluster's management.
     pub forbidden: &'static [&'static str],
-    /// AssertionQueries of a customer about numbers 1 to 3, and the answers.
+    /// A user's assertion queries about the numbers 1 to 3, with their results.
     pub questions: &'static [(&'static str, &'static str)],
     /// What is no question: it changes something, reaches somewhere, or would hold the server up.
     pub no_questions: &'static [&'static str],

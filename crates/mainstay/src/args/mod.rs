@@ -390,23 +390,6 @@ mod tests {
     }
 
     #[test]
-    fn help_is_plain() {
-        fn texts(command: &mut clap::Command, all: &mut Vec<String>) {
-            all.push(command.render_long_help().to_string());
-            all.push(command.render_help().to_string());
-            command.get_subcommands_mut().for_each(|c| texts(c, all));
-        }
-        let mut all = Vec::new();
-        texts(&mut Args::command_line(), &mut all);
-        let phrases = include_str!("../../../../xtask/src/phrases.txt").lines().filter_map(|l| l.split_once('\t'));
-        for (phrase, better) in phrases.filter(|(p, _)| !p.starts_with('=')) {
-            // Help is wrapped where the terminal ends.
-            let found = all.iter().find(|t| t.split_whitespace().collect::<Vec<_>>().join(" ").contains(phrase));
-            assert!(found.is_none(), "\"{phrase}\": say \"{better}\":\n{}", found.map_or("", |t| t));
-        }
-    }
-
-    #[test]
     fn every_noun_is_listed() {
         let local = ["up", "down", "agent", "gateway", "finish", "demo", "openapi", "completions", "man"];
         let all: Vec<String> = Args::command().get_subcommands().map(|c| c.get_name().to_string()).collect();

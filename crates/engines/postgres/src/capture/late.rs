@@ -176,7 +176,7 @@ async fn end(session: &Session, begun: &Begun) -> Result<(u64, String)> {
     Ok((now.replayed.filter(|_| now.recovering).map_or(stop, |replayed| replayed.max(stop)), row.cell(1)?))
 }
 
-/// WalArchive from the first byte needed to the last, and the histories of all timelines.
+/// The WAL from the first needed byte to the last, and the histories of all timelines.
 fn log(pg_wal: &Path, begun: &Begun, stop: u64) -> Result<BTreeMap<PathBuf, Item>> {
     let (size, mut items) = (begun.segment_size, BTreeMap::new());
     for number in begun.start / size..=(stop - 1) / size {
