@@ -1,4 +1,4 @@
-//! Structure checks that the compiler does not make: dependencies, restricted APIs, wording and file lengths. Run them with
+//! Structure checks that the compiler does not make: dependencies, restricted APIs and file lengths. Run them with
 //! `cargo run -p xtask -- check`, which takes seconds and has no dependencies.
 
 mod arrows;

@@ -3,13 +3,12 @@
 use crate::scene::Shop;
 use async_trait::async_trait;
 use mainstay_control::{
-    ops::clusters::start_stop::start::StartCluster,
     requests::{self, clusters, nodes},
     state::{self, backups::new_backup::NewBackup, monitoring::probe},
     tasks::clusters::keep_running,
 };
 use mainstay_model::{Error, OperationId, backup::BackupStatus, cluster::Cluster, node::EngineState};
-use mainstay_operations::{Faults, Operation, Point, RunnerOptions, Status, Verdict, When};
+use mainstay_operations::{Faults, Point, RunnerOptions, Status, Verdict, When};
 use mainstay_world::{Desk, World, ended, hasty, patient, somebody, topology};
 use std::sync::Arc;
 
@@ -114,9 +113,9 @@ async fn a_power_cut_in_the_middle_of_anything_ends_with_a_running_cluster() {
     }
 }
 
-/// Nobody gets in while it is stuck, so it is not waited for a person.
+/// The replica may have been promoted, so a start of the old primary could leave two writable nodes.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stuck_promotion_gives_the_cluster_back() {
+async fn a_stuck_promotion_gives_way_to_no_start_and_its_retry_lets_clients_in() {
     for engine in ["memo", "ledger"] {
         let s = Stand::new(engine, 1).await;
         let desk = s.world.desk().await.unwrap();
@@ -124,12 +123,10 @@ async fn a_stuck_promotion_gives_the_cluster_back() {
         let id = nodes::promote(&desk.app, &somebody(), &s.cluster, "shop-2", false, Some("shop-2")).await.unwrap();
         assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
         keep_running::once(&desk.app).await.unwrap();
-        let starts = desk.app.runner.holder(s.cluster.id.as_str()).await.unwrap();
-        if let Some(start) = starts {
-            assert_eq!(start.kind, StartCluster::KIND);
-            ended(&desk.app.runner, &start.id).await.unwrap();
-        }
-        assert!(desk.app.runner.get(&id).await.unwrap().sentence.contains("start_cluster"));
+        assert_eq!(desk.app.runner.holder(s.cluster.id.as_str()).await.unwrap().unwrap().id, id);
+        s.world.outside.faults.clear();
+        desk.app.runner.retry(&id, "test").await.unwrap();
+        desk.done(&id).await.unwrap();
         let before = s.world.clients.acks(&s.cluster.id).len();
         s.world.clients.turn("afterwards");
         assert!(s.world.clients.acks(&s.cluster.id).len() > before, "{engine}: clients write again");

@@ -8,7 +8,7 @@ use crate::{
     role,
 };
 use mainstay_drivers::engine::{Exposure, Node, PROBE_TIMEOUT};
-use mainstay_engine_support::by_process;
+use mainstay_engine_support::{by_process, is_backlog_full};
 use mainstay_model::{Time, node::Observed};
 
 const STANDING: &str = "
@@ -27,7 +27,7 @@ async fn look(node: &Node, now: Time) -> Observed {
     let mut session = match try_admin(node).await {
         Ok(session) => session,
         // Somebody listens and does not answer: it hangs, and what it is nobody knows.
-        Err(e) if is_timeout(&e) => return Observed::unknown(now, "the server does not answer"),
+        Err(e) if is_timeout(&e) || is_backlog_full(&e) => return Observed::unknown(now, "the server does not answer"),
         Err(e) => match server_error(&e) {
             Some((TOO_MANY_CONNECTIONS, _)) => {
                 return Observed::unknown(now, "clients use all connections; close some in the application, or raise max_connections");

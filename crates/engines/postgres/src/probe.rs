@@ -7,7 +7,7 @@ use crate::{
     tools::{parse_lsn, position},
 };
 use mainstay_drivers::engine::{Exposure, Node, PROBE_TIMEOUT};
-use mainstay_engine_support::by_process;
+use mainstay_engine_support::{by_process, is_backlog_full};
 use mainstay_model::{
     Time,
     engine::WaitingSetting,
@@ -139,6 +139,7 @@ async fn look(node: &Node, now: Time) -> Observed {
         Ok(session) => session,
         Err(e) if e.code() == Some(&SqlState::CANNOT_CONNECT_NOW) => return starting(now, &e),
         Err(e) if e.as_db_error().is_some() => return Observed::unknown(now, format!("PostgreSQL rejected Mainstay's login: {e}")),
+        Err(e) if is_backlog_full(&e) => return Observed::unknown(now, "the server does not answer"),
         Err(e) => return by_process(node, Observed::unknown(now, format!("no answer on the socket: {e}")), None).await,
     };
     match observe(&session, node, now).await {

@@ -15,7 +15,7 @@ use mainstay_drivers::{
     engine::{Exposure, Node, PROBE_TIMEOUT},
     stored::StoredData,
 };
-use mainstay_engine_support::by_process;
+use mainstay_engine_support::{by_process, is_backlog_full};
 use mainstay_model::{
     Time,
     engine::WaitingSetting,
@@ -38,7 +38,7 @@ async fn look(node: &Node, now: Time) -> Observed {
     let mut link = match try_admin(node).await {
         Ok(link) => link,
         // Somebody listens and does not answer: it hangs, and what it is nobody knows.
-        Err(e) if e.is_timeout() => return Observed::unknown(now, "the server does not answer"),
+        Err(e) if e.is_timeout() || is_backlog_full(&e) => return Observed::unknown(now, "the server does not answer"),
         Err(e) if e.kind() == ErrorKind::Io => return without_server(node, now, &e).await,
         Err(e) if e.code() == Some(FULL) => return without_free_connection(node, now, e.detail().unwrap_or(FULL)),
         Err(e) => return Observed::unknown(now, format!("the server rejected Mainstay's login: {e}")),
@@ -174,6 +174,13 @@ fn trouble(info: &Info) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_backlog_is_told_from_a_refusal() {
+        let error = |kind: std::io::ErrorKind| RedisError::from(std::io::Error::from(kind));
+        assert!(is_backlog_full(&error(std::io::ErrorKind::WouldBlock)));
+        assert!(!is_backlog_full(&error(std::io::ErrorKind::ConnectionRefused)));
+    }
 
     fn info(lines: &[&str]) -> Info {
         let usual = ["loading:0", "connected_clients:3", "master_replid:abc", "slave_repl_offset:7"];

@@ -11,7 +11,11 @@ use mainstay_model::{
     Error, ErrorCode, Time,
     node::{EngineState, Observed},
 };
-use std::path::{Path, PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 /// The instance that serves a node. (An isolated one has a name only its starter knows.)
 pub fn served_instance(node: &Node) -> InstanceId {
@@ -32,6 +36,15 @@ pub fn data_lost(node: &Node, missing: &Path) -> Error {
 
 pub async fn without_server(node: &Node, now: Time) -> Observed {
     by_process(node, Observed::unknown(now, "the server does not accept connections"), None).await
+}
+
+/// Whether a connection to a Unix socket failed because the server listens, but has stopped accepting. Probes of a server that
+/// hangs fill its backlog, and such a server is not starting.
+pub fn is_backlog_full(error: &dyn std::error::Error) -> bool {
+    let Some(source) = error.source() else { return false };
+    // The Redis client shares its causes.
+    let shared = source.downcast_ref::<Arc<dyn std::error::Error + Send + Sync>>().and_then(|cause| cause.downcast_ref::<io::Error>());
+    source.downcast_ref::<io::Error>().or(shared).is_some_and(|cause| cause.kind() == io::ErrorKind::WouldBlock)
 }
 
 /// The state of a node on whose address nobody listens: the runtime knows whether there is a process. `role_file` is one without which
