@@ -6,7 +6,7 @@ use crate::{
     host::{files, owner::Owner, users::Runs},
     node::{
         attached::prepare_notes,
-        heartbeat::going_on,
+        heartbeat::{cancellable, going_on},
         locks::Held,
         membership::Start,
         ready::{Awaited, is_in_step, is_ready},
@@ -14,13 +14,14 @@ use crate::{
         volumes::{DATA, Stands},
     },
 };
+use futures::FutureExt;
 use mainstay_drivers::{
     engine::{Configured, Exposure, Installed, Node, NodePlan, Service},
     runtime::{Instance, InstanceId, InstanceState, StopMode},
 };
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result, build,
-    node::{NodeRole, Observed},
+    node::{EngineState, NodeRole, Observed},
 };
 use mainstay_rpc::verbs::{
     BootstrapNode, ConfigureNode, Done, EnsureAccounts, FenceNode, JoinNode, LeaveNode, PrepareNode, ReclaimNode, RefuseClients,
@@ -155,7 +156,7 @@ impl Agent {
         self.cancel(&verb.node, verb.node.as_str(), act)?;
         let _held = self.enter_by_id(&verb.node, act).await?;
         if let Some(record) = self.registry.find(&verb.node)? {
-            going_on(&act.progress, "writing a checkpoint before stopping", self.before_stop(&record.plan)).await;
+            cancellable(&act.progress, "writing a checkpoint before stopping", self.before_stop(&record.plan).map(Ok)).await?;
             let stop = match record.wanted {
                 Wanted::Running => Some(Stop { generation: record.generation, was_running: self.runs(&verb.node).await? }),
                 Wanted::Stopped => record.stop,
@@ -192,10 +193,11 @@ impl Agent {
         going_on(&act.progress, "waiting until the database has written all data to disk and stopped", stop).await
     }
 
-    /// The node is stopped even if this fails or takes too long.
+    /// The node is stopped even if this fails or takes too long. A node that hangs is not asked.
     async fn before_stop(&self, plan: &NodePlan) {
         let stopping = async {
-            match self.runs(&plan.id).await? {
+            let answers = |seen: Observed| seen.state != EngineState::Unknown || seen.slow;
+            match self.runs(&plan.id).await? && answers(Box::pin(self.probe_one(plan)).await) {
                 true => self.engine(&plan.engine)?.server()?.stopping(&self.node(plan).await?).await,
                 false => Ok(()),
             }

@@ -178,6 +178,16 @@ fn a_postgres_that_hangs_is_given_up_only_when_that_is_said() {
 }
 
 #[test]
+fn a_postgres_that_hangs_is_restarted_without_a_checkpoint() {
+    let m = Mainstay::start();
+    m.cli(&["cluster", "create", "pg-one", "--engine", "postgres"]);
+    m.psql("pg-one", "create table t as select 1 n");
+    signal(&family(&m, &m.nodes("pg-one")[0]), rustix::process::Signal::STOP);
+    m.cli(&["node", "restart", "pg-one", "pg-one-1", "--yes", "--timeout", "120"]);
+    assert_eq!(m.psql("pg-one", "select n from t"), "1");
+}
+
+#[test]
 fn a_dead_engine_of_the_redis_family_is_given_up_only_when_that_is_said() {
     let mut m = Mainstay::start();
     m.cli(&["cluster", "create", "kv-one", "--engine", m.kv(), "--replicas", "1", "--no-auto-failover"]);
