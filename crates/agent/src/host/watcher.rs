@@ -23,6 +23,8 @@ use tokio::{
 const SILENT_SECONDS: u32 = 20;
 /// How much longer the second host waits.
 const SECOND_WAITS_SECONDS: u32 = 10;
+/// A new control plane asks for the highest claim before it sends its own. The message that resolves the alert waits for that.
+const BACK_SECONDS: u32 = 5;
 const PARTNER_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 const TRIES: u32 = 120;
@@ -62,6 +64,7 @@ impl Agent {
         // What held when the alert was sent. A recovery or a standby changes both before it is resolved.
         let mut reported = self.watch().ok().flatten().map(|watch| watch.first);
         let mut claim_before = self.claims.highest.get();
+        let mut seconds_back = 0;
         loop {
             sleep(Duration::from_secs(1)).await;
             while let Some(sent) = sending.try_join_next() {
@@ -71,7 +74,8 @@ impl Agent {
             }
             let heard = self.calls.tick();
             let is_back = heard.was_called && heard.silent_seconds < SILENT_SECONDS;
-            if if is_open { !is_back } else { heard.silent_seconds < SILENT_SECONDS } {
+            seconds_back = if is_open && is_back { seconds_back + 1 } else { 0 };
+            if if is_open { seconds_back < BACK_SECONDS } else { heard.silent_seconds < SILENT_SECONDS } {
                 continue;
             }
             let watch = self.watch().inspect_err(|e| tracing::warn!("no alert about the first host can be sent: {e}")).ok().flatten();

@@ -78,7 +78,8 @@ fn its_loss_is_told_and_a_recovery_restarts_no_database() {
     m.up();
     let primary = checked.primary();
     until("etcd runs anew", || saw(m.cli(&["coordination", "show"]))["sentence"] == "etcd runs on three hosts");
-    until("the alert is resolved", || alerts.count("hears from a new Mainstay on") == 1);
+    until("the alert is resolved", || alerts.count("hears from") > 0);
+    assert_eq!([alerts.count("hears from a new Mainstay on"), alerts.count("hears from Mainstay again")], [1, 0]);
     until("the takeover is recorded", || !placed(m, "postgres").contains("@a*"));
     for (cluster, node) in [("postgres", "postgres-1"), ("second", "second-3")] {
         assert!(placed(m, cluster).contains(&format!("{node}@a")), "{}", placed(m, cluster));

@@ -84,8 +84,8 @@ fn a_cluster_that_the_recovery_lacks_keeps_serving_and_can_be_saved() {
 
     let file = m.dir.join("password");
     std::fs::write(&file, password).unwrap();
-    let migrate =
-        ["migration", "start", "saved", "--from", url, "--password-file", file.to_str().unwrap(), "--tls=off", "--cutover", "--yes"];
+    let source = ["--from", url, "--password-file", file.to_str().unwrap(), "--tls=off", "--trust-source"];
+    let migrate = [&["migration", "start", "saved", "--cutover", "--yes"][..], &source].concat();
     for verb in [&["cluster", "create", "saved", "--engine", "postgres"][..], &migrate] {
         let done = on(&d, verb);
         assert_eq!(done.code, 0, "{done:?}");
