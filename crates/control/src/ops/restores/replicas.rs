@@ -59,6 +59,12 @@ impl Coverages {
         Ok(())
     }
 
+    /// Call it when clients were cut off. Several primaries can only be judged while they serve, and a stop that is repeated after
+    /// a crash finds them stopped.
+    pub(crate) async fn judge_members(&mut self, cx: &Cx<App>, topology: &Topology) -> Result<()> {
+        if topology.cluster.is_multi_primary() { self.judge(cx, topology).await } else { Ok(()) }
+    }
+
     /// For a request that has accepted the loss of all present data.
     pub(crate) fn give_up(&mut self, topology: &Topology) {
         self.0 = topology.replicas().map(|replica| (replica.id.clone(), Coverage::Covered)).collect();

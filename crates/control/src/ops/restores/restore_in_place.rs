@@ -173,6 +173,7 @@ impl Operation for RestoreInPlace {
             Effect::Hold => {
                 s.away_from.get_or_insert(cx.world.now());
                 routes::lead(cx, &topology, &Lead::HoldAndCut).await?;
+                s.coverages.judge_members(cx, &topology).await?;
                 routes::check_address(cx, &s.cluster).await
             }
             Effect::Stop => {

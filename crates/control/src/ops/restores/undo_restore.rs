@@ -83,7 +83,10 @@ impl Operation for UndoRestore {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         let plan = topology.plan_of(&s.node)?;
         match step {
-            Effect::Hold => routes::lead(cx, &topology, &Lead::HoldAndCut).await,
+            Effect::Hold => {
+                routes::lead(cx, &topology, &Lead::HoldAndCut).await?;
+                s.coverages.judge_members(cx, &topology).await
+            }
             Effect::Stop => {
                 s.coverages.judge(cx, &topology).await?;
                 last_wal::archive_and_stop(cx, &topology).await
