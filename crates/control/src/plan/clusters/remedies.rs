@@ -52,6 +52,7 @@ pub struct Holder {
     pub id: OperationId,
     pub kind: String,
     pub is_stuck: bool,
+    pub is_rolling_back: bool,
     /// Whether it keeps a start of the cluster waiting, unlike a backup.
     pub is_exclusive: bool,
     /// Whether it replaces or deletes the cluster's data, which clients may have written to since it was requested.

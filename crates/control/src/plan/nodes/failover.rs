@@ -147,7 +147,10 @@ fn without_failover(f: &Facts, why: &str) -> String {
 
 /// The sentence after a failover.
 pub fn outcome(cluster: &str, (old, cause): (&str, &str), new: &str, lost: &str) -> String {
-    format!("{old} {cause}; {new} is now the primary of {cluster}. {lost}. {old} is fenced and keeps its data; {}", remedy::hint(cluster))
+    format!(
+        "{old} {cause}; {new} is now the primary of {cluster}. {lost}. {old} is fenced, and its files are left as they are; {}",
+        remedy::hint(cluster)
+    )
 }
 
 #[cfg(test)]

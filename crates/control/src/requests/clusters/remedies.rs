@@ -182,6 +182,7 @@ async fn holder(app: &App, cluster: &Cluster) -> Result<Option<Holder>> {
     Ok(Some(Holder {
         choices: app.runner.choices(&operation.id).await?,
         is_stuck: operation.status == Status::Stuck,
+        is_rolling_back: operation.status == Status::Unwinding,
         replaces_data: REPLACING.contains(&operation.kind.as_str()),
         id: operation.id,
         kind: operation.kind,

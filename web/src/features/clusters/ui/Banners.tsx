@@ -52,7 +52,9 @@ export function Banners({ project, cluster: c }: Props) {
 }
 
 function NextSteps({ project, cluster: c }: Props) {
-  const { data = [], error } = useQuery(clusterRemediesQuery(project, c.name));
+  const { data = [], error, isPending } = useQuery(clusterRemediesQuery(project, c.name));
+  // The server probes the nodes, which takes seconds if they do not answer.
+  if (isPending && c.status === 'unreachable') return <Sentence tone="idle">Checking the nodes for the next steps…</Sentence>;
   if (error && data.length === 0) return <ErrorCard error={error} things="the next steps" />;
   return <Remedies project={project} cluster={c.name} remedies={onlyWaitsForOperation(data) ? [] : data} />;
 }

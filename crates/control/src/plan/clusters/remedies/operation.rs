@@ -29,7 +29,7 @@ pub(super) fn running(facts: &Facts, holder: &Holder) -> Vec<Remedy> {
     if !facts.nodes.iter().any(|node| node.silent_host.is_some() || is_overdue(node)) {
         return vec![wait];
     }
-    let end = match holder.choices.may_cancel {
+    let end = match holder.choices.may_cancel && !holder.is_rolling_back {
         true => decision(holder, RemedyAction::Cancel, "Cancel", format!("operation cancel {id}")),
         false => decision(holder, RemedyAction::ForceCancel, "Interrupt", format!("operation cancel {id} --force")),
     };
@@ -38,6 +38,11 @@ pub(super) fn running(facts: &Facts, holder: &Holder) -> Vec<Remedy> {
 
 fn decision(holder: &Holder, action: RemedyAction, verb: &str, command: String) -> Remedy {
     let what = operation_title(&holder.kind);
-    let reason = format!("the operation \"{what}\" is {}", if holder.is_stuck { "stuck" } else { "running" });
+    let state = match holder {
+        Holder { is_stuck: true, .. } => "stuck",
+        Holder { is_rolling_back: true, .. } => "being rolled back",
+        _ => "running",
+    };
+    let reason = format!("the operation \"{what}\" is {state}");
     remedy(action, Some(holder.id.as_str()), format!("{verb} the operation \"{what}\""), &reason, Some(command))
 }

@@ -108,8 +108,12 @@ fn from_elsewhere(facts: &Facts, reason: &str) -> Vec<Remedy> {
     let name = &facts.cluster.name;
     let mut all: Vec<_> = facts.restore_points.iter().map(|point| restore(facts, point, reason)).collect();
     if facts.nodes.iter().all(|node| node.seen.lacks_data()) {
-        let (title, command) = (format!("Start {name} without its data"), format!("cluster start {name} --empty"));
-        all.push(with_unknown_loss(remedy(RemedyAction::StartEmpty, None, title, "no node has data", Some(command))));
+        let reason = "no node has data";
+        if facts.nodes.iter().any(|node| node.seen.is_data_lost) {
+            all.push(remedy(RemedyAction::Manual, None, "Mount the volume with the data, if it still exists".into(), reason, None));
+        }
+        let title = format!("Start {name} empty, and give up all of its data");
+        all.push(with_unknown_loss(remedy(RemedyAction::StartEmpty, None, title, reason, Some(format!("cluster start {name} --empty")))));
     }
     all
 }

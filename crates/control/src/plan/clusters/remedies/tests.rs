@@ -13,6 +13,7 @@ struct Case {
     silent: Option<usize>,
     unhealthy_for: i64,
     holder: Option<(bool, Choices)>,
+    is_rolling_back: bool,
 }
 
 const ALL: Choices = Choices { may_cancel: true, may_retry: true, may_abandon: true, would_give_way: true, is_diverged: false };
@@ -26,7 +27,7 @@ fn case(states: &[EngineState]) -> Case {
     };
     let nodes: Vec<_> = states.iter().enumerate().map(one).collect();
     let cluster = Cluster { primary: Some(nodes[0].0.id.clone()), mode: Mode::PrimaryReplica, ..cluster("running", None) };
-    Case { cluster, nodes, silent: None, unhealthy_for: 100, holder: None }
+    Case { cluster, nodes, silent: None, unhealthy_for: 100, holder: None, is_rolling_back: false }
 }
 
 impl Case {
@@ -49,6 +50,7 @@ impl Case {
             id: OperationId::new(),
             kind: "resize".into(),
             is_stuck,
+            is_rolling_back: self.is_rolling_back,
             is_exclusive: true,
             replaces_data: false,
             choices,
@@ -105,6 +107,7 @@ fn what_keeps_all_writes_comes_before_a_promotion_and_that_before_a_restore() {
         (case(&[Starting, Stopped]), "Start RestartNode:n1 Promote:n2? Restore!"),
         (case(&[Unknown, Ready]).with(|c| c.silent = Some(0)), "Manual:h Promote:n2! Restore! RemoveHost:h?"),
         (case(&[Unknown, Ready]).with(|c| (c.silent, c.nodes[1].1.link_up) = (Some(0), Some(true))), "Manual:h RemoveHost:h?"),
+        (case(&[Crashed]).with(|c| c.nodes[0].1.is_data_lost = true), "Manual Restore! StartEmpty?"),
         (case(&[Stopped, Stopped]).with(lose_all), "Restore! StartEmpty?"),
         (case(&[Stopped, Ready]).with(|c| c.cluster.setup.interrupted_by = Some("promote".into())), "Promote:n1? Promote:n2? Restore!"),
         (case(&[Stopped, Stopped]).with(|c| c.cluster.mode = Mode::MultiPrimary), "Start Restore!"),
@@ -125,4 +128,10 @@ fn an_operation_is_waited_for_and_ended_only_if_a_node_stays_unhealthy() {
     ] {
         assert_eq!(case(&[Stopped]).with(|c| (c.holder, c.unhealthy_for) = (Some(holder), unhealthy_for)).remedies(), expected);
     }
+}
+
+#[test]
+fn a_rollback_is_not_cancelled_again() {
+    let case = case(&[Stopped]).with(|c| (c.holder, c.is_rolling_back) = (Some((false, ALL)), true));
+    assert_eq!(case.remedies(), "Wait ForceCancel");
 }
