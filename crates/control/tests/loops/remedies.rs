@@ -29,6 +29,9 @@ use operator::Operator;
 use std::{sync::Arc, time::Duration};
 
 const SEEDS: u64 = 25;
+/// The requests that delete the data of a node, and accept no loss.
+const RESYNC: usize = 3;
+const REMOVE: usize = 5;
 
 #[derive(Debug, Clone, Copy)]
 struct Shape {
@@ -113,12 +116,21 @@ async fn play(operator: &mut Operator, backup: &Backup) -> Result<()> {
     let steps = [(); 2].map(|()| operator.dice.below(16));
     operator.observe().await;
     operator.failures.arm(steps.into_iter().zip(failures).collect());
+    if operator.dice.one_in(3) {
+        operator.inject_next("before the request").await?;
+        operator.observe().await;
+    }
     let shop = cluster(operator.app(), "shop").await?;
     let choice = operator.dice.below(12);
+    let intact = operator.intact_rows(&nodes);
+    let injected = operator.failures.injected();
     if let Some(Ok(id)) = request(operator.app(), &shop, backup, choice).await {
         operator.see_through(&id).await?;
     }
-    operator.inject_the_rest().await?;
+    if [RESYNC, REMOVE].contains(&choice) && operator.failures.injected() == injected {
+        operator.check_still_stored(&intact)?;
+    }
+    while operator.inject_next("between operations").await? {}
     operator.repair().await?;
     operator.check().await
 }
@@ -130,9 +142,9 @@ async fn request(app: &App, shop: &Cluster, backup: &Backup, choice: usize) -> O
         0 => clusters::restart(app, by, shop).await,
         1 => clusters::rotate(app, by, shop).await,
         2 => nodes::promote(app, by, shop, "shop-2", false, Some("shop-2")).await,
-        3 => nodes::resync(app, by, shop, &["shop-2".into()], Some("shop")).await,
+        RESYNC => nodes::resync(app, by, shop, &["shop-2".into()], Some("shop")).await,
         4 => nodes::add(app, by, shop).await.map(|(_, id)| id),
-        5 => nodes::remove(app, by, shop, "shop-2", Some("shop-2")).await,
+        REMOVE => nodes::remove(app, by, shop, "shop-2", Some("shop-2")).await,
         6 => requests::backups::create(app, by, shop, NewBackup::default()).await.map(|(_, id)| id),
         7 | 8 => restore(app, shop, backup, choice == 8).await,
         9 => nodes::reboot(app, by, shop, "shop-1").await,

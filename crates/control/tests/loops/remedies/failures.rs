@@ -70,6 +70,7 @@ struct State {
     /// With the number of steps that pass before each.
     waiting: Vec<(usize, Failure)>,
     steps: usize,
+    injected: usize,
     first_at: Option<Time>,
     lost: Vec<Node>,
     /// How many hosts fell silent so far.
@@ -91,6 +92,10 @@ impl Failures {
 
     pub fn steps(&self) -> usize {
         self.state.lock().unwrap().steps
+    }
+
+    pub fn injected(&self) -> usize {
+        self.state.lock().unwrap().injected
     }
 
     pub fn first_at(&self) -> Option<Time> {
@@ -120,6 +125,7 @@ impl Failures {
     /// Returns whether the control plane must die.
     pub fn inject(&self, failure: &Failure, place: &str) -> bool {
         self.tell(format!("FAILURE {} {place}", failure.name()));
+        self.state.lock().unwrap().injected += 1;
         self.state.lock().unwrap().first_at.get_or_insert_with(mainstay_testkit::now);
         let silence = |node: &Node| {
             self.state.lock().unwrap().silenced += 1;

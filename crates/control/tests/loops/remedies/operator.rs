@@ -13,12 +13,16 @@ use mainstay_control::{
 use mainstay_model::{
     Error, ErrorCode, OperationId, Result, Time,
     cluster::ClusterStatus,
+    node::Node,
     remedy::{Remedy, RemedyAction, RemedyLoss},
 };
 use mainstay_operations::{Filter, RunnerOptions, Status, View};
 use mainstay_rpc::verbs::RemoveNode;
+use mainstay_testkit::fake_engine::read_log;
 use mainstay_world::{Ack, Desk, World, cluster, hasty, somebody, topology};
 use std::{
+    collections::BTreeSet,
+    path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -117,15 +121,26 @@ impl Operator {
         Ok(())
     }
 
-    /// Injects the failures that were planned for later steps than the operation had.
-    pub async fn inject_the_rest(&mut self) -> Result<()> {
-        while let Some(failure) = self.failures.take(true) {
-            self.observe().await;
-            if self.failures.inject(&failure, "between operations") {
-                self.restart_control_plane().await?;
-            }
+    /// Injects a failure that was planned for a later step. Returns `false` if none is left.
+    pub async fn inject_next(&mut self, place: &str) -> Result<bool> {
+        let Some(failure) = self.failures.take(true) else { return Ok(false) };
+        self.observe().await;
+        if self.failures.inject(&failure, place) {
+            self.restart_control_plane().await?;
         }
-        Ok(())
+        Ok(true)
+    }
+
+    pub fn intact_rows(&self, nodes: &[Node]) -> BTreeSet<String> {
+        nodes.iter().filter(|node| self.failures.is_intact(node)).flat_map(|node| self.world.rows(&node.id)).collect()
+    }
+
+    /// An error unless each row is in the data of a node, or in a directory that is kept next to it.
+    pub fn check_still_stored(&self, rows: &BTreeSet<String>) -> Result<()> {
+        let list = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+        let stored: BTreeSet<_> = list(self.world.outside.data_dir().join("nodes")).flat_map(list).flat_map(|dir| read_log(&dir)).collect();
+        let deleted: Vec<_> = rows.difference(&stored).collect();
+        if deleted.is_empty() { Ok(()) } else { fail(format!("the only copy of {deleted:?} was deleted")) }
     }
 
     /// Until the operation has ended or is stuck.
