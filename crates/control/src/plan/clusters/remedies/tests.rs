@@ -83,6 +83,7 @@ fn a_cluster_that_serves_gets_its_replicas_back() {
         (case(&[Ready, Ready]), ""),
         (case(&[Ready, Crashed]).with(|c| c.unhealthy_for = 5), "Wait:n2 Start Resync:n2 RemoveNode:n2"),
         (case(&[Ready, Unknown]), "RestartNode:n2 Resync:n2 RemoveNode:n2"),
+        (case(&[Ready, Unknown]).with(|c| c.cluster.mode = Mode::MultiPrimary), "RestartNode:n2"),
         (case(&[Ready, Stopped]).with(|c| c.nodes[1].0.phase = Some(NodeStatus::Fenced)), "Rewind:n2 Resync:n2"),
         (case(&[Ready, Stopped]).with(|c| c.nodes[1].1.is_data_lost = true), "Resync:n2 RemoveNode:n2"),
         (

@@ -42,7 +42,10 @@ pub(super) fn remedies(facts: &Facts, node: &NodeFacts) -> Vec<Remedy> {
     if !matches!(seen.state, EngineState::Stopped | EngineState::Crashed) {
         all.push(facts.restart(node, &reason));
     }
-    all.extend(replace(facts, node, &reason));
+    // Only the member itself can say whether it has the only copy of some data. Asking one that hangs would outlast the dry run.
+    if !(facts.cluster.is_multi_primary() && seen.state == EngineState::Unknown) {
+        all.extend(replace(facts, node, &reason));
+    }
     all
 }
 
