@@ -17,8 +17,9 @@ pub struct State {
     pub cluster: ClusterId,
 }
 
+// From the first step on, the stored password differs from the nodes'. If the operation is left unfinished, a start applies it.
 steps! {
-    Draw = db("draw", "Generate a new password", undo),
+    Draw = db("draw", "Generate a new password", undo).disrupts(),
     Apply = effect("apply", "Set it on every node", undo).disrupts(),
     ForgetOld = db("forget_old", "Delete the old password", no_undo("last step")),
 }
