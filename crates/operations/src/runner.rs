@@ -288,7 +288,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         self.inner.tasks.wait().await;
     }
 
-    /// Stops the runner at once and for good, and keeps the first fatal error.
+    /// Stops the runner at once and permanently, and keeps the first fatal error.
     pub(crate) fn die(&self, why: Option<Error>) {
         if let Some(e) = &why {
             tracing::error!(error = %e, inside = e.inside, "the operations' journal failed; stopping");

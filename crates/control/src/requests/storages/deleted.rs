@@ -1,4 +1,4 @@
-//! Finds and recovers backups that somebody deleted in a versioned bucket.
+//! Finds and recovers backups that were deleted from a versioned bucket.
 
 use crate::{
     Actor, App,

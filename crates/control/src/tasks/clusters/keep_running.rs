@@ -214,8 +214,8 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Resul
 
 /// Whether no node has served for longer than a restart or an election takes.
 fn is_down_for_good(app: &App, topology: &Topology) -> bool {
-    let patience = app.options.settle.as_secs_f64() / 6.0;
-    topology.primary_first().all(|node| app.probes.unhealthy_since(&node.id).is_some_and(|since| app.now().seconds_since(since) > patience))
+    let timeout = app.options.settle.as_secs_f64() / 6.0;
+    topology.primary_first().all(|node| app.probes.unhealthy_since(&node.id).is_some_and(|since| app.now().seconds_since(since) > timeout))
 }
 
 async fn is_served(app: &App, topology: &Topology) -> Result<bool> {
