@@ -209,7 +209,7 @@ mod promise {
         runtime.stop(&id("stopped"), StopMode::Graceful).await.expect("stop");
         drop(runtime);
         common::kill(crashed);
-        eventually("the end", async || !common::lives(crashed)).await;
+        eventually("the end", async || common::has_ended(crashed)).await;
         let runtime = open(place, driver);
         let list = runtime.list().await.expect("list");
         assert!(matches!(&list[0].state, InstanceState::Crashed { detail } if !detail.is_empty()), "{list:?}");

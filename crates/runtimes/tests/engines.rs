@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{Place, children, exec, id, lives, session};
+use common::{Place, children, exec, has_ended, id, lives, session};
 use mainstay_drivers::runtime::*;
 use mainstay_runtimes::{Options, ProcessRuntime};
 use mainstay_testkit::eventually;
@@ -105,10 +105,11 @@ async fn postgresql_is_held_with_all_its_backends() {
         rustix::process::kill_process(backend, rustix::process::Signal::STOP).expect("stop");
     }
     common::kill(pid);
-    eventually("its end", async || !lives(pid)).await;
+    eventually("its end", async || has_ended(pid)).await;
     assert!(backends.iter().all(|b| lives(*b)));
     let runtime = open(&place);
-    assert!(matches!(runtime.list().await.expect("list")[0].state, InstanceState::Crashed { .. }));
+    let state = runtime.list().await.expect("list").remove(0).state;
+    assert!(matches!(state, InstanceState::Crashed { .. }), "{state:?}");
     let again = runtime.ensure(&id("pg"), &spec).await.expect("start").pid.expect("pid");
     assert!(backends.iter().all(|b| !lives(*b)), "two incarnations never touch the same data");
     ready(&*runtime, &place).await;
@@ -156,7 +157,7 @@ async fn postgresql_starts_over_stale_lock_files_but_never_twice() {
     // It is killed, and its parent does not reap it.
     let backends = children(pid);
     first.kill().expect("kill");
-    eventually("its end", async || !lives(pid) && !backends.iter().any(|b| lives(*b))).await;
+    eventually("its end", async || has_ended(pid) && backends.iter().all(|b| has_ended(*b))).await;
     runtime.ensure(&id("pg"), &spec).await.expect("start");
     ready(&*runtime, &place).await;
     first.wait().expect("reap");

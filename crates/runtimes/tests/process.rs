@@ -2,7 +2,7 @@
 
 mod common;
 
-use common::{Place, children, exec, id, lives, parent, session, start_ticks, state};
+use common::{Place, children, exec, has_ended, id, lives, parent, session, start_ticks, state};
 use mainstay_drivers::runtime::*;
 use mainstay_runtimes::{Options, ProcessRuntime, Traced};
 use mainstay_testkit::{assert_fast, eventually};
@@ -200,7 +200,7 @@ async fn a_stop_that_we_did_not_live_to_see_is_no_crash() {
     drop(runtime);
     place.forge("a", |r| r["phase"] = json!("stopping"));
     common::kill(again.pid.expect("pid"));
-    eventually("the end", async || !lives(again.pid.expect("pid"))).await;
+    eventually("the end", async || has_ended(again.pid.expect("pid"))).await;
     assert_eq!(open(&place).inspect(&id("a")).await.expect("look").state, InstanceState::Stopped);
 }
 

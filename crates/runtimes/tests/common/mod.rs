@@ -109,7 +109,12 @@ fn fields(pid: i32) -> Option<Vec<String>> {
 }
 
 pub fn lives(pid: i32) -> bool {
-    !matches!(saw(state(pid)), None | Some('Z' | 'X')) && !is_exiting(pid)
+    !has_ended(pid) && !is_exiting(pid)
+}
+
+/// Whether the process has finished exiting. Until then, a runtime that is opened takes it for running.
+pub fn has_ended(pid: i32) -> bool {
+    matches!(saw(state(pid)), None | Some('Z' | 'X'))
 }
 
 /// The kernel's flag `PF_EXITING`: the process runs none of its own code any more, and its environment may be gone.
