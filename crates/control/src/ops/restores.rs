@@ -7,6 +7,7 @@ pub mod latest;
 pub mod open_backup;
 mod partial;
 pub mod recover_cluster;
+pub(crate) mod replace_steps;
 pub mod replicas;
 pub mod restore_delta;
 pub mod restore_group;

@@ -14,14 +14,13 @@ use crate::{
         nodes::shards,
     },
 };
-use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
     cluster::{ClusterStatus, Wanted},
     node::{Node, NodeStatus, Observed},
 };
 use mainstay_operations::{Cx, Tx};
-use mainstay_rpc::verbs::{BeginCluster, EnsureAccounts, StartNode, StopNode};
+use mainstay_rpc::verbs::{StartNode, StopNode};
 use mainstay_store as store;
 use std::{collections::HashMap, time::Duration};
 use tokio::time::Instant;
@@ -40,27 +39,6 @@ pub async fn stop_nodes<'a>(cx: &Cx<App>, nodes: impl Iterator<Item = &'a Node>)
         act(cx, StopNode { node: node.id.clone() }).await?;
     }
     Ok(())
-}
-
-/// Starts a node whose data was replaced, and gives it the cluster's current credentials. The other nodes are stopped.
-pub async fn start_restored(cx: &Cx<App>, plan: NodePlan) -> Result<()> {
-    match plan.peers {
-        Some(_) => act(cx, BeginCluster { plan: plan.clone() }).await?,
-        None => act(cx, StartNode { plan: plan.clone() }).await?,
-    };
-    act(cx, EnsureAccounts { plan }).await.map(drop)
-}
-
-/// Lets clients at the primary whose data was just replaced. That data counts from now on, also in a cluster that was closed.
-pub async fn serve_replaced_data(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let mut topology = Topology::load(&cx.world, cluster).await?;
-    if topology.cluster.setup.interrupted_by.take().is_some() {
-        let mut tx = cx.world.store.begin_write().await?;
-        end_interruption(&mut tx, cluster).await?;
-        set_phase(&mut tx, cluster, Some((ClusterStatus::Restoring, "the replicas are being rebuilt"))).await?;
-        store::commit(tx).await?;
-    }
-    routes::lead(cx, &topology, &Lead::PrimaryOnly).await
 }
 
 /// Records that the records say again which node has the cluster's data.

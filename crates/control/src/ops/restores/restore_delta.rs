@@ -8,6 +8,7 @@ use crate::{
         backups::{child_backup, restore_test::Refused},
         nodes::node_steps,
         restores::{
+            replace_steps,
             replicas::{self, OldData},
             restore_in_place::{self as in_place, RestoreInPlace},
         },
@@ -142,7 +143,7 @@ impl Operation for DeltaRestore {
             UndoEffect::SafetyBackup if s.skip_safety_backup => return Ok(()),
             UndoEffect::SafetyBackup => {
                 let plan = Topology::load(&cx.world, &s.base.cluster).await?.plan_of(&s.base.node)?;
-                return node_steps::start_restored(cx, plan).await;
+                return replace_steps::start_restored(cx, plan).await;
             }
         };
         RestoreInPlace.undo(shared, cx, &mut s.base).await

@@ -7,12 +7,13 @@ use crate::{
     App,
     app::act,
     ops::{
-        backups::{child_backup, last_wal, restore_test::Refused},
+        backups::{child_backup, restore_test::Refused},
         clusters::create_cluster,
         nodes::{cold_start, node_steps, shard_steps},
         restores::{
             delta,
             group_barrier::{self, GATHER, MEET},
+            replace_steps,
             replicas::{self, Coverages, OldData, Reseeded},
             restore_new,
         },
@@ -172,20 +173,19 @@ impl Operation for RestoreInPlace {
             Effect::Meet => group_barrier::wait(cx, s.group.as_deref(), MEET).await,
             Effect::Hold => {
                 s.away_from.get_or_insert(cx.world.now());
-                routes::lead(cx, &topology, &Lead::HoldAndCut).await?;
+                replace_steps::hold(cx, &topology).await?;
                 s.coverages.judge_members(cx, &topology).await?;
                 routes::check_address(cx, &s.cluster).await
             }
             Effect::Stop => {
                 s.voters = voters(cx, &topology, std::slice::from_ref(&s.node)).await?;
-                s.coverages.judge(cx, &topology).await?;
-                last_wal::archive_and_stop(cx, &topology).await
+                replace_steps::stop(cx, &topology, &mut s.coverages).await
             }
             Effect::Swap => swap(cx, s, &topology).await,
             Effect::Start if !s.shards.is_empty() => shard_steps::form(cx, &topology, &s.shards).await,
-            Effect::Start => node_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
+            Effect::Start => replace_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
             Effect::Serve => {
-                node_steps::serve_replaced_data(cx, &s.cluster).await?;
+                replace_steps::serve_replaced_data(cx, &s.cluster).await?;
                 s.away_until.get_or_insert(cx.world.now());
                 Ok(())
             }
@@ -206,9 +206,8 @@ impl Operation for RestoreInPlace {
             Db::Mark => {
                 let sentence = "a backup is being restored; client connections are paused";
                 s.was_stopped = node_steps::set_wanted(tx, &s.cluster, Wanted::Running).await? == Wanted::Stopped;
-                db_users::add(&cx.world, tx, &s.cluster, &mut s.returning).await?;
                 make_primaries(tx, s).await?;
-                node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Restoring, sentence))).await
+                replace_steps::mark(cx, tx, &s.cluster, &mut s.returning, (ClusterStatus::Restoring, sentence)).await
             }
             Db::Finish => finish(cx, tx, s).await,
         }
@@ -251,11 +250,10 @@ impl Operation for RestoreInPlace {
     }
 
     async fn undo_db(&self, UndoDb::Mark: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        db_users::take_back(&cx.world, tx, &s.cluster, &s.returning).await?;
         if s.was_stopped {
             node_steps::set_wanted(tx, &s.cluster, Wanted::Stopped).await?;
         }
-        node_steps::set_phase(tx, &s.cluster, None).await
+        replace_steps::unmark(cx, tx, &s.cluster, &s.returning).await
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {

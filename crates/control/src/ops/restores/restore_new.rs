@@ -6,10 +6,11 @@ use crate::{
     ops::{
         backups::restore_test::{self, Refused},
         clusters::{addresses::Placing, create_cluster},
-        nodes::{node_steps, shard_steps},
+        nodes::shard_steps,
         restores::{
             delta,
             group_barrier::{self, MEET},
+            replace_steps,
         },
     },
     plan::{backups::damage, nodes::slot_map},
@@ -298,7 +299,7 @@ pub(crate) async fn start(cx: &Cx<App>, s: &State) -> Result<()> {
         destroy::drop_own(cx, &node.id, EMPTY.into()).await?;
     }
     if s.shards.is_empty() {
-        node_steps::start_restored(cx, topology.primary_plan()?).await
+        replace_steps::start_restored(cx, topology.primary_plan()?).await
     } else {
         shard_steps::form(cx, &topology, &s.shards).await
     }

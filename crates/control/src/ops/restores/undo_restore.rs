@@ -5,20 +5,17 @@ use crate::{
     App,
     app::act,
     ops::{
-        backups::last_wal,
         nodes::{cold_start, node_steps, shard_steps},
-        restores::replicas::{self, Coverages, OldData},
+        restores::{
+            replace_steps,
+            replicas::{self, Coverages, OldData},
+        },
         submit::label,
     },
     state::{
         backups::wal_archive,
-        clusters::{
-            preconditions,
-            routes::{self, Lead},
-            topology::Topology,
-        },
+        clusters::{preconditions, routes, topology::Topology},
         nodes::destroy::{self, Coverage},
-        restores::db_users,
     },
 };
 use mainstay_drivers::engine::NodePlan;
@@ -84,13 +81,10 @@ impl Operation for UndoRestore {
         let plan = topology.plan_of(&s.node)?;
         match step {
             Effect::Hold => {
-                routes::lead(cx, &topology, &Lead::HoldAndCut).await?;
+                replace_steps::hold(cx, &topology).await?;
                 s.coverages.judge_members(cx, &topology).await
             }
-            Effect::Stop => {
-                s.coverages.judge(cx, &topology).await?;
-                last_wal::archive_and_stop(cx, &topology).await
-            }
+            Effect::Stop => replace_steps::stop(cx, &topology, &mut s.coverages).await,
             Effect::Swap => {
                 for plan in s.plans(&topology)? {
                     act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside: s.aside.clone() }).await?;
@@ -98,7 +92,7 @@ impl Operation for UndoRestore {
                 Ok(())
             }
             Effect::Start if topology.cluster.is_sharded() => cold_start::start_all(cx, &topology).await,
-            Effect::Start if s.voters.is_empty() => node_steps::start_restored(cx, plan).await,
+            Effect::Start if s.voters.is_empty() => replace_steps::start_restored(cx, plan).await,
             Effect::Start => {
                 cold_start::start(cx, &topology, topology.node(&s.node)?).await?;
                 act(cx, EnsureAccounts { plan }).await.map(drop)
@@ -107,7 +101,7 @@ impl Operation for UndoRestore {
                 if topology.cluster.is_sharded() {
                     shard_steps::settled(cx, &s.cluster).await?;
                 }
-                node_steps::serve_replaced_data(cx, &s.cluster).await
+                replace_steps::serve_replaced_data(cx, &s.cluster).await
             }
             Effect::Reseed if s.voters.is_empty() => replicas::reseed_by_delta(cx, &topology, OldData::Keep, &s.coverages).await.map(drop),
             Effect::Reseed => cold_start::start_all(cx, &topology).await,
@@ -119,9 +113,8 @@ impl Operation for UndoRestore {
     async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Mark => {
-                db_users::add(&cx.world, tx, &s.cluster, &mut s.returning).await?;
                 let sentence = "a restore is being undone; client connections are paused";
-                node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Restoring, sentence))).await
+                replace_steps::mark(cx, tx, &s.cluster, &mut s.returning, (ClusterStatus::Restoring, sentence)).await
             }
             Db::Finish => finish(cx, tx, s).await,
         }
@@ -143,8 +136,7 @@ impl Operation for UndoRestore {
     }
 
     async fn undo_db(&self, UndoDb::Mark: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        db_users::take_back(&cx.world, tx, &s.cluster, &s.returning).await?;
-        node_steps::set_phase(tx, &s.cluster, None).await
+        replace_steps::unmark(cx, tx, &s.cluster, &s.returning).await
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {

@@ -9,9 +9,12 @@ use crate::{
     App,
     app::act,
     ops::{
-        backups::{child_backup, last_wal},
+        backups::child_backup,
         nodes::{cold_start, node_steps},
-        restores::replicas::{self, Coverages},
+        restores::{
+            replace_steps,
+            replicas::{self, Coverages},
+        },
         submit::{child, label},
     },
     state::{
@@ -101,18 +104,15 @@ impl Operation for UpgradeCluster {
             Effect::Check => check(cx, s, &topology).await,
             Effect::Hold => {
                 s.away_from.get_or_insert(cx.world.now());
-                routes::lead(cx, &topology, &Lead::HoldAndCut).await
+                replace_steps::hold(cx, &topology).await
             }
-            Effect::Stop => {
-                s.coverages.judge(cx, &topology).await?;
-                last_wal::archive_and_stop(cx, &topology).await
-            }
+            Effect::Stop => replace_steps::stop(cx, &topology, &mut s.coverages).await,
             Effect::Upgrade => upgrade(cx, s, &topology).await,
             Effect::Swap => {
                 let plan = plan_with(topology.plan_of(&s.node)?, &s.to);
                 act(cx, SwapData { plan, label: label("upgraded", &cx.operation), aside: label("previous", &cx.operation) }).await.map(drop)
             }
-            Effect::Start => node_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
+            Effect::Start => replace_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
             Effect::Serve => {
                 routes::lead(cx, &topology, &Lead::PrimaryOnly).await?;
                 s.away_until.get_or_insert(cx.world.now());

@@ -6,19 +6,17 @@ use crate::{
     App,
     app::act,
     ops::{
-        backups::{child_backup, last_wal},
+        backups::child_backup,
         nodes::{cold_start, node_steps},
-        restores::replicas::{self, Coverages},
+        restores::{
+            replace_steps,
+            replicas::{self, Coverages},
+        },
         submit::label,
     },
     state::{
-        clusters::{
-            preconditions,
-            routes::{self, Lead},
-            topology::Topology,
-        },
+        clusters::{preconditions, routes, topology::Topology},
         nodes::destroy::{self, Coverage},
-        restores::db_users,
     },
 };
 use mainstay_model::{
@@ -85,18 +83,15 @@ impl Operation for UndoUpgrade {
         match step {
             Effect::Hold => {
                 s.away_from.get_or_insert(cx.world.now());
-                routes::lead(cx, &topology, &Lead::HoldAndCut).await
+                replace_steps::hold(cx, &topology).await
             }
-            Effect::Stop => {
-                s.coverages.judge(cx, &topology).await?;
-                last_wal::archive_and_stop(cx, &topology).await
-            }
+            Effect::Stop => replace_steps::stop(cx, &topology, &mut s.coverages).await,
             Effect::Swap => {
                 let (plan, aside) = (plan_with(plan, &s.old.release), s.old.label.clone());
                 act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside }).await.map(drop)
             }
-            Effect::Start => node_steps::start_restored(cx, plan).await,
-            Effect::Serve => node_steps::serve_replaced_data(cx, &s.cluster).await,
+            Effect::Start => replace_steps::start_restored(cx, plan).await,
+            Effect::Serve => replace_steps::serve_replaced_data(cx, &s.cluster).await,
             Effect::Reseed => replicas::reseed(cx, &topology, &s.coverages).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
             Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
@@ -111,9 +106,8 @@ impl Operation for UndoUpgrade {
     async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Mark => {
-                db_users::add(&cx.world, tx, &s.cluster, &mut s.returning).await?;
                 let sentence = format!("returning to version {}; client connections are paused", s.old.release.version);
-                node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Updating, sentence.as_str()))).await
+                replace_steps::mark(cx, tx, &s.cluster, &mut s.returning, (ClusterStatus::Updating, sentence.as_str())).await
             }
             Db::Record => record(tx, &s.cluster, &s.old.release).await,
             Db::Finish => keep(cx, tx, &s.cluster, replaced(cx, s)).await,
@@ -135,10 +129,7 @@ impl Operation for UndoUpgrade {
 
     async fn undo_db(&self, step: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            UndoDb::Mark => {
-                db_users::take_back(&cx.world, tx, &s.cluster, &s.returning).await?;
-                node_steps::set_phase(tx, &s.cluster, None).await
-            }
+            UndoDb::Mark => replace_steps::unmark(cx, tx, &s.cluster, &s.returning).await,
             UndoDb::Record => record(tx, &s.cluster, &s.new).await,
         }
     }

@@ -8,7 +8,10 @@ use crate::{
     ops::{
         clusters::{addresses, configure},
         nodes::{cold_start, node_steps, shard_steps, shards::reshard},
-        restores::replicas::{self, Coverages},
+        restores::{
+            replace_steps,
+            replicas::{self, Coverages},
+        },
         submit::child,
     },
     state::{
@@ -88,7 +91,7 @@ impl Operation for ConvertToShards {
         match step {
             Effect::Check => act(cx, CheckConversion { plan: topology.primary_plan()? }).await.map(drop),
             Effect::SafetyBackup => reshard::safety_backup(cx, &id).await.map(|backup| s.reshard.safety = Some(backup)),
-            Effect::Hold => routes::lead(cx, &topology, &Lead::HoldAndCut).await,
+            Effect::Hold => replace_steps::hold(cx, &topology).await,
             Effect::Prepare => act(cx, PrepareConversion { plan: topology.primary_plan()? }).await.map(drop),
             Effect::Stop => {
                 s.coverages.judge(cx, &topology).await?;
