@@ -9,14 +9,15 @@ use mainstay_control::{
         set_db_user::{Change, SetDbUser},
     },
     requests::clusters::db_users,
+    tasks::clusters::keep_running,
 };
 use mainstay_model::{
-    OperationId, Result,
+    Error, OperationId, Result,
     backup::BackupKind,
     db_user::{DbAccess, DbUser},
 };
-use mainstay_operations::Operation;
-use mainstay_world::{Desk, World, cluster, somebody, topology};
+use mainstay_operations::{Operation, Status};
+use mainstay_world::{Desk, World, cluster, ended, somebody, topology};
 
 const NAME: &str = "reports";
 
@@ -62,6 +63,32 @@ impl Story for User {
             }
         }
         Ok(())
+    }
+}
+
+#[tokio::test]
+async fn the_stored_password_works_on_every_node_after_an_abandoned_change() {
+    for story in [User(crate::LEDGER, Change::Create), User(crate::MEMOS, Change::Create), User(crate::MEMOS, Change::Rotate)] {
+        let case = format!("{} {:?}", story.0.engine, story.1);
+        let world = World::new().await.unwrap();
+        let desk = world.desk().await.unwrap();
+        world.clients.stay_away(true);
+        story.prepare(&world, &desk).await.unwrap();
+        // The step fails and so does its undo, which leaves the new password stored.
+        world.outside.faults.fail("engine.user", 20, Error::failed("broken".into(), "it is broken"));
+        let id = story.submit(&desk.app).await.unwrap();
+        assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck, "{case}");
+        world.outside.faults.clear();
+        desk.app.runner.abandon(&id, "somebody").await.unwrap();
+        assert!(story.check(&world, &desk.app, true).await.is_err(), "{case}: the password works before the start");
+
+        keep_running::once(&desk.app).await.unwrap();
+        let shop = cluster(&desk.app, "shop").await.unwrap();
+        if let Some(start) = desk.app.runner.holder(shop.id.as_str()).await.unwrap() {
+            desk.done(&start.id).await.unwrap();
+        }
+        story.check(&world, &desk.app, true).await.expect(&case);
+        desk.close().await;
     }
 }
 

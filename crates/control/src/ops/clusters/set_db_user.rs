@@ -7,7 +7,7 @@ use crate::{
     app::{self, act},
     ops::clusters::configure,
     state::{
-        clusters::{pooling, topology::Topology},
+        clusters::{pooling, preconditions, topology::Topology},
         restores::db_users,
     },
 };
@@ -47,8 +47,9 @@ pub struct Overlap {
     pub second_login: Option<String>,
 }
 
+// From the first step on, the stored user differs from the nodes'. If the operation is left unfinished, a start applies it.
 steps! {
-    Record = db("record", "Save the user", undo),
+    Record = db("record", "Save the user", undo).disrupts(),
     Apply = effect("apply", "Apply it to every node", undo),
     RecordSettings = db("record_settings", "Save the settings that replication needs", undo),
     Configure = effect("configure", "Apply them to every node", undo),
@@ -68,6 +69,10 @@ impl Operation for SetDbUser {
     const KIND: &'static str = "set_db_user";
     const LOCK: Lock = Lock::Joining;
     const GIVES_WAY: bool = true;
+
+    async fn check(&self, app: &App, s: &State) -> Result<()> {
+        preconditions::require_hosts(app, Topology::load(app, &s.cluster).await?.primary_first()).await
+    }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;

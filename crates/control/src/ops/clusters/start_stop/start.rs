@@ -136,17 +136,23 @@ async fn align_fences(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     Ok(())
 }
 
-/// An abandoned operation may have left the servers refusing logins.
+/// An abandoned operation may have left the servers refusing logins, or without the stored accounts.
 async fn open_endpoint(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     let id = &topology.cluster.id;
     if !topology.cluster.setup.is_start_due {
         return routes::lead_by_role(cx, id).await;
     }
     let looks = probe::look(&cx.world, topology).await?;
-    for (node, _) in topology.nodes.iter().zip(looks).filter(|(node, seen)| node.phase.is_none() && seen.serves()) {
-        if topology.cluster.role_of(&node.id) == NodeRole::Primary {
-            act(cx, EnsureAccounts { plan: topology.plan(node)? }).await?;
+    let serving = topology.nodes.iter().zip(looks).filter(|(node, seen)| node.phase.is_none() && seen.serves());
+    let (primaries, replicas): (Vec<_>, Vec<_>) = serving.partition(|(node, _)| topology.cluster.role_of(&node.id) == NodeRole::Primary);
+    // The rules of a replica must limit a user before the primary creates it. A replica that fails must not keep clients out.
+    for (node, _) in replicas {
+        if let Err(e) = act(cx, EnsureAccounts { plan: topology.plan(node)? }).await {
+            tracing::warn!(inside = e.inside, "{} may not have the current accounts: {e}", node.name);
         }
+    }
+    for (node, _) in primaries {
+        act(cx, EnsureAccounts { plan: topology.plan(node)? }).await?;
     }
     routes::lead_by_role(cx, id).await?;
     let mut tx = cx.world.store.begin_write().await?;
