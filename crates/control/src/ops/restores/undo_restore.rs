@@ -140,7 +140,7 @@ impl Operation for UndoRestore {
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end != End::Abandoned || !cx.has_begun(Steps::Swap) {
+        if end != End::Abandoned || !cx.has_begun(Steps::Swap) || cx.has_passed(Steps::Finish) {
             return Ok(());
         }
         if !cx.has_passed(Steps::Start) {
