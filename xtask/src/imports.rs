@@ -19,6 +19,9 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("storages", &[]),
 ];
 
+/// Folders without an import cycle, in crates that have cycles elsewhere.
+const FOLDERS: &[(&str, &str)] = &[("mainstay", "cli/")];
+
 /// `control/src/plan/mod.rs` is `["plan"]`.
 type Module = Vec<String>;
 
@@ -36,13 +39,16 @@ impl Paths {
 }
 
 pub fn check(files: &[File]) -> Vec<String> {
-    ROOMS.iter().flat_map(|(room, layers)| faults_in(room, layers, files)).collect()
+    let in_crates = ROOMS.iter().flat_map(|(room, layers)| faults_in(room, "", layers, files));
+    let in_folders = FOLDERS.iter().flat_map(|(room, folder)| faults_in(room, folder, &[], files));
+    in_crates.chain(in_folders).collect()
 }
 
-fn faults_in(room: &str, layers: &[&str], files: &[File]) -> Vec<String> {
+fn faults_in(room: &str, folder: &str, layers: &[&str], files: &[File]) -> Vec<String> {
     let src = format!("{room}/src/");
-    let modules: BTreeMap<Module, Paths> =
-        files.iter().filter_map(|f| Some((module(f.path.strip_prefix(&src)?), Paths::read(f)))).collect();
+    let start = format!("{src}{folder}");
+    let files = files.iter().filter(|f| f.path.starts_with(&start));
+    let modules: BTreeMap<Module, Paths> = files.filter_map(|f| Some((module(f.path.strip_prefix(&src)?), Paths::read(f)))).collect();
     let imports: BTreeMap<&Module, BTreeSet<&Module>> = modules.keys().map(|m| (m, imported(m, &modules))).collect();
     let mut faults = Vec::new();
     if let Some(cycle) = cycle(&imports) {
@@ -260,6 +266,14 @@ mod tests {
         let file = |path: &str, line: &str| File { path: format!("gateway/src/{path}"), lines: vec![line.into()] };
         let found = check(&[file("transport/tls.rs", "use crate::sessions::pump;"), file("sessions/pump.rs", "")]);
         assert_eq!(found, ["crates/gateway/src/transport/tls.rs: uses sessions::pump, which is a layer above it"]);
+    }
+
+    #[test]
+    fn a_folder_is_checked_without_the_rest_of_its_crate() {
+        let file = |path: &str, line: &str| File { path: format!("mainstay/src/{path}"), lines: vec![line.into()] };
+        let pair = |folder: &str| [file(&format!("{folder}/a.rs"), "use super::b;"), file(&format!("{folder}/b.rs"), "use super::a;")];
+        assert_eq!(check(&pair("cli")), ["crates/mainstay/src/: import cycle: cli::a -> cli::b -> cli::a"]);
+        assert_eq!(check(&pair("process")), Vec::<String>::new());
     }
 
     #[test]

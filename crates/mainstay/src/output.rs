@@ -131,6 +131,19 @@ pub fn verbatim_grid(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -
     trimmed(&table)
 }
 
+pub fn table<T: Row>(rows: &[T]) -> String {
+    if rows.is_empty() { T::NONE.into() } else { grid(T::HEADER, rows.iter().map(Row::cells)) }
+}
+
+/// Lines of text, without control characters and with local times.
+pub fn lines(lines: impl IntoIterator<Item = String>) -> String {
+    lines.into_iter().map(|line| cell(&line)).collect::<Vec<_>>().join("\n")
+}
+
+pub fn paragraphs(parts: &[String]) -> String {
+    parts.iter().filter(|part| !part.is_empty()).cloned().collect::<Vec<_>>().join("\n\n")
+}
+
 /// One object, a field a line.
 pub fn card(fields: &[(&str, String)]) -> String {
     let width = fields.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);

@@ -1,8 +1,8 @@
 //! `mainstay backup …`
 
-use super::{control_plane, download};
+use super::{backup_selector::resolve, control_plane, download};
 use crate::{
-    args::backup::{Create, Selector, Verb},
+    args::backup::{Create, Verb},
     exit::{Exit, Failure, Outcome},
     output::{Format, Row, Show, bytes, card, clean, grid, local, note, or_dash, passed, seconds, status_word, word, yes_no},
     session::Session,
@@ -11,7 +11,6 @@ use mainstay_api_types::{Backup, Commands, Confirm, CopyBackup, CopyCommands, Cr
 use mainstay_model::{
     BackupId,
     backup::{BackupKind, BackupStatus, Proof},
-    restore::is_latest,
 };
 use serde::de::DeserializeOwned;
 
@@ -35,22 +34,6 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::ControlPlane { delete_earlier: true, .. } => control_plane::delete_earlier(s).await,
         Verb::ControlPlane { now, .. } => control_plane::run(s, now).await,
     }
-}
-
-/// The ID of the selected backup.
-pub(super) async fn resolve(s: &Session, selector: Selector) -> Outcome<String> {
-    match (is_latest(&selector.backup), selector.from_cluster) {
-        (false, None) => Ok(selector.backup),
-        (false, Some(_)) => Err(Failure::usage("--from-cluster needs `latest` in place of the backup's ID")),
-        (true, None) => Err(Failure::usage("`latest` needs a cluster; name it with --from-cluster")),
-        (true, Some(cluster)) => find_latest(s, &cluster).await,
-    }
-}
-
-async fn find_latest(s: &Session, cluster: &str) -> Outcome<String> {
-    let backup = s.get(routes::show_latest_backup(cluster)).await?;
-    note(format!("latest: using backup {} from {}", backup.id, local(backup.data_as_of.unwrap_or(backup.created_at))));
-    Ok(backup.id)
 }
 
 async fn get(s: &Session, id: &str) -> Outcome<Backup> {

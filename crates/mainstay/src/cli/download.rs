@@ -30,7 +30,7 @@ struct Downloaded {
 
 pub(crate) async fn run(s: &Session, a: Download) -> Outcome {
     refuse_existing(s, &a.file)?;
-    let backup = super::backup::resolve(s, a.backup).await?;
+    let backup = super::backup_selector::resolve(s, a.backup).await?;
     if s.common.dry_run {
         note(format!("would write backup {backup} to {} (not encrypted)", a.file.display()));
         return Ok(Exit::Done);

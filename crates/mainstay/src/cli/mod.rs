@@ -8,11 +8,13 @@ mod assertions;
 mod attached;
 mod audit;
 mod backup;
+mod backup_selector;
 mod bin;
 mod browse;
 mod builds;
 pub mod bundle;
 mod cluster;
+mod cluster_verbs;
 pub mod completions;
 pub mod connect;
 mod connections;
@@ -55,6 +57,7 @@ mod provider;
 pub mod recover;
 pub mod recover_all;
 mod recover_list;
+mod recover_sources;
 mod recovery_key;
 mod rehearsal;
 mod repair;
@@ -83,7 +86,7 @@ pub(crate) async fn run(s: &Session, command: Command) -> Outcome {
         Command::Rehearsal(a) => rehearsal::run(s, a.verb).await,
         Command::Engine(a) => engine::run(s, a.verb).await,
         Command::Plan(a) => plans::run(s, a.verb).await,
-        Command::Cluster(a) => cluster::run(s, a.verb).await,
+        Command::Cluster(a) => cluster_verbs::run(s, a.verb).await,
         Command::Node(a) => node::run(s, a.verb).await,
         Command::Database(a) => db_user::database(s, a.verb).await,
         Command::DbUser(a) => db_user::user(s, a.verb).await,

@@ -1,7 +1,11 @@
 //! `mainstay recover`: sent to a server if one is named or runs on the data directory, otherwise executed in this process.
-use super::{cluster, kit, recover_list::listed};
+use super::{
+    cluster, kit,
+    recover_list::listed,
+    recover_sources::{Looking, Source, data_dir_of, sources, spec},
+};
 use crate::{
-    args::{Common, named_dirs, nouns::Place, recover::Recover},
+    args::{Common, named_dirs, recover::Recover},
     exit::{Exit, Failure, Outcome},
     input,
     output::{self, Show, card, local, note},
@@ -14,18 +18,14 @@ use crate::{
     session::{Begun, Session, choose},
 };
 use mainstay_api_types::{
-    AddStorage, Found, LookForBackups, LookForDeletions, Operation, Plan,
+    Operation, Plan,
     output::{RestoredToNew, SkippedBackup},
     routes,
 };
-use mainstay_control::{
-    plan::storages::deletions::{self, Incident},
-    requests::storages::{self, deleted},
-};
-use mainstay_drivers::storage::StorageSpec;
+use mainstay_control::requests::storages::deleted;
 use mainstay_model::{Error, ErrorCode, Secret, Time, amount::about, control_plane_key};
 use serde::Serialize;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const READ_ONLY: &str = "the storage is read-only and takes no backups; before its old versions expire, replace its access key and \
                          run: mainstay storage undelete STORAGE";
@@ -71,195 +71,12 @@ pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
     }
 }
 
-/// Who looks: the server that is meant, else this process.
-struct Looking<'a> {
-    server: Option<&'a Session>,
-    key: &'a Secret,
-    as_of: Option<Time>,
-}
-
-impl Looking<'_> {
-    async fn incidents(&self, from: Source) -> Outcome<Vec<Incident>> {
-        let Some(s) = self.server else { return Ok(recover::incidents(&spec(from, None)?).await?) };
-        let (storage, place) = from.parts();
-        let found = s.send(&routes::look_for_deletions(&LookForDeletions { storage, place })).await?;
-        Ok(found.items.into_iter().map(|item| Incident { as_of: item.as_of, detail: item.detail }).collect())
-    }
-
-    /// What is left after a deletion may look like a complete, but older, set of backups.
-    async fn warn_of_deletions(&self, from: &Source, is_one_of_several: bool) {
-        if matches!(from, Source::Place(place) if place.kind != "s3") {
-            return;
-        }
-        let named = if is_one_of_several { format!("--from {} ", from.name()) } else { String::new() };
-        match self.incidents(from.clone()).await {
-            Err(why) => note(format!("could not search for deleted backups: {}", why.message)),
-            Ok(found) => {
-                for Incident { as_of, detail } in found.into_iter().filter(|i| self.as_of.is_none_or(|time| i.as_of < time)).take(3) {
-                    let flag = deletions::flag(as_of);
-                    note(format!("warning: {detail}. To read the bucket as it was before, repeat this command with {named}{flag}"));
-                }
-            }
-        }
-    }
-
-    async fn at(&self, from: Source) -> Outcome<Vec<Found>> {
-        let Some(s) = self.server else {
-            return Ok(recover::look(&spec(from, self.as_of)?, self.key).await?.into_iter().map(mainstay_api::found).collect());
-        };
-        let (storage, place) = from.parts();
-        let body = LookForBackups { storage, place, key: self.key.reveal().to_string(), as_of: self.as_of.map(|time| time.to_string()) };
-        Ok(s.send(&routes::look_for_backups(&body)).await?.items)
-    }
-
-    /// Of several, those that can be looked into; with none of them the last one's trouble.
-    async fn each(&self, sources: &[Source]) -> Outcome<Vec<(usize, Vec<Found>)>> {
-        let (mut all, mut trouble) = (vec![], None);
-        for (at, source) in sources.iter().enumerate() {
-            match self.at(source.clone()).await {
-                Ok(found) => all.push((at, found)),
-                Err(why) if sources.len() == 1 => return Err(why),
-                Err(why) => {
-                    kit::left_out(source.name(), &why);
-                    trouble = Some(why);
-                }
-            }
-        }
-        match trouble {
-            Some(why) if all.is_empty() => Err(why),
-            _ => Ok(all),
-        }
-    }
-
-    async fn all(&self, sources: &[Source]) -> Outcome<Vec<Found>> {
-        let mut all = vec![];
-        for (at, found) in self.each(sources).await? {
-            let storage = (sources.len() > 1).then(|| sources[at].name().to_string());
-            all.extend(found.into_iter().map(|f| Found { storage: storage.clone(), ..f }));
-        }
-        Ok(all)
-    }
-
-    /// The one there is, else the one with the newest of what is wanted.
-    async fn choose(&self, mut sources: Vec<Source>, what: &kit::Wanted<'_>, backup: Option<&str>) -> Outcome<Source> {
-        if sources.len() > 1 {
-            let at = kit::newest(&self.each(&sources).await?, what, backup).map_err(|none| match what {
-                kit::Wanted::ControlPlane => {
-                    Failure::new(none.exit, format!("{}; {}", none.message, recover_advice::for_control_plane(self.key)))
-                }
-                kit::Wanted::Cluster(_) => none,
-            })?;
-            sources = vec![sources.swap_remove(at)];
-            note(format!("restoring from storage {}", sources[0].name()));
-        }
-        sources.pop().ok_or_else(|| Failure::usage("no storage is given"))
-    }
-}
-
 /// What is to come back.
 struct Wanted {
     cluster: Option<String>,
     backup: Option<String>,
     name: Option<String>,
     as_of: Option<Time>,
-}
-
-/// Where from.
-#[derive(Clone)]
-enum Source {
-    /// A storage of the server.
-    Storage(String),
-    Place(Box<AddStorage>),
-}
-
-impl Source {
-    fn name(&self) -> &str {
-        match self {
-            Source::Storage(name) => name,
-            Source::Place(place) => &place.name,
-        }
-    }
-
-    fn parts(self) -> (Option<String>, Option<AddStorage>) {
-        match self {
-            Source::Storage(name) => (Some(name), None),
-            Source::Place(place) => (None, Some(*place)),
-        }
-    }
-}
-
-/// What was named; with a kit and nothing named, every storage of it.
-fn sources(from: Option<&str>, place: Option<Place>, kit: Vec<AddStorage>, of_a_server: bool) -> Outcome<Vec<Source>> {
-    if let Some(named) = kit.iter().find(|s| from == Some(s.name.as_str())) {
-        return Ok(vec![Source::Place(Box::new(named.clone()))]);
-    }
-    if from.is_some() || place.is_some() {
-        return Ok(vec![source(from, place, of_a_server)?]);
-    }
-    if kit.is_empty() {
-        return Err(Failure::usage("the location of the backups is missing: use --from or --kind, or a recovery kit as --key"));
-    }
-    Ok(kit.into_iter().map(|s| Source::Place(Box::new(s))).collect())
-}
-
-/// For `--all`: each storage to try, and whether it is off-site. One that the user names counts as such.
-pub(super) async fn specs(a: Recover, kit: Vec<AddStorage>, key: &Secret) -> Outcome<Vec<(StorageSpec, bool)>> {
-    let is_named = a.from.is_some() || a.place.is_some();
-    let sources = sources(a.from.as_deref(), a.place, kit, false)?;
-    let as_of = input::moment("--as-of", a.as_of)?.map(|time| deleted::past_time(&time, up::now())).transpose()?;
-    let mut specs = vec![];
-    for source in &sources {
-        let Source::Place(place) = source else { continue };
-        if !is_named && (place.kind == "snapshot" || as_of.is_some() && place.kind != "s3") {
-            continue;
-        }
-        let spec = spec(source.clone(), as_of)?;
-        let is_offsite = is_named || place.offsite.unwrap_or_else(|| mainstay_control::plan::storages::place::is_remote(&spec.place));
-        // The kit also names the storages on the lost disk.
-        if is_offsite || spec.place.directory().is_none_or(Path::exists) {
-            Looking { server: None, key, as_of }.warn_of_deletions(source, sources.len() > 1).await;
-            specs.push((spec, is_offsite));
-        }
-    }
-    Ok(specs)
-}
-
-/// A place that is no storage yet gets a name of its own should it become one.
-fn source(from: Option<&str>, place: Option<Place>, of_a_server: bool) -> Outcome<Source> {
-    let name = format!("recovered-{:08x}", rand::random::<u32>());
-    if let Some(place) = place {
-        return Ok(Source::Place(Box::new(super::storage::body(name, place)?)));
-    }
-    let from = from.unwrap_or_default();
-    let path = match of_a_server {
-        true if !from.starts_with('/') => return Ok(Source::Storage(from.into())),
-        true => from.into(),
-        false => directory(from)?.to_string_lossy().into_owned(),
-    };
-    Ok(Source::Place(Box::new(AddStorage { name, kind: "local".into(), path: Some(path), ..AddStorage::default() })))
-}
-
-fn spec(from: Source, as_of: Option<Time>) -> Outcome<StorageSpec> {
-    match from {
-        Source::Place(place) => {
-            let spec = storages::unlisted(&mainstay_api::new_storage(*place)?)?;
-            Ok(StorageSpec { place: spec.place.at(as_of)?, ..spec })
-        }
-        Source::Storage(name) => {
-            Err(Failure::usage(format!("{name} is not a directory on this machine; if it is a storage of a server, use --server")))
-        }
-    }
-}
-
-fn directory(from: &str) -> Outcome<PathBuf> {
-    if !from.contains('/') && !Path::new(from).is_dir() {
-        return Err(Failure::usage(format!("{from} is not a directory on this machine; if it is a storage of a server, use --server")));
-    }
-    Ok(std::path::absolute(from).map_err(Error::from)?)
-}
-
-pub(super) fn data_dir_of(common: &Common) -> PathBuf {
-    common.data_dir.clone().unwrap_or_else(data_dir::default_path)
 }
 
 /// The server that is meant: named, or at work on the data directory that is.

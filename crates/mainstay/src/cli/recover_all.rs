@@ -1,11 +1,11 @@
 //! `mainstay recover --all`: shows the plan, asks, and reports for each cluster.
 
-use super::{kit::Key, recover, rehearsal};
+use super::{kit::Key, recover_sources, rehearsal};
 use crate::{
     args::{Common, named_dirs, recover::Recover},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{self, Row, Show, bytes, cell, clean, grid, in_local_time, local, note, or_dash, seconds, word},
+    output::{self, Row, Show, bytes, cell, clean, in_local_time, lines, local, note, or_dash, paragraphs, seconds, table, word},
     process::{
         self, data_dir,
         disaster::{self, Planned, Recovered},
@@ -47,12 +47,12 @@ pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
         host_address: a.all.host_address,
         engine_user: a.all.engine_user.clone(),
         etcd: external_etcd::read(&a.all.etcd)?,
-        ..up::Config::local(recover::data_dir_of(&common), named_dirs(&a.engine_dirs))
+        ..up::Config::local(recover_sources::data_dir_of(&common), named_dirs(&a.engine_dirs))
     };
     let backup = a.backup.clone().filter(|backup| !mainstay_model::restore::is_latest(backup));
     let (is_rehearsal, report, keep_hosts, has_new_login) = (a.all.rehearse, a.all.report.clone(), a.all.keep_hosts, a.place.is_some());
     report.as_deref().map_or(Ok(()), rehearsal::refuse_file)?;
-    let specs = recover::specs(a, key.storages, &key.key).await?;
+    let specs = recover_sources::specs(a, key.storages, &key.key).await?;
     let storages = specs.into_iter().filter(|(_, is_offsite)| *is_offsite || !is_rehearsal).map(|(spec, _)| spec).collect();
     let kit = Kit { key: key.key, made_at: key.made_at, storages };
     if is_rehearsal {
@@ -194,19 +194,6 @@ impl Row for PlannedCluster {
         let point = [or_dash(self.data_as_of, local), or_dash(self.storage.as_deref(), cell), or_dash(self.data_bytes, bytes)];
         names.into_iter().chain([self.action.replace('_', " ")]).chain(point).collect()
     }
-}
-
-pub(super) fn table<T: Row>(rows: &[T]) -> String {
-    if rows.is_empty() { T::NONE.into() } else { grid(T::HEADER, rows.iter().map(Row::cells)) }
-}
-
-/// Lines of text, without control characters and with local times.
-pub(super) fn lines(lines: impl IntoIterator<Item = String>) -> String {
-    lines.into_iter().map(|line| cell(&line)).collect::<Vec<_>>().join("\n")
-}
-
-pub(super) fn paragraphs(parts: &[String]) -> String {
-    parts.iter().filter(|part| !part.is_empty()).cloned().collect::<Vec<_>>().join("\n\n")
 }
 
 impl Show for Plan {

@@ -1,11 +1,10 @@
 //! `mainstay rehearsal …`, and how the result of a rehearsal is shown.
 
-use super::recover_all::{lines, paragraphs, table};
 use crate::{
     args::rehearsal::Verb,
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Row, Show, cell, local, note, or_dash, seconds},
+    output::{Row, Show, cell, lines, local, note, or_dash, paragraphs, seconds, table},
     session::Session,
 };
 use mainstay_api_types::{Rehearsal, RehearsalResult, Rehearsals, RehearsedCluster, SetRehearsalSchedule, routes};

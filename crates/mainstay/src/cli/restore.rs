@@ -17,7 +17,7 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Plan(a) => s.show(&plan(s, &request(s, a)?).await?)?,
         Verb::Run(a) => restore(s, request(s, a)?).await?,
         Verb::Extract(a) => extract::run(s, a).await?,
-        Verb::Steps(a) => super::attached::steps(s, &super::backup::resolve(s, a).await?).await?,
+        Verb::Steps(a) => super::attached::steps(s, &super::backup_selector::resolve(s, a).await?).await?,
         Verb::List { of } => {
             let cluster = of.name();
             let query: Vec<(&str, &str)> = cluster.iter().map(|c| ("cluster", c.as_str())).collect();
