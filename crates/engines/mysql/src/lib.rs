@@ -53,6 +53,7 @@ mod row_filter;
 mod script;
 mod sequences;
 mod sizing;
+mod split;
 mod start_limits;
 mod stored;
 mod stream_files;

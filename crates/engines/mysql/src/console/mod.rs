@@ -2,12 +2,12 @@
 //! never run on the administrator's private socket.
 
 mod guard;
-mod split;
 
 use crate::{
     MariaDb,
     connect::{self, Connection, admin, cells, server_error, words},
     dialect::dialect,
+    split::Splitter,
 };
 use async_trait::async_trait;
 use futures::TryStreamExt;
@@ -22,7 +22,6 @@ use mainstay_model::{
         ConsoleColumn, ConsoleDone, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid, Language, SHOWN_VALUE, STATEMENT_BYTES,
     },
 };
-use split::Splitter;
 use sqlx::{AssertSqlSafe, Column, Either, Executor, Row, SqlSafeStr, Statement, TypeInfo, raw_sql};
 use sqlx_mysql::{MySqlColumn, MySqlConnection, MySqlRow};
 use std::{

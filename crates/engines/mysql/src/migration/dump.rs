@@ -7,16 +7,16 @@
 mod databases;
 mod definition;
 mod ending;
-mod split;
+mod pieces;
 mod statement;
 #[cfg(test)]
 mod tests;
 
 use super::pipe::{Filter, find};
-use crate::dialect::Vendor;
+use crate::{dialect::Vendor, split::Splitter};
 use databases::{Databases, Fate};
 use ending::Ending;
-use split::{Piece, Splitter};
+use pieces::Piece;
 use statement::{Statement, line_ends, tokens};
 use std::{
     collections::BTreeSet,
@@ -82,7 +82,7 @@ impl Dump {
         Dump {
             vendor,
             upload: None,
-            splitter: Splitter::new(),
+            splitter: Splitter::default(),
             ending: Ending::default(),
             noted: Notes::default(),
             line: 0,
@@ -274,7 +274,7 @@ impl Filter for Dump {
             if !self.splitter.is_in_statement() {
                 self.noted.line = self.line;
             }
-            match self.splitter.next(&mut rest).map_err(|why| self.refused(why))? {
+            match pieces::next(&mut self.splitter, &mut rest).map_err(|why| self.refused(why))? {
                 Some(Piece::Statement(text)) => self.statements(&text, to)?,
                 Some(Piece::Between(text)) => {
                     text.strip_prefix(b"-- ").map_or(Ok(()), |comment| self.comment(comment))?;

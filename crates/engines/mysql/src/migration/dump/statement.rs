@@ -1,6 +1,6 @@
 //! Tokenizes one statement, and edits its tokens without changing any other byte.
 
-use crate::migration::pipe::find;
+use crate::{migration::pipe::find, split::begins_comment};
 use std::ops::Range;
 
 /// Enough to know which table rows are for.
@@ -158,9 +158,4 @@ impl<'a> Statement<'a> {
 
 pub(super) fn line_ends(text: &[u8]) -> Vec<u8> {
     text.iter().copied().filter(|byte| *byte == b'\n').collect()
-}
-
-/// What follows `/*!` or `/*M!` is code.
-pub(super) fn begins_comment(text: &[u8]) -> bool {
-    text.starts_with(b"/*") && !text.starts_with(b"/*!") && !text.starts_with(b"/*M!")
 }

@@ -24,6 +24,7 @@ fn what_only_looks_like_a_statement_stays_as_it_is() {
         "CREATE TABLE t AS SELECT * FROM u WHERE engine = 'MyISAM';",
         "DELIMITER $$\nCREATE PROCEDURE p() BEGIN\nSET GLOBAL a = 1;\nFLUSH LOGS; START TRANSACTION; END$$\ndelimiter ;\n",
         "SET sql_mode = 'NO_BACKSLASH_ESCAPES';\nINSERT INTO t VALUES ('a\\');\nSET sql_mode = @saved;\nDO '\\';';\n",
+        "DO 'a\\\nb;' --\tit's\n;\n",
         "DO 1;\nINSERT INTO t VALUES ('a\r\nb');\n",
         "-- Host: db    Database: shop\nCREATE VIEW v AS SELECT shop.id, EXTRACT(DAY FROM shop.at) FROM shop;",
         "CREATE EVENT e ON SCHEDULE EVERY 1 DAY DISABLE DO DO 1;",

@@ -1,0 +1,138 @@
+//! Reads a dump as the engine's client does: it obeys `DELIMITER`, `USE` and `\g`, and refuses the client's other commands and what is
+//! not SQL.
+
+use super::statement::tokens;
+use crate::{
+    migration::pipe::{LONGEST, find},
+    split::{Span, Splitter, begins_comment},
+};
+
+/// Commands of the client, which it does not obey in binary mode. No statement begins with one of these words.
+const COMMANDS: [&str; 13] =
+    ["charset", "connect", "exit", "nopager", "notee", "nowarning", "pager", "prompt", "quit", "status", "system", "tee", "warnings"];
+/// How the dump tools, and programs around them, begin their own messages.
+const MESSAGES: [&str; 6] = ["mysqldump:", "mariadb-dump:", "/usr/bin/m", "Enter password:", "Usage:", "Warning:"];
+/// Restricts the commands of MariaDB's client. Binary mode does that too, and refuses this one.
+const SANDBOX: [&str; 2] = ["/*M!999999\\-", "/*!999999\\-"];
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+const OTHER_FILE: &str = "it reads another file with the client's command `source`; put the content of that file in place of the line";
+const BINARY: &str = "it is not SQL, nor SQL compressed with gzip, or it is damaged: it has a zero byte outside of a value";
+const CARRIAGE_RETURNS: &str = "its lines end with CR alone, so a comment hides all statements after it; convert it with tr '\\r' '\\n'";
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Piece<'a> {
+    /// Space, a comment or a change of the delimiter, between two statements.
+    Between(&'a [u8]),
+    /// Without its delimiter.
+    Statement(Vec<u8>),
+}
+
+/// Takes the next piece from a line without its line end. `None` if the line is used up.
+pub(super) fn next<'a>(splitter: &mut Splitter, line: &mut &'a [u8]) -> Result<Option<Piece<'a>>, String> {
+    if line.is_empty() {
+        return Ok(None);
+    }
+    if !splitter.is_in_statement() {
+        if let Some(length) = left_out(line).filter(|_| !splitter.is_in_comment()) {
+            *line = &line[length..];
+            return Ok(Some(Piece::Between(b"")));
+        }
+        if let Some(length) = between(splitter, line)? {
+            return Ok(line.split_off(..length).map(Piece::Between));
+        }
+        if let Some(length) = bare_use(splitter, line) {
+            return Ok(line.split_off(..length).map(|text| Piece::Statement(text.to_vec())));
+        }
+    }
+    let (length, delimiter) = within(splitter, line)?;
+    splitter.go_on(&line[..length]);
+    *line = &line[length + delimiter..];
+    if splitter.len() as u64 > LONGEST {
+        return Err("a statement is longer than 1 GB, which no server takes; dump again with --skip-extended-insert".into());
+    }
+    Ok((delimiter > 0).then(|| Piece::Statement(splitter.take())))
+}
+
+/// How many bytes come next that belong to no statement.
+fn between(splitter: &mut Splitter, line: &[u8]) -> Result<Option<usize>, String> {
+    if splitter.is_in_comment() {
+        return Ok(Some(splitter.span(line).1));
+    }
+    if line[0].is_ascii_whitespace() {
+        return Ok(Some(line.len() - line.trim_ascii_start().len()));
+    }
+    if line.starts_with(b"#") || line.starts_with(b"--") {
+        return line_comment(line).map(Some);
+    }
+    if begins_comment(line) {
+        splitter.open_comment();
+        return Ok(Some(2));
+    }
+    let (word, after) = line.split_at(line.iter().position(|byte| byte.is_ascii_whitespace() || *byte == b';').unwrap_or(line.len()));
+    let is = |command: &str| word.eq_ignore_ascii_case(command.as_bytes());
+    if is("delimiter") {
+        let given = after.trim_ascii().split(u8::is_ascii_whitespace).next().unwrap_or_default();
+        splitter.delimiter = match given {
+            [] => return Err("DELIMITER lacks its argument; add it, or delete the line".into()),
+            [first @ (b'\'' | b'"' | b'`'), inner @ .., last] if first == last && !inner.is_empty() => inner.to_vec(),
+            _ => given.to_vec(),
+        };
+        return line_comment(line).map(Some);
+    }
+    if is("source") {
+        return Err(OTHER_FILE.into());
+    }
+    if MESSAGES.iter().any(|start| line.starts_with(start.as_bytes())) {
+        return Err("it has a message of the dump tool; delete the line if it is a warning, else dump again with --result-file".into());
+    }
+    COMMANDS.into_iter().find(|command| is(command)).map_or(Ok(None), |command| Err(not_run(command)))
+}
+
+/// The length of `USE name` on a line without a delimiter. The client takes that only outside of binary mode.
+fn bare_use(splitter: &Splitter, line: &[u8]) -> Option<usize> {
+    let mut words = tokens(line, true);
+    words.next().filter(|word| word.is("USE") && word.at == 0)?;
+    let name = words.next().filter(|_| words.next().is_none())?;
+    (!name.text.windows(splitter.delimiter.len()).any(|some| some == splitter.delimiter)).then(|| name.end())
+}
+
+/// How many bytes belong to the statement, and the length of its delimiter if that follows.
+fn within(splitter: &mut Splitter, line: &[u8]) -> Result<(usize, usize), String> {
+    let mut at = 0;
+    while at < line.len() {
+        let rest = &line[at..];
+        let (span, length) = splitter.span(rest);
+        at += match (span, rest) {
+            (Span::Delimiter, _) => return Ok((at, length)),
+            (Span::LineComment, _) => line_comment(rest)?,
+            (Span::Quoted | Span::Comment, _) => length,
+            (_, [b'\\', b'g' | b'G', ..]) => return Ok((at, 2)),
+            (_, [b'\\', b'.', ..]) => return Err(OTHER_FILE.into()),
+            (_, [b'\\', command @ b'!'..=b'~', ..]) if *command != b'N' => return Err(not_run(&format!("\\{}", char::from(*command)))),
+            (_, [0, ..]) => return Err(BINARY.into()),
+            _ => length,
+        };
+    }
+    Ok((line.len(), 0))
+}
+
+/// The length of a mark that is no SQL. Files that were joined have a byte-order mark each.
+fn left_out(line: &[u8]) -> Option<usize> {
+    if SANDBOX.iter().any(|start| line.starts_with(start.as_bytes())) {
+        return find(line, "*/").map(|end| end + 2);
+    }
+    line.starts_with(BYTE_ORDER_MARK).then_some(BYTE_ORDER_MARK.len())
+}
+
+fn line_comment(comment: &[u8]) -> Result<usize, String> {
+    match comment.trim_ascii_end() {
+        text if text.contains(&b'\r') => Err(CARRIAGE_RETURNS.into()),
+        text if text.contains(&0) => Err(BINARY.into()),
+        _ => Ok(comment.len()),
+    }
+}
+
+fn not_run(command: &str) -> String {
+    format!("it has the client's command `{command}`, and such commands are not run; delete the command")
+}

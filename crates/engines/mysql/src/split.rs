@@ -1,0 +1,211 @@
+//! Finds where a statement ends, for the console and for dumps: at its delimiter outside of quotes and comments. As in MariaDB's own
+//! client, `DELIMITER //` changes the delimiter, for routines with semicolons in their body.
+
+/// It works on bytes, as the values of a dump may be binary, or in any character set.
+pub(crate) struct Splitter {
+    /// It is never empty.
+    pub delimiter: Vec<u8>,
+    /// Not with the SQL mode `NO_BACKSLASH_ESCAPES`.
+    pub backslash_escapes: bool,
+    statement: Vec<u8>,
+    place: Place,
+    /// The console's lines have had more than space and comments since the last delimiter.
+    has_code: bool,
+}
+
+/// What stands around the next byte.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Plain,
+    Quote(u8),
+    Comment,
+}
+
+/// The kind of some bytes that belong together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Span {
+    Delimiter,
+    Quoted,
+    Comment,
+    LineComment,
+    /// Any other byte is a span of its own.
+    Plain,
+}
+
+impl Default for Splitter {
+    fn default() -> Self {
+        Splitter { delimiter: b";".to_vec(), backslash_escapes: true, statement: vec![], place: Place::Plain, has_code: false }
+    }
+}
+
+impl Splitter {
+    pub fn is_in_statement(&self) -> bool {
+        !self.statement.is_empty()
+    }
+
+    pub fn is_in_quotes(&self) -> bool {
+        matches!(self.place, Place::Quote(_))
+    }
+
+    pub fn is_in_comment(&self) -> bool {
+        self.place == Place::Comment
+    }
+
+    pub fn is_unfinished(&self) -> bool {
+        self.has_code || self.place != Place::Plain
+    }
+
+    pub fn len(&self) -> usize {
+        self.statement.len()
+    }
+
+    pub fn clear(&mut self) {
+        *self = Splitter { delimiter: std::mem::take(&mut self.delimiter), ..Splitter::default() };
+    }
+
+    pub fn open_comment(&mut self) {
+        self.place = Place::Comment;
+    }
+
+    /// The statement goes on with these bytes.
+    pub fn go_on(&mut self, text: &[u8]) {
+        self.statement.extend_from_slice(text);
+    }
+
+    pub fn take(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.statement)
+    }
+
+    /// The statement that lacks its delimiter at the end of the dump; `None` if a quote or a comment is still open.
+    pub fn rest(&mut self) -> Option<Vec<u8>> {
+        (self.place == Place::Plain).then(|| std::mem::take(&mut self.statement))
+    }
+
+    /// Takes one more line of the console, and returns the statements that are whole with it. It refuses nothing, as the server answers
+    /// each mistake at once.
+    pub fn line(&mut self, line: &str) -> Vec<String> {
+        let mut words = line.split_whitespace();
+        if !self.is_unfinished() && words.next().is_some_and(|w| w.eq_ignore_ascii_case("delimiter")) {
+            self.delimiter = words.next().unwrap_or(";").into();
+            return vec![];
+        }
+        let mut whole = Vec::new();
+        let mut at = 0;
+        while at < line.len() {
+            let rest = &line.as_bytes()[at..];
+            let (span, length) = self.console_span(rest);
+            if span == Span::Delimiter {
+                whole.extend(self.has_code.then(|| String::from_utf8_lossy(&self.statement).trim().to_string()));
+                self.clear();
+            } else {
+                // A character of several bytes is judged at its first byte.
+                let is_visible = line.get(at..).is_some_and(|text| text.starts_with(|c: char| !c.is_whitespace()));
+                self.has_code |= is_visible && matches!(span, Span::Plain | Span::Quoted);
+                self.go_on(&rest[..length]);
+            }
+            at += length;
+        }
+        self.go_on(b"\n");
+        if !self.is_unfinished() {
+            self.clear();
+        }
+        whole
+    }
+
+    /// The console differs from a dump in two ways: no statement ends between `/*!` and `*/`, and `--` before a tab or a CR is code.
+    fn console_span(&mut self, rest: &[u8]) -> (Span, usize) {
+        match (self.span(rest), rest) {
+            ((Span::Plain, _), [b'/', b'*', ..]) => {
+                self.open_comment();
+                (Span::Plain, 2)
+            }
+            ((Span::LineComment, _), [b'-', b'-', b'\t' | b'\r', ..]) => (Span::Plain, 1),
+            (found, _) => found,
+        }
+    }
+
+    /// Reads the next span from the rest of a line, which is not empty and has no line end. Returns its kind and its length.
+    pub fn span(&mut self, rest: &[u8]) -> (Span, usize) {
+        match (self.place, rest) {
+            (Place::Comment, _) => (Span::Comment, self.comment(rest)),
+            (Place::Quote(quote), _) => (Span::Quoted, self.quoted(quote, rest)),
+            (_, [first, ..]) if *first == self.delimiter[0] && rest.starts_with(&self.delimiter) => (Span::Delimiter, self.delimiter.len()),
+            (_, [quote @ (b'\'' | b'"' | b'`'), ..]) => {
+                self.place = Place::Quote(*quote);
+                (Span::Quoted, 1)
+            }
+            (_, [b'#', ..] | [b'-', b'-'] | [b'-', b'-', b' ' | b'\t' | b'\r', ..]) => (Span::LineComment, rest.len()),
+            (_, [b'/', ..]) if begins_comment(rest) => {
+                self.open_comment();
+                (Span::Comment, 2)
+            }
+            _ => (Span::Plain, 1),
+        }
+    }
+
+    fn comment(&mut self, rest: &[u8]) -> usize {
+        let Some(end) = rest.windows(2).position(|pair| pair == b"*/") else { return rest.len() };
+        self.place = Place::Plain;
+        end + 2
+    }
+
+    /// A doubled quote ends a text and begins another, which comes to the same.
+    fn quoted(&mut self, quote: u8, rest: &[u8]) -> usize {
+        let escapes = self.backslash_escapes && quote != b'`';
+        match rest.iter().position(|byte| *byte == quote || escapes && *byte == b'\\') {
+            None => rest.len(),
+            Some(at) if rest[at] == quote => {
+                self.place = Place::Plain;
+                at + 1
+            }
+            // A backslash may be the last byte of its line.
+            Some(at) => rest.len().min(at + 2),
+        }
+    }
+}
+
+/// What follows `/*!` or `/*M!` is code.
+pub(crate) fn begins_comment(text: &[u8]) -> bool {
+    text.starts_with(b"/*") && !text.starts_with(b"/*!") && !text.starts_with(b"/*M!")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn split(text: &str) -> (Vec<String>, bool) {
+        let mut splitter = Splitter::default();
+        let whole = text.lines().flat_map(|line| splitter.line(line)).collect();
+        (whole, splitter.is_unfinished())
+    }
+
+    #[test]
+    fn statements_end_at_their_delimiter() {
+        let (whole, rest) = split("select 1; select\n2;;\n ; select 3");
+        assert_eq!((whole, rest), (vec!["select 1".into(), "select\n2".into()], true));
+        assert_eq!(split("  \n-- nothing;\n;"), (vec![], false));
+        let routine = "delimiter //\ncreate procedure p() begin select 1; select 2; end//\nDELIMITER ;\nselect 3;";
+        assert_eq!(split(routine).0, ["create procedure p() begin select 1; select 2; end", "select 3"]);
+    }
+
+    #[test]
+    fn delimiters_inside_are_none() {
+        for one in
+            ["select ';', 'a\\';', \"b;\"\"\"", "select 1 -- ;", "select 1 # ;", "select /* ; */ 1", "select `a;b`", "/*! set @a = 1 */"]
+        {
+            assert_eq!(split(&format!("{one}\n;")), (vec![one.to_string()], false), "{one}");
+        }
+        for open in ["select 'a;", "select \"a;", "select `a;", "select /* ;", "select"] {
+            assert_eq!(split(open), (vec![], true), "{open}");
+        }
+    }
+
+    #[test]
+    fn the_console_passes_on_what_was_typed() {
+        for one in ["/* é; */ select 'a\\\n\\é;'", "/*! do 1; do 2 */", "select 1 \\G", "source a", "use a\nb", "--a"] {
+            assert_eq!(split(&format!("{one};")), (vec![one.to_string()], false), "{one}");
+        }
+        assert_eq!(split("\u{a0}/* a\n*/;"), (vec![], false));
+        assert_eq!(split("delimiter §\nselect 'é'; do 1§\ndelimiter\ndo 2;").0, ["select 'é'; do 1", "do 2"]);
+    }
+}
