@@ -5,6 +5,7 @@ use crate::{
     connect::{self, Session, ident},
     databases::OF_USERS,
     dialect::{Vendor, dialect},
+    split,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, script::Scripts};
@@ -53,13 +54,7 @@ fn selected(script: &str) -> Vec<String> {
         let (word, name) = statement.trim().split_once(char::is_whitespace)?;
         word.eq_ignore_ascii_case("use").then(|| name.trim().trim_matches('`').to_string())
     };
-    let mut code = String::new();
-    for part in script.split("/*") {
-        code.push_str(if code.is_empty() { part } else { part.split_once("*/").map_or("", |(_, rest)| rest) });
-        code.push(' ');
-    }
-    let lines: Vec<&str> = code.lines().map(|line| line.split("--").flat_map(|code| code.split('#')).next().unwrap_or_default()).collect();
-    lines.join("\n").split(';').filter_map(database).collect()
+    split::without_comments(script).iter().map(String::as_str).filter_map(database).collect()
 }
 
 async fn drop_databases(node: &Node, session: &mut Session, keep: &[String], selected: &[String]) -> Result<Vec<String>> {
@@ -131,5 +126,6 @@ mod tests {
     fn only_statements_select_a_database() {
         let script = "-- use notes;\nuse Shop;\n/* USE old; */ UPDATE t SET a = 'use x'; # use y;\nUSE `Odd Name`;\nDELETE FROM crm.people";
         assert_eq!(super::selected(script), ["Shop", "Odd Name"]);
+        assert_eq!(super::selected("UPDATE t SET a = '; use crm;', b = '/*', c = '#'; USE shop"), ["shop"]);
     }
 }

@@ -112,14 +112,13 @@ impl Splitter {
         whole
     }
 
-    /// The console differs from a dump in two ways: no statement ends between `/*!` and `*/`, and `--` before a tab or a CR is code.
+    /// Unlike in a dump, no statement ends between `/*!` and `*/`.
     fn console_span(&mut self, rest: &[u8]) -> (Span, usize) {
         match (self.span(rest), rest) {
             ((Span::Plain, _), [b'/', b'*', ..]) => {
                 self.open_comment();
                 (Span::Plain, 2)
             }
-            ((Span::LineComment, _), [b'-', b'-', b'\t' | b'\r', ..]) => (Span::Plain, 1),
             (found, _) => found,
         }
     }
@@ -164,6 +163,27 @@ impl Splitter {
     }
 }
 
+/// The parts of a text between its semicolons, with a space for each comment.
+pub(crate) fn without_comments(text: &str) -> Vec<String> {
+    let mut splitter = Splitter::default();
+    let mut statements = Vec::new();
+    for line in text.lines() {
+        let mut rest = line.as_bytes();
+        while !rest.is_empty() {
+            let (span, length) = splitter.span(rest);
+            match span {
+                Span::Delimiter => statements.push(splitter.take()),
+                Span::Comment | Span::LineComment => splitter.go_on(b" "),
+                Span::Quoted | Span::Plain => splitter.go_on(&rest[..length]),
+            }
+            rest = &rest[length..];
+        }
+        splitter.go_on(b"\n");
+    }
+    statements.push(splitter.take());
+    statements.iter().map(|statement| String::from_utf8_lossy(statement).into_owned()).collect()
+}
+
 /// What follows `/*!` or `/*M!` is code.
 pub(crate) fn begins_comment(text: &[u8]) -> bool {
     text.starts_with(b"/*") && !text.starts_with(b"/*!") && !text.starts_with(b"/*M!")
@@ -202,7 +222,7 @@ mod tests {
 
     #[test]
     fn the_console_passes_on_what_was_typed() {
-        for one in ["/* é; */ select 'a\\\n\\é;'", "/*! do 1; do 2 */", "select 1 \\G", "source a", "use a\nb", "--a"] {
+        for one in ["/* é; */ select 'a\\\n\\é;'", "/*! do 1; do 2 */", "select 1 \\G", "source a", "use a\nb", "--a", "--\tit's\ndo 1"] {
             assert_eq!(split(&format!("{one};")), (vec![one.to_string()], false), "{one}");
         }
         assert_eq!(split("\u{a0}/* a\n*/;"), (vec![], false));

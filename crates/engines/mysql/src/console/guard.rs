@@ -1,7 +1,7 @@
 //! Refuses statements for things that Mainstay manages, and names the `mainstay` command to use instead. This only improves the error:
 //! the server's privileges are the security boundary. Also handles the console's built-in commands, such as `help`.
 
-use crate::connect::ident;
+use crate::{connect::ident, split};
 use mainstay_drivers::{Result, console::Listener};
 use mainstay_model::{
     Error, ErrorCode,
@@ -90,10 +90,9 @@ pub(super) fn deletes(statement: &str, in_transaction: bool) -> bool {
     }
 }
 
-/// Its words in lower case, without comments at its beginning.
+/// The words of a statement in lower case, without its comments.
 fn words(statement: &str) -> Vec<String> {
-    let code = statement.lines().map(str::trim).skip_while(|line| line.is_empty() || line.starts_with('#') || line.starts_with("-- "));
-    let text = code.collect::<Vec<_>>().join(" ").to_ascii_lowercase();
+    let text = split::without_comments(statement).join(" ").to_ascii_lowercase();
     text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|w| !w.is_empty()).map(String::from).collect()
 }
 
@@ -133,6 +132,8 @@ mod tests {
     fn what_empties_a_table_is_asked_about() {
         for (statement, in_transaction, is_asked) in [
             ("drop table a", true, true),
+            ("/* old */ DROP TABLE a", false, true),
+            ("delete from a -- where n = 1", false, true),
             ("TRUNCATE a", false, true),
             ("delete from a", false, true),
             ("delete from a", true, false),
