@@ -2,10 +2,10 @@
 """Sets up, compiles and runs tests. Without arguments it runs those of `make test`.
 
 examples:
-  scripts/test.sh mainstay/e2e::main_job::postgres    one test; only its suite is built
-  scripts/test.sh gateway/ 'backups::*@mysql'         tests with one of these in their names
-  scripts/test.sh --full --only sql,web               two areas of make test-full
-  scripts/test.sh --soak takeovers::postgres          a test as make soak runs it
+  scripts/test.sh mainstay/e2e::basics::main_job::postgres    one test; only its suite is built
+  scripts/test.sh gateway/ 'backups::*@mysql'                 tests with one of these in their names
+  scripts/test.sh --full --only sql,web                       two areas of make test-full
+  scripts/test.sh --soak takeovers::postgres                  a test as make soak runs it
 
 tests/tiers.toml says which test belongs to which tier. The output of each test is in target/tests/NAME.log.
 """

@@ -117,7 +117,7 @@ class Assignment(unittest.TestCase):
         for path, name in [
             ("crates/model/src/allow_list.rs", "model/unit::allow_list"),
             ("./crates/control/src/plan/mod.rs", "control/unit::plan"),
-            ("crates/mainstay/tests/e2e/tls.rs", "mainstay/e2e::tls"),
+            ("crates/mainstay/tests/e2e/basics/tls.rs", "mainstay/e2e::basics::tls"),
             ("crates/gateway/", "gateway/"),
             ("web/e2e/story.test.ts", "web/e2e::story"),
         ]:
@@ -125,14 +125,14 @@ class Assignment(unittest.TestCase):
 
     def test_only_the_named_suites_are_built(self):
         for words, wanted in [
-            (["mainstay/e2e::tls::one"], "-p mainstay --test e2e"),
+            (["mainstay/e2e::basics::tls::one"], "-p mainstay --test e2e"),
             (["control/unit::plan", "control/loops"], "-p mainstay -p mainstay-control --lib --test loops"),
             (["crates/mainstay/src/output.rs"], "-p mainstay --bins"),
             (["support/unit"], "-p mainstay -p mainstay-engine-support --lib"),
             (["web/e2e::story"], "-p mainstay --test cli"),
         ]:
             self.assertEqual(" ".join(suites.targets(words)), wanted)
-        for words in [[], ["main_job"], ["gateway/"], ["control/lo"], ["mainstay/e2e::tls", "backups::*@mysql"]]:
+        for words in [[], ["main_job"], ["gateway/"], ["control/lo"], ["mainstay/e2e::sql", "backups::*@mysql"]]:
             self.assertEqual(suites.targets(words), suites.EVERYTHING)
 
     def test_a_whole_name_selects_one_test_once(self):

@@ -4,10 +4,7 @@ use super::{
     channel::{Channel, Release},
     words,
 };
-use crate::{
-    clients,
-    support::{Mainstay, redis_load},
-};
+use crate::support::{Mainstay, clients, redis_load};
 use mainstay_testkit::{saw, until, until_within};
 use serde_json::Value;
 use std::{collections::BTreeSet, time::Duration};

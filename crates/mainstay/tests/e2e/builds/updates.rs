@@ -5,7 +5,7 @@ use super::{
     refused, words,
 };
 use crate::{
-    recover::Kept,
+    storage::recover::Kept,
     support::{Mainstay, lose},
 };
 use mainstay_testkit::builds::Fault;

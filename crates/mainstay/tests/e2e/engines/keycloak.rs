@@ -1,0 +1,222 @@
+//! Keycloak with its PostgreSQL, through its own admin API. `make soak` runs the real server, and `make test` a stub of it.
+
+use crate::{
+    hosts::voting::{fleet_with, survives},
+    support::{
+        Credentials, Mainstay,
+        clients::{change, curl, id_of, kill, restore, runs, stubbed, with},
+        fleet::{Fleet, placed},
+    },
+};
+use mainstay_testkit::until;
+use serde_json::Value;
+use std::process::Command;
+
+struct Admin {
+    url: String,
+    login: Credentials,
+}
+
+impl Admin {
+    fn of(m: &Mainstay, cluster: &str) -> Admin {
+        let login = m.credentials(cluster);
+        Admin { url: format!("http://{}:{}", login.host, login.port), login }
+    }
+
+    fn token(&self, realm: &str, user: &str, password: &str) -> Option<String> {
+        let form = format!("grant_type=password&client_id=admin-cli&username={user}&password={password}");
+        Some(
+            curl(&self.url, "POST", &format!("/realms/{realm}/protocol/openid-connect/token"), &["-d", &form])?["access_token"]
+                .as_str()?
+                .into(),
+        )
+    }
+
+    fn bearer(&self) -> String {
+        format!(
+            "Authorization: Bearer {}",
+            self.token("master", &self.login.user, &self.login.password).expect("the administrator logs in")
+        )
+    }
+
+    fn change(&self, method: &str, path: &str, body: &str) {
+        let mut client = Command::new("curl");
+        client.args(["-sS", "--fail", "--noproxy", "*", "-X", method, "-H", &self.bearer(), "--json", body]);
+        assert!(client.arg(format!("{}/admin/realms{path}", self.url)).status().unwrap().success(), "{method} {path}");
+    }
+
+    /// With the user `ann`.
+    fn add_realm(&self, realm: &str) {
+        let ann = r#"{"username":"ann","enabled":true,"email":"a@example.com","firstName":"Ä","lastName":"N","credentials":[{"type":"password","value":"hers"}]}"#;
+        self.change("POST", "", &format!(r#"{{"realm":"{realm}","enabled":true,"users":[{ann}]}}"#));
+    }
+
+    fn lets_ann_in(&self, realm: &str) -> bool {
+        self.token(realm, "ann", "hers").is_some()
+    }
+
+    fn keys(&self, realm: &str) -> Value {
+        curl(&self.url, "GET", &format!("/realms/{realm}"), &[]).unwrap()["public_key"].take()
+    }
+}
+
+fn servers(m: &Mainstay) -> Vec<i32> {
+    m.processes().into_iter().filter(|(_, line)| line.contains("QuarkusEntryPoint")).map(|(pid, _)| pid).collect()
+}
+
+/// An engine directory with the stub as the versions 26.0.1 and 26.0.2.
+fn stub() -> tempfile::TempDir {
+    let dir = stubbed("keycloak", &[("java", "keycloak".into())]);
+    for version in ["26.0.1", "26.0.2"] {
+        let jars = dir.path().join(format!("opt/keycloak-{version}/lib/lib/main"));
+        std::fs::create_dir_all(&jars).unwrap();
+        std::fs::write(jars.join(format!("org.keycloak.keycloak-server-spi-{version}.jar")), "").unwrap();
+    }
+    dir
+}
+
+#[test]
+fn a_stub_is_upgraded_and_its_old_data_keeps_the_old_version() {
+    let stub = stub();
+    let m = Mainstay::start_with(&["--engine-dir", stub.path().to_str().unwrap()]);
+    let is_at = |cluster, version| m.cli(&["cluster", "show", cluster])["version"].as_str().unwrap().starts_with(version);
+    m.cli(&["cluster", "create", "login", "--engine", "keycloak", "--version", "26.0.1"]);
+    let admin = Admin::of(&m, "login");
+    let backup = restores_a_deleted_realm(&m, &admin);
+    change(&m, &["cluster", "upgrade", "login", "--to", "26.0.2", "--yes"]);
+    assert!(admin.lets_ann_in("shop") && is_at("login", "26.0.2"));
+    let refused = m.say(&["restore", "plan", backup["id"].as_str().unwrap(), "--to", "login"]);
+    assert!(refused.code != 0 && refused.err.contains("26.0.1"), "{}", refused.err);
+    restore(&m, &backup, "--new", "copy");
+    assert!(Admin::of(&m, "copy").lets_ann_in("shop") && is_at("copy", "26.0.1"));
+    change(&m, &["cluster", "upgrade", "login", "--undo", "--yes"]);
+    assert!(admin.lets_ann_in("shop") && is_at("login", "26.0.1"));
+}
+
+#[test]
+fn a_stub_follows_the_primary_and_the_password() {
+    let stub = stub();
+    follows_the_primary_and_the_password(Mainstay::start_with(&["--engine-dir", stub.path().to_str().unwrap()]));
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn the_server_has_a_deleted_realm_back_with_its_users_and_keys() {
+    let Some(m) = with("keycloak") else { return };
+    m.cli(&["cluster", "create", "login", "--engine", "keycloak"]);
+    restores_a_deleted_realm(&m, &Admin::of(&m, "login"));
+    change(&m, &["cluster", "delete", "login", "--yes"]);
+    assert_eq!(m.remnants(), Vec::<String>::new());
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn the_server_follows_the_primary_and_the_password() {
+    let Some(m) = with("keycloak") else { return };
+    follows_the_primary_and_the_password(m);
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn the_server_keeps_its_realms_on_three_hosts() {
+    let Some(mut fleet) = fleet_with(&["keycloak", "etcd"]) else { return };
+    let Fleet { m, b, c, .. } = &mut fleet;
+    let is_whole = |m: &Mainstay| (runs(m, "login", 3), until("it would survive", || survives(m, "login")));
+    m.cli(&["cluster", "create", "login", "--engine", "keycloak", "--replicas", "2", "--hosts", "b,c,c"]);
+    change(m, &["node", "move", "login", "login-3", "--host", "a", "--yes"]);
+    is_whole(m);
+    let admin = Admin::of(m, "login");
+    admin.add_realm("first");
+    let lost = std::time::Instant::now();
+    b.plug(false);
+    b.cut_power();
+    until("a replica takes over", || !placed(m, "login").contains("@b*"));
+    until("users log in", || admin.lets_ann_in("first"));
+    eprintln!("users log in {:.0?} after the host was lost", lost.elapsed());
+    b.plug(true);
+    b.start(m);
+    is_whole(m);
+
+    if !placed(m, "login").contains("@c*") {
+        change(m, &["node", "promote", "login", "login-2", "--yes"]);
+        is_whole(m);
+    }
+    admin.add_realm("second");
+    c.plug(false);
+    until("a replica takes over", || !placed(m, "login").contains("@c*"));
+    until("users log in", || admin.lets_ann_in("second"));
+    c.plug(true);
+    is_whole(m);
+
+    admin.add_realm("third");
+    [&mut *b, &mut *c].into_iter().for_each(|host| host.cut_power());
+    m.cut_power();
+    m.up();
+    [&mut *b, &mut *c].into_iter().for_each(|host| host.start(m));
+    is_whole(m);
+    until("users log in after a power cut", || ["first", "second", "third"].iter().all(|realm| admin.lets_ann_in(realm)));
+    restores_a_deleted_realm(m, &admin);
+}
+
+/// Returns the backup.
+fn restores_a_deleted_realm(m: &Mainstay, admin: &Admin) -> Value {
+    admin.add_realm("shop");
+    let (keys, backup) = (admin.keys("shop"), m.cli(&["backup", "create", "login"]));
+    admin.change("DELETE", "/shop", "");
+    assert!(!admin.lets_ann_in("shop"));
+    restore(m, &backup, "--to", "login");
+    assert!(admin.lets_ann_in("shop") && admin.keys("shop") == keys);
+    backup
+}
+
+fn follows_the_primary_and_the_password(mut m: Mainstay) {
+    m.cli(&[
+        "cluster",
+        "create",
+        "login",
+        "--engine",
+        "keycloak",
+        "--replicas",
+        "1",
+        "--pitr",
+        "--set",
+        "hostname=https://login.example.com",
+    ]);
+    let admin = Admin::of(&m, "login");
+    let issuer = curl(&admin.url, "GET", "/realms/master/.well-known/openid-configuration", &[]).unwrap()["issuer"].take();
+    assert_eq!(issuer, "https://login.example.com/realms/master");
+    admin.add_realm("shop");
+    change(&m, &["node", "promote", "login", "login-2", "--yes"]);
+    assert!(admin.lets_ann_in("shop") && servers(&m).len() == 1);
+
+    m.cli(&["cluster", "assertions", "login", "--add", "ann", "--query", "SELECT count(*) FROM user_entity", "--expect", "equals 2"]);
+    let backup = m.cli(&["backup", "create", "login"]);
+    assert_eq!(m.cli(&["backup", "test", backup["id"].as_str().unwrap()])["drill"]["ok"], true);
+    admin.add_realm("later");
+    let moment = jiff::Timestamp::now();
+    admin.change("DELETE", "/shop", "");
+    let restored =
+        || m.say(&["restore", "run", "--until", &moment.to_string(), "--from-cluster", "login", "--new", "copy", "--yes"]).code == 0;
+    until("the archive has that moment", restored);
+    let copy = Admin::of(&m, "copy");
+    assert!(copy.lets_ann_in("shop") && copy.lets_ann_in("later") && copy.token("master", "admin", &admin.login.password).is_none());
+    copy.bearer();
+    change(&m, &["cluster", "delete", "copy", "--skip-final-backup", "--yes"]);
+
+    change(&m, &["cluster", "rotate", "login"]);
+    assert!(admin.token("master", "admin", &admin.login.password).is_none());
+    Admin::of(&m, "login").bearer();
+
+    // The primary loses its disk, and the replica takes over by itself.
+    let primary = id_of(&m, "login", "login-2");
+    std::fs::remove_file(m.data().join("nodes").join(&primary).join("data/PG_VERSION")).unwrap();
+    kill(&m, &primary);
+    until("users log in", || admin.lets_ann_in("later"));
+    until("the node is rebuilt", || m.say(&["cluster", "resync", "login", "--yes"]).code == 0);
+    runs(&m, "login", 2);
+    assert_eq!(servers(&m).len(), 1);
+
+    m.cut_power();
+    m.up();
+    until("users log in after a power cut", || admin.lets_ann_in("later"));
+}

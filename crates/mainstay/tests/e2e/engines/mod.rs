@@ -1,0 +1,10 @@
+//! The Redis family and its shards, engines whose nodes vote, and attached and experimental engines.
+
+mod attached;
+mod experimental;
+mod keycloak;
+mod primary_data_loss;
+mod shard_faults;
+mod shards;
+pub mod terminal;
+mod voting;

@@ -1,0 +1,82 @@
+//! Upgrade from a released version: the current binary takes over its unfinished operations and its gateway.
+
+use crate::{
+    faults::killed_at_each_step::{end, follow},
+    hosts::gateway_upgrade::{self, Knocker},
+    support::{Mainstay, binary, sql_load, unpacked_dir},
+};
+
+const ROWS: &str = "select count(*), sum(n) from w";
+
+/// Each case gets a data directory of its own, as the release cannot open one that today's program has changed.
+fn interrupt(release: &str, command: &str, step: &str) -> Mainstay {
+    let mut m = Mainstay::start_through(&[], release, &[]);
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"]);
+    m.psql("shop", "create table w as select n, md5(n::text) from generate_series(1, 200000) n");
+    let backup = m.cli(&["backup", "create", "shop"]);
+    let command = command.replace("BACKUP", backup["id"].as_str().unwrap());
+    let args: Vec<&str> = command.split(' ').chain(["--no-wait"]).collect();
+    let begun = m.cli(&args);
+    let operation = begun["id"].as_str().unwrap();
+    follow(&m, operation, step);
+    m.kill();
+
+    let killed_at = jiff::Timestamp::now();
+    m.program = binary().into();
+    m.up();
+    let ended = end(&m, operation);
+    assert_eq!(ended["status"], "succeeded", "{command}: {ended}");
+    let finished_at: jiff::Timestamp = ended["finished_at"].as_str().unwrap().parse().unwrap();
+    assert!(finished_at > killed_at, "the release has finished `{command}` before it was killed");
+    m
+}
+
+#[test]
+#[ignore = "soak"]
+fn unfinished_operations_continue() {
+    let Some(dir) = unpacked_dir("last-release") else { return };
+    let release = dir.join("usr/lib/mainstay/mainstay");
+    for (command, step, cluster) in [
+        ("backup create shop", "capture", "shop"),
+        ("node add shop", "seed", "shop"),
+        ("node promote shop shop-2 --yes", "follow", "shop"),
+        ("cluster restart shop --yes", "replicas", "shop"),
+        ("restore run BACKUP --to shop --yes", "start", "shop"),
+        ("restore run BACKUP --new copy --yes", "restore", "copy"),
+    ] {
+        let m = interrupt(release.to_str().unwrap(), command, step);
+        assert_eq!(m.psql(cluster, ROWS), "200000|20000100000", "{command}");
+    }
+}
+
+#[test]
+#[ignore = "soak"]
+fn the_gateway_stays_until_it_is_replaced_by_the_command() {
+    let Some(dir) = unpacked_dir("third-release") else { return };
+    let mut m = Mainstay::start_through(&[], dir.join("usr/lib/mainstay/mainstay").to_str().unwrap(), &[]);
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
+    m.psql("shop", "create table w(n bigint primary key)");
+    let shop = m.credentials("shop");
+    let mut open = shop.session();
+    assert_eq!(open.ask("select 1").as_deref(), Some("1"));
+    let (load, knocker, former) = (sql_load(shop.clone()), Knocker::start(shop), gateway_upgrade::pids(&m));
+
+    m.kill();
+    m.program = binary().into();
+    m.up();
+    // Mainstay looks at its gateway every three seconds.
+    std::thread::sleep(std::time::Duration::from_secs(4));
+    assert!(m.cli(&["status"])["old_gateways"][0].as_str().unwrap().contains("cannot hand"));
+    assert_eq!((open.ask("select 2").as_deref(), &gateway_upgrade::pids(&m)), (Some("2"), &former));
+
+    m.cli(&["host", "replace-gateway", "--yes"]);
+    load.more(5);
+    assert_eq!(open.ask("select 3"), None);
+    assert_eq!(gateway_upgrade::state(&m), serde_json::json!({ "outdated": null, "draining": [] }));
+    assert!(matches!(gateway_upgrade::pids(&m)[..], [only] if !former.contains(&only)));
+    let log = std::fs::read_to_string(m.data().join("agent/gateway.log")).unwrap();
+    let errors = knocker.errors();
+    assert!(errors.is_empty() || log.contains("cannot be copied"), "{errors:?}");
+    let acknowledged = load.end();
+    assert!(m.psql("shop", "select count(*) from w").parse::<usize>().unwrap() >= acknowledged.len());
+}

@@ -1,0 +1,9 @@
+//! Failover and replication between three hosts. Nothing runs beside these tests.
+
+mod candidates;
+mod failures;
+mod many_clusters;
+mod replication;
+mod shutdowns;
+mod takeovers;
+mod unsafe_setups;

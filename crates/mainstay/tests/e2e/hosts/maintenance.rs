@@ -1,0 +1,140 @@
+//! Maintenance of hosts while clients write: changing the lease, replacing machines, and upgrading Mainstay.
+
+use crate::support::{
+    Mainstay, binary,
+    durability::{Checked, is_ready, open, open_with, signal},
+    fleet::{FIRST, Fleet, Machine, placed},
+    said, sql_load, unpacked_dir,
+};
+use mainstay_testkit::{saw, until, until_within};
+use rustix::process::Signal;
+use std::time::Duration;
+
+fn etcd_runs(m: &Mainstay) {
+    until("etcd runs", || saw(m.cli(&["coordination", "show"]))["sentence"] == "etcd runs on three hosts");
+}
+
+/// Whether etcd on the first host accepts the certificate of this one.
+fn reaches_etcd(machine: &Machine) -> bool {
+    let (etcdctl, identity) = (unpacked_dir("etcd").unwrap().join("usr/bin/etcdctl"), machine.data.join("agent/identity"));
+    let mut command = machine.command(etcdctl.to_str().unwrap());
+    command.args([&format!("--endpoints=https://{FIRST}:8422"), "--command-timeout=3s", "get", "/mainstay", "--prefix", "--keys-only"]);
+    for (flag, file) in [("--cert", "chain.pem"), ("--key", "key.pem"), ("--cacert", "ca.pem")] {
+        command.arg(flag).arg(identity.join(file));
+    }
+    saw(said(command.output().unwrap())).code == 0
+}
+
+#[test]
+fn hosts_are_replaced_alive_or_dead_and_lose_their_access() {
+    let Some(fleet) = open(&["postgres"], None) else { return };
+    let (mut d, e, spare) = (fleet.add("d", 4), fleet.add("e", 5), fleet.add("spare", 6));
+    let Fleet { m, b, c, .. } = &fleet;
+    m.psql("postgres", "create table w(n bigint primary key)");
+    is_ready(m, "postgres", 2);
+    let (load, primary) = (sql_load(m.credentials("postgres")), b.pids("bin/postgres"));
+
+    assert_eq!(m.say(&["coordination", "set", "--lease", "2s"]).code, 2);
+    assert_eq!(m.cli(&["coordination", "set", "--lease", "12.5s"])["lease_seconds"], 12.5);
+    etcd_runs(m);
+    let setup = || std::fs::read_to_string(b.data.join("agent/lead/setup.json")).unwrap();
+    until("the hosts go by it", || setup().contains("12500"));
+
+    until("a host that is no member reaches etcd", || reaches_etcd(&spare));
+    m.cli(&["host", "remove", "spare", "--yes"]);
+    until_within(Duration::from_secs(30), "only that host is refused", || {
+        !reaches_etcd(&spare) && reaches_etcd(c) && !reaches_etcd(&spare)
+    });
+
+    is_ready(m, "postgres", 2);
+    assert_eq!(m.say(&["host", "replace", "c", "c", "--yes"]).code, 2);
+    assert_eq!(m.say(&["host", "replace", "a", "d", "--yes"]).code, 4);
+    m.cli(&["host", "replace", "c", "d", "--yes"]);
+    assert_eq!(placed(m, "postgres"), "postgres-1@b* postgres-3@a postgres-4@d");
+    etcd_runs(m);
+    until("a former member is refused too", || reaches_etcd(&d) && !reaches_etcd(c));
+
+    d.cut_power();
+    m.cli(&["host", "replace", "d", "e", "--yes"]);
+    assert_eq!((placed(m, "postgres").as_str(), e.node_directories()), ("postgres-1@b* postgres-3@a postgres-4@e", 1));
+    etcd_runs(m);
+    is_ready(m, "postgres", 2);
+    let acknowledged = load.end();
+    assert!(m.psql("postgres", "select count(*) from w").parse::<usize>().unwrap() >= acknowledged.len());
+    assert_eq!(b.pids("bin/postgres"), primary);
+}
+
+#[test]
+fn a_stuck_operation_continues_when_its_host_is_back() {
+    let Some(mut fleet) = Fleet::start(&[]) else { return };
+    let Fleet { m, b, .. } = &mut fleet;
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1", "--host", "a,b"]);
+    // The copy waits at its beginning.
+    let mut primary = crate::faults::nodes::family(m, &m.nodes("shop")[0]);
+    primary.retain(|pid| m.processes().iter().any(|(other, line)| *other == pid.as_raw_pid() && line.contains("checkpointer")));
+    signal(&primary, Signal::STOP);
+    let begun = m.cli(&["cluster", "resync", "shop", "--yes", "--no-wait"]);
+    let shown = |m: &Mainstay| saw(m.cli(&["operation", "show", begun["id"].as_str().unwrap()]));
+    until("its data was put aside", || {
+        crate::support::files(&b.data.join("nodes")).iter().any(|file| file.to_string_lossy().contains("/old-op_"))
+    });
+    std::thread::sleep(Duration::from_secs(1));
+    b.kill_agent();
+    signal(&primary, Signal::CONT);
+    until_within(Duration::from_secs(400), "it is stuck", || shown(m)["status"] == "stuck");
+    b.start(m);
+    until("it ends by itself", || shown(m)["finished_at"].is_string());
+    until("all nodes run", || m.cli(&["cluster", "show", "shop"])["status"] == "running");
+}
+
+#[test]
+#[ignore = "soak"]
+fn hosts_are_upgraded_one_at_a_time_from_the_released_version() {
+    let Some(released) = unpacked_dir("released").map(|dir| dir.join("usr/lib/mainstay/mainstay")) else { return };
+    let Some(mut fleet) = open_with(released.to_str().unwrap(), &["postgres"], &[], None) else { return };
+    is_ready(&fleet.m, "postgres", 2);
+    fleet.m.cli(&["cluster", "pitr", "on", "postgres"]);
+    let checked = Checked::start(&fleet, "postgres", false);
+    let Fleet { m, b, c, .. } = &mut fleet;
+    let works = |m: &Mainstay, primary: &str| {
+        is_ready(m, "postgres", 2);
+        checked.load.note_fault("a planned promotion");
+        until("a planned promotion", || saw(m.say(&["node", "promote", "postgres", primary, "--yes"])).code == 0);
+        is_ready(m, "postgres", 2);
+        assert_eq!(m.cli(&["backup", "create", "postgres"])["status"], "completed");
+        checked.primary();
+    };
+    let upgrade = |machine: &mut Machine, m: &Mainstay| {
+        machine.kill_agent();
+        machine.program = binary().into();
+        machine.start(m);
+    };
+
+    // A newer agent with an older first host, then a newer first host with an older agent.
+    upgrade(c, m);
+    works(m, "postgres-2");
+    m.kill();
+    m.program = binary().into();
+    m.up();
+    works(m, "postgres-1");
+    let old = b.shown(m);
+    assert!(old["protocol"] == 1 && old["status_reason"].as_str().unwrap().contains("older version"), "{old}");
+    let refused = m.say(&["coordination", "set", "--lease", "10s"]);
+    assert!(refused.code == 4 && refused.err.contains("host b runs an older version"), "{refused:?}");
+    works(m, "postgres-3");
+    upgrade(b, m);
+
+    for host in ["a", "b", "c"] {
+        let why = || m.cli(&["host", "show", host])["status_reason"].as_str().map(String::from);
+        until("its gateway is named", || saw(why()).is_some_and(|why| why.contains("host replace-gateway")));
+        m.cli(&["host", "replace-gateway", host, "--yes"]);
+        until("it is of this version", || saw(why()).is_none());
+        is_ready(m, "postgres", 2);
+    }
+    works(m, "postgres-1");
+    checked.see_takeover("the primary's host is cut off", || b.plug(false));
+    b.plug(true);
+    until("it is back", || b.shown(m)["status"] == "ready" && !placed(m, "postgres").contains("@b*"));
+    is_ready(m, "postgres", 2);
+    checked.pass();
+}

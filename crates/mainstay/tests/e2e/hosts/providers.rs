@@ -1,0 +1,302 @@
+//! Machines of providers, at a mock whose machines are test hosts.
+
+use crate::{
+    builds::bundle,
+    hosts::voting::survives,
+    support::cloud::{Cloud, FIRST, http, refused},
+};
+use mainstay_testkit::until;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+macro_rules! for_each_provider {
+    ($($test:ident),*) => {
+        $(mod $test {
+            #[test]
+            fn hetzner() {
+                super::$test("hetzner");
+            }
+            #[test]
+            fn digitalocean() {
+                super::$test("digitalocean");
+            }
+            #[test]
+            fn ec2() {
+                super::$test("ec2");
+            }
+        })*
+    };
+}
+
+for_each_provider!(a_host_comes_and_goes, refusals_leave_no_machine, kills_and_lost_replies_leave_the_exact_number);
+
+fn a_host_comes_and_goes(kind: &'static str) {
+    let Some(c) = Cloud::with_provider(kind, &[]) else { return };
+    c.has(0);
+    assert_eq!(c.cli("provider check cloud")["ok"], true);
+    assert!(c.cli("provider regions").as_array().unwrap().len() >= 3, "more than a page");
+    let plans = c.cli(&format!("provider plans --region {}", c.fact("region").to_uppercase()));
+    let plan = plans.as_array().unwrap().iter().find(|plan| plan["name"] == c.fact("plan")).unwrap();
+    let cost = plan["price"]["per_month"].as_f64().map_or("an unknown amount".into(), |price| format!("{price:.2}"));
+    assert!(kind == "ec2" || !plan["price"].is_null());
+    assert!(c.cli(&format!("host add db2 {} --dry-run", c.order()))["summary"][0].as_str().unwrap().contains(&cost));
+    assert_eq!(c.state()["created"], 0);
+
+    // Only EC2 has the second fault. Its image is Ubuntu's, and DigitalOcean's stays Debian's.
+    let distribution = (kind == "hetzner").then_some("rocky");
+    c.control("faults", json!({ "rate_limit": 2, "unknown_group": { "firewall": 4, "create": 2 }, "distribution": distribution }));
+    let no_etcd = if kind == "hetzner" { "--no-etcd" } else { "" };
+    let host = c.cli(&format!("host add db2 {} {no_etcd}", c.order()));
+    check_order_details(&c, kind);
+    assert_eq!((&host["status"], &host["region"], &host["machine"]["plan"]), (&json!("ready"), &json!(c.fact("region")), &plan["name"]));
+    let own = format!("{FIRST}/32");
+    let between = json!({ "ports": "8421-8424", "sources": [own, format!("{}/32", host["address"].as_str().unwrap())] });
+    assert_eq!(c.state()["firewall"], json!([{ "ports": "22", "sources": [own] }, between]));
+    c.has(1);
+    assert_eq!(c.cli("host upgrade")["numbers"]["hosts"], 0, "the host key that Mainstay has kept is the machine's");
+
+    refused(c.say(&format!("provider set cloud {}", c.credentials("other_account_token"))), &["another account"]);
+    refused(c.say("provider remove cloud --yes"), &["has 1 machine"]);
+    refused(c.say("provider destroy-machine db2 --yes"), &["host remove db2 --destroy"]);
+    let key = c.cli("host ssh-key")["public_key"].clone();
+    let has_key = || c.control("authorized_keys", json!({ "address": host["address"] }))["lines"].as_array().unwrap().contains(&key);
+    assert!(has_key());
+    let removed = c.say("host remove db2 --yes");
+    assert!(removed.err.contains(&cost) && removed.json()["ssh_key_left"].is_null() && !has_key(), "{removed:?}");
+    assert_eq!(c.cli("provider machines")[0]["status"], "no_host");
+    c.control("faults", json!({ "pending_events": 2 }));
+    c.cli("provider destroy-machine db2 --yes");
+    c.has(0);
+    nothing_is_left(&c);
+    c.cli("provider remove cloud --yes");
+    assert!(!c.m.log().contains(c.fact("token")) && !c.cli("audit list").to_string().contains(c.fact("token")));
+    if !c.is_described() {
+        mainstay_testkit::skipped("the requests were not checked against the provider's description; see tests/cloud/description.py");
+    }
+}
+
+/// Of the only machine, and of the plan for a second one.
+fn check_order_details(c: &Cloud, kind: &str) {
+    let machine = c.running().remove(0);
+    if kind == "ec2" {
+        assert_eq!((&machine["is_encrypted"], &machine["cpu_credits"]), (&json!(true), &json!("standard")));
+    } else {
+        let keys = machine["root_keys"].as_array().unwrap();
+        assert!(keys.len() == 1 && keys[0] != c.cli("host ssh-key")["public_key"], "{machine}");
+    }
+    let plan = c.cli(&format!("host add db3 {} --dry-run", c.order()));
+    let (field, text) = match kind {
+        "hetzner" => ("summary", "different physical servers"),
+        "ec2" => ("summary", "different availability zones"),
+        _ => ("warnings", "may share a physical server"),
+    };
+    assert!(plan[field].to_string().contains(text), "{plan}");
+}
+
+#[track_caller]
+fn nothing_is_left(c: &Cloud) {
+    let state = c.state();
+    assert_eq!((&state["ssh_keys"], &state["placement_groups"]), (&json!([]), &json!([])));
+}
+
+/// The faults that only this provider has, and what the error says.
+fn own_refusals(kind: &str) -> Vec<(Value, &'static str)> {
+    match kind {
+        "hetzner" => vec![
+            (json!({ "key_quota": true }), "SSH key for new machines could not be registered"),
+            (json!({ "group_quota": true }), "placement group for new machines could not be created"),
+            (json!({ "failing_action": "create_server" }), "could not create or start the machine (action_failed"),
+            (json!({ "failing_action": "start_server" }), "could not create or start the machine (action_failed"),
+        ],
+        "digitalocean" => vec![(json!({ "key_quota": true }), "limit of SSH keys"), (json!({ "no_key_scopes": true }), "ssh_key:read")],
+        _ => vec![],
+    }
+}
+
+fn refusals_leave_no_machine(kind: &'static str) {
+    let flags = ["--host-address", FIRST, "--machine-timeout=6s", "--task-period=unknown_machines=2s"];
+    let Some(c) = Cloud::start(kind, true, &flags) else { return };
+    let add = || c.say(&format!("host add db2 {}", c.order()));
+    refused(c.add_provider("wrong"), &["rejected the credentials", "nothing was saved"]);
+    assert_eq!(c.add_provider("read_only_token").code, 0);
+    refused(add(), &["write access"]);
+    c.cli(&format!("provider set cloud {} --max-machines 0", c.credentials("token")));
+    refused(add(), &["--max-machines 1"]);
+    c.cli("provider set cloud --max-machines 5");
+    refused(c.say("host add db2 --provider cloud --region nowhere --plan x"), &["the regions are"]);
+    for plan in [c.fact("sold_out_plan"), c.fact("arm_plan")].into_iter().filter(|plan| !plan.is_empty()) {
+        refused(c.say(&format!("host add db2 --provider cloud --region {} --plan {plan}", c.fact("region"))), &[plan, "provider plans"]);
+    }
+    assert_eq!(c.state()["created"], 0);
+    for (fault, text) in [("quota", "limit"), ("sold_out", "provider cloud"), ("never_boots", "to boot"), ("wrong_host_key", "host key")] {
+        c.control("faults", json!({ fault: true }));
+        refused(add(), &[text]);
+        c.has(0);
+    }
+    for (faults, text) in own_refusals(kind) {
+        c.control("faults", faults);
+        refused(add(), &[text]);
+        c.has(0);
+        nothing_is_left(&c);
+    }
+
+    c.control("faults", json!({}));
+    assert_eq!(add().code, 0);
+    let machine = c.running().remove(0);
+    c.control("unlabel", json!({ "id": machine["id"] }));
+    refused(c.say("host remove db2 --destroy --yes"), &["does not have Mainstay's labels"]);
+    c.control("plant", json!({ "installation": machine["labels"]["mainstay-installation"] }));
+    let alert = until("it is told", || c.cli("alert list").as_array().unwrap().iter().find(|a| a["kind"] == "unknown_machines").cloned());
+    assert!(["machine planted", "volume"].iter().all(|what| alert["sentence"].as_str().unwrap().contains(what)), "{alert}");
+    let foreign = c.cli("provider machines").as_array().unwrap().iter().find(|machine| machine["status"] == "foreign").cloned().unwrap();
+    refused(c.say(&format!("provider destroy-machine {} --yes", foreign["id"].as_str().unwrap())), &["no record of"]);
+    assert_eq!((c.running().len(), &c.state()["touched_bystanders"]), (1, &json!([])));
+}
+
+/// Kills Mainstay once in each step that it sees running, and returns those steps and the end.
+fn kill_in_each_step(c: &mut Cloud, operation: &Value) -> (Vec<String>, Value) {
+    let url = format!("{}/api/v1/operations/{}", c.m.url, operation["id"].as_str().unwrap());
+    let (token, mut killed) = (std::fs::read_to_string(c.m.data().join("admin.token")).unwrap(), vec![]);
+    let began = std::time::Instant::now();
+    loop {
+        let now = http(&url, token.trim(), None).unwrap();
+        assert!(began.elapsed().as_secs() < 240, "{now}");
+        if ["succeeded", "failed", "stuck"].iter().any(|end| now["status"] == *end) {
+            return (killed, now);
+        }
+        let running = now["steps"].as_array().unwrap().iter().find(|step| step["status"] == "running" || step["status"] == "undoing");
+        if let Some(step) =
+            running.map(|step| format!("{} {}", step["status"], step["name"]).replace('"', "")).filter(|s| !killed.contains(s))
+        {
+            c.m.kill();
+            killed.push(step);
+            c.m.spawn();
+            while !c.m.is_ready() {
+                assert!(began.elapsed().as_secs() < 240, "{}", c.m.log());
+            }
+        }
+    }
+}
+
+fn kills_and_lost_replies_leave_the_exact_number(kind: &'static str) {
+    let Some(mut c) = Cloud::with_provider(kind, &["--machine-timeout=15s"]) else { return };
+    let begin = |c: &Cloud, name: &str| c.cli(&format!("host add {name} {} --no-wait", c.order()));
+    let operation = begin(&c, "killed");
+    let (steps, end) = kill_in_each_step(&mut c, &operation);
+    println!("killed in {steps:?}");
+    assert_eq!(end["status"], "succeeded", "{end}");
+    assert!(["create", "boot", "host_key", "install", "join"].iter().all(|step| steps.contains(&format!("running {step}"))), "{steps:?}");
+    c.has(1);
+
+    // The machine exists, its reply is lost, it is not listed yet, and Mainstay is killed.
+    c.control("faults", json!({ "drop_reply": { "create": 1, "firewall": 1 }, "list_late": 5 }));
+    let operation = begin(&c, "unanswered");
+    until("the machine exists", || c.running().len() == 2);
+    c.m.kill();
+    c.m.up();
+    c.cli(&format!("operation watch {}", operation["id"].as_str().unwrap()));
+    c.control("faults", json!({ "drop_request": { "create": 1 } }));
+    c.cli(&format!("host add unheard {}", c.order()));
+    c.has(3);
+    assert_eq!(c.state()["created"], 3);
+    let placements: BTreeSet<String> = c.running().iter().filter_map(|machine| machine["placement"].as_str().map(String::from)).collect();
+    let expected = [("hetzner", 1), ("digitalocean", 0), ("ec2", 3)];
+    assert!(expected.contains(&(kind, placements.len())), "one group, or three zones: {placements:?}");
+
+    c.control("faults", json!({ "never_boots": true, "drop_reply": { "destroy": 1 } }));
+    let operation = begin(&c, "undone");
+    let (steps, end) = kill_in_each_step(&mut c, &operation);
+    assert!(end["status"] == "failed" && steps.contains(&"undoing create".into()), "{steps:?} {end}");
+    c.has(3);
+
+    for (left, name, faults) in [(2, "killed", json!({})), (1, "unanswered", json!({ "drop_reply": { "destroy": 1 } }))] {
+        c.control("faults", faults);
+        let operation = c.cli(&format!("host remove {name} --destroy --yes --no-wait"))["operation"].clone();
+        c.m.kill();
+        c.m.up();
+        c.cli(&format!("operation watch {}", operation["id"].as_str().unwrap()));
+        c.has(left);
+    }
+    c.control("faults", json!({ "drop_request": { "destroy": 1 } }));
+    c.cli("host remove unheard --destroy --yes");
+    c.has(0);
+    assert_eq!(c.state()["created"], 4);
+}
+
+#[test]
+fn a_full_security_group_still_closes_removed_addresses() {
+    let Some(c) = Cloud::with_provider("ec2", &["--endpoint-address", FIRST]) else { return };
+    c.cli("cluster create shop --engine postgres --allow 198.51.100.1");
+    c.cli(&format!("host add db2 {} --no-etcd", c.order()));
+    let sources = || -> Vec<Value> {
+        c.state()["firewall"].as_array().unwrap().iter().flat_map(|rule| rule["sources"].as_array().unwrap().clone()).collect()
+    };
+    let is_open = |last: u8| sources().contains(&json!(format!("198.51.100.{last}/32")));
+    assert!(is_open(1));
+    c.control("faults", json!({ "rule_quota": sources().len() }));
+    c.cli("cluster allow shop --set 198.51.100.2 --yes");
+    until("one address has replaced the other", || is_open(2) && !is_open(1));
+
+    c.cli("cluster allow shop --set 198.51.100.3,198.51.100.4 --yes");
+    let alert = until("it is told", || c.cli("alert list").as_array().unwrap().iter().find(|a| a["kind"] == "firewall_outdated").cloned());
+    assert!(alert["sentence"].as_str().unwrap().contains("Service Quotas") && !is_open(2), "{alert}");
+    c.has(1);
+}
+
+#[test]
+fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = bundle(dir.path(), "postgres@18");
+    let Some(c) = Cloud::with_provider("hetzner", &["--endpoint-address", FIRST]) else { return };
+    refused(c.say(&format!("cluster create shop --engine clickhouse {}", c.order())), &["need a build"]);
+    c.cli(&format!("engine install --from {}", file.display()));
+    let operation = c.cli(&format!("cluster create shop --engine postgres --replicas 1 {} --no-wait", c.order()));
+    let waiting = c.cli("cluster show shop");
+    assert_eq!((&waiting["status"], &waiting["nodes"][0]["host"]), (&json!("creating"), &json!("unknown")));
+    c.cli(&format!("operation watch {}", operation["id"].as_str().unwrap()));
+    c.m.psql("shop", "create table t as select generate_series(1, 100) i");
+    c.cli(&format!("node add shop {}", c.order()));
+    c.has(3);
+    assert!(c.state()["placement_groups"].as_array().unwrap().len() == 1 && c.running().iter().all(|m| m["placement"].is_string()));
+    until("it survives a host", || survives(&c.m, "shop"));
+
+    let address = c.running()[0]["address"].as_str().unwrap().to_string();
+    let login = crate::support::Credentials { host: address, ..c.m.credentials("shop") };
+    let to = format!("{}:{}", login.host, login.port).parse().unwrap();
+    let is_open = || std::net::TcpStream::connect_timeout(&to, std::time::Duration::from_millis(500)).is_ok();
+    assert!(!is_open(), "an empty allow-list opens nothing");
+    assert!(c.cli("cluster show shop")["warnings"].to_string().contains("firewall lets no client in"));
+    let allowed = c.say(&format!("cluster allow shop --set {FIRST} --yes"));
+    assert!(allowed.code == 0 && !allowed.err.contains("your own IP address"), "{allowed:?}");
+    until("the firewall is open", is_open);
+    assert_eq!(login.psql("select count(*) from t").out.trim(), "100");
+
+    c.cli("node remove shop shop-3 --destroy --yes");
+    c.has(2);
+    assert!(c.say("node remove shop shop-2 --yes").err.contains("per month"));
+    assert!(c.say("cluster delete shop --yes --skip-final-backup").err.contains("per month"));
+    c.has(2);
+    assert!(c.cli("provider machines").as_array().unwrap().iter().all(|machine| machine["status"] == "idle"));
+
+    // Of two machines, one has a node of another cluster.
+    let [shared, own] = ["1", "2"].map(|number| format!("cloud-{}-{number}", c.fact("region")));
+    c.cli(&format!("cluster create blog --engine postgres --replicas 1 --host {shared},{own}"));
+    c.cli(&format!("cluster create wiki --engine postgres --host {shared}"));
+    c.m.psql("blog", "create table t as select 1 i");
+    let plan = c.cli("cluster delete blog --destroy --dry-run");
+    let line = plan["summary"][1].as_str().unwrap();
+    assert!(line.contains(&own) && line.contains("per month") && plan["warnings"].to_string().contains(&shared), "{plan}");
+    c.cli("cluster protect blog on");
+    refused(c.say("cluster delete blog --destroy --yes"), &["protect"]);
+    c.cli("cluster protect blog off --yes");
+    let deleted = c.say("cluster delete blog --destroy --yes");
+    assert!(deleted.code == 0 && deleted.err.contains(&format!("still paid for: machine {shared} stays")), "{deleted:?}");
+    c.has(1);
+    c.cli("cluster delete wiki --destroy --skip-final-backup --yes");
+    c.has(0);
+    nothing_is_left(&c);
+    c.cli("cluster undelete blog");
+    assert_eq!(c.m.psql("blog", "select count(*) from t"), "1");
+    let log = c.m.log();
+    assert!(!log.contains("ERROR") && !log.contains("was removed"), "{log}");
+}

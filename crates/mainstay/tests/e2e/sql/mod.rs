@@ -1,0 +1,15 @@
+//! PostgreSQL, MariaDB and MySQL: daily work, promotions, upgrades and migrations.
+
+mod daily;
+mod isolation;
+mod major_upgrades;
+mod migrations;
+mod node_certificates;
+mod plans;
+mod pooling;
+pub mod promotions;
+mod pull_requests;
+mod required_tls;
+pub mod rewind;
+mod table_restore;
+mod unusual_data;

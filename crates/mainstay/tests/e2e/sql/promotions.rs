@@ -1,0 +1,256 @@
+//! Repeated planned promotions while a client writes: no acknowledged write is lost. Then point-in-time recovery to times before, between
+//! and after the promotions. Three promotions for each engine, or a hundred with `make soak`.
+
+use crate::{
+    faults::nodes::{none_lost, promoted},
+    storage::pitr::{Canary, exactly, from_bases_of_changed_pieces, reaches, seventeen, text, window},
+    support::{Credentials, Mainstay, Session, redis_load, said, storage_servers::SshHost, unpacked_dir},
+};
+use mainstay_testkit::until;
+use serde_json::json;
+use std::{
+    collections::HashSet,
+    io::Write as _,
+    path::PathBuf,
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+fn soaks() -> bool {
+    mainstay_testkit::soaks()
+}
+
+/// One node after the other becomes the primary. Returns the last one.
+pub fn promote_around(m: &Mainstay, cluster: &str) -> String {
+    promote_with(m, cluster, || {})
+}
+
+pub fn promote_with(m: &Mainstay, cluster: &str, before_each: impl Fn()) -> String {
+    let (count, nodes) = (if soaks() { 100 } else { 3 }, m.nodes(cluster).len());
+    let mut node = String::new();
+    for n in 1..=count {
+        node = format!("{cluster}-{}", n % nodes + 1);
+        before_each();
+        let said = m.say(&["node", "promote", cluster, &node, "--yes"]);
+        assert_eq!(said.code, 0, "promotion {n}, of {node}: {}", said.err);
+        assert!(said.err.contains("clients had to wait for"), "the gap is not printed: {}", said.err);
+        promoted(m, cluster, &node);
+        if n % 10 == 0 {
+            // Past the capture, as a sign of life.
+            let _ = writeln!(std::io::stderr(), "{cluster}: {n} promotions");
+        }
+    }
+    node
+}
+
+#[test]
+fn redis_family() {
+    let m = Mainstay::start();
+    m.cli(&["cluster", "create", "memo", "--engine", m.kv(), "--replicas", "2"]);
+    let load = redis_load(m.credentials("memo"));
+    std::thread::sleep(Duration::from_millis(500));
+    promote_around(&m, "memo");
+    std::thread::sleep(Duration::from_millis(300));
+    let acked = load.end();
+    assert!(acked.len() > 100, "the load did nothing: {}", acked.len());
+    let keys = m.redis("memo", &["keys", "w:*"]);
+    none_lost(&acked, &keys.lines().filter_map(|l| l.strip_prefix("w:")?.parse().ok()).collect());
+}
+
+#[test]
+fn postgres() {
+    over_and_over(&Mainstay::start(), "postgres", None);
+}
+
+#[test]
+fn mariadb() {
+    let Some((m, client)) = unpacked("mariadb") else { return };
+    over_and_over(&m, "mariadb", Some(client));
+}
+
+#[test]
+fn mysql() {
+    let Some((m, client)) = unpacked("mysql") else { return };
+    over_and_over(&m, "mysql", Some(client));
+}
+
+/// With the engine's unpacked packages and its client, or `None` where they are not here.
+fn unpacked(engine: &str) -> Option<(Mainstay, PathBuf)> {
+    let dir = unpacked_dir(engine)?;
+    Some((Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]), dir.join("usr/bin").join(engine)))
+}
+
+/// A database as its engine's own client sees it: `psql`, or one with the options of `mysql`.
+#[derive(Clone)]
+struct Database {
+    login: Credentials,
+    client: Option<PathBuf>,
+}
+
+impl Database {
+    fn command(&self) -> Command {
+        let Some(client) = &self.client else { return self.login.psql_command() };
+        let (c, mut command) = (&self.login, Command::new(client));
+        command.args(["--no-defaults", "--unbuffered", "--batch", "--skip-column-names", "--connect-timeout=12"]);
+        command.args([format!("--host={}", c.host), format!("--port={}", c.port), format!("--user={}", c.user)]);
+        command.args([format!("--password={}", c.password), c.database.clone()]);
+        command
+    }
+
+    fn ask(&self, sql: &str) -> String {
+        let flag = if self.client.is_some() { "-e" } else { "-c" };
+        let said = said(self.command().args([flag, sql]).stdin(Stdio::null()).output().unwrap());
+        assert_eq!(said.code, 0, "{sql}: {}", said.err);
+        said.out.trim().to_string()
+    }
+
+    /// When a new client first gets an answer. One begins four times a second, as each may wait for a host that is lost.
+    fn first_answer(&self) -> std::time::Instant {
+        let (flag, mut clients) = (if self.client.is_some() { "-e" } else { "-c" }, vec![]);
+        let began = std::time::Instant::now();
+        while !clients.iter_mut().any(|client: &mut std::process::Child| client.try_wait().unwrap().is_some_and(|end| end.success())) {
+            assert!(began.elapsed() < crate::support::durability::TAKES_AT_MOST, "no replica takes over");
+            clients.push(
+                self.command().args([flag, "select 1"]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap(),
+            );
+            std::thread::sleep(Duration::from_millis(250));
+        }
+        let answered = std::time::Instant::now();
+        clients.iter_mut().for_each(|client| drop((client.kill(), client.wait())));
+        answered
+    }
+
+    fn rows(&self) -> String {
+        self.ask("select concat(n, '|', micros) from canary order by n")
+    }
+
+    /// The time is that of the statement's begin, which a log notes.
+    fn insert(&self, n: u64) -> String {
+        match self.client {
+            None => format!("insert into canary values ({n}, (extract(epoch from clock_timestamp()) * 1000000)::bigint) returning micros"),
+            Some(_) => format!(
+                "insert into canary values ({n}, cast(unix_timestamp(now(6)) * 1000000 as signed)); select micros from canary where n = {n}"
+            ),
+        }
+    }
+
+    fn canary(&self) -> Canary {
+        let (database, mut session) = (self.clone(), None);
+        // MySQL replays some hundred transactions a second, and a hundred promotions take many minutes.
+        Canary::every(Duration::from_millis(if soaks() { 40 } else { 5 }), move |n| {
+            let s = session.get_or_insert_with(|| Session::of(database.command()));
+            let at = s.ask(&database.insert(n)).and_then(|line| line.parse().ok());
+            if at.is_none() {
+                session = None;
+            }
+            Some((n, at?))
+        })
+    }
+}
+
+pub fn over_and_over(m: &Mainstay, engine: &str, client: Option<PathBuf>) {
+    let replicas = if client.is_some() { "1" } else { "2" };
+    m.cli(&["cluster", "create", "shop", "--engine", engine, "--replicas", replicas]);
+    let of = |cluster: &str| Database { login: m.credentials(cluster), client: client.clone() };
+    of("shop").ask("create table canary(n bigint primary key, micros bigint not null)");
+    m.cli(&["cluster", "pitr", "on", "shop"]);
+    until("the first base", || window(m, "shop")["from"].is_string());
+    let canary = of("shop").canary();
+    std::thread::sleep(Duration::from_secs(2));
+    let before = whole_second(canary.moment());
+    let last = promote_around(m, "shop");
+    std::thread::sleep(Duration::from_secs(1));
+    let after = whole_second(canary.moment());
+    let written = canary.end();
+    let acked: Vec<u64> = written.iter().map(|(n, _)| *n).collect();
+    assert!(acked.len() > 50, "the load did nothing: {}", acked.len());
+    let present: HashSet<u64> = of("shop").rows().lines().map(|l| l.split('|').next().unwrap().parse().unwrap()).collect();
+    none_lost(&acked, &present);
+    assert_eq!(m.say(&["node", "promote", "shop", &last, "--yes"]).code, 4, "it is the primary already");
+    moments_come_back(m, &of, &written, (before, after));
+}
+
+/// The archive of `shop`, whose primary is on `b`, goes on without a gap when that host is lost for good.
+pub fn archive_outlives_host(fleet: &mut crate::support::fleet::Fleet, engine: &str, client: Option<PathBuf>) {
+    let crate::support::fleet::Fleet { m, b, .. } = fleet;
+    m.cli(&["cluster", "create", "shop", "--engine", engine, "--replicas", "2", "--host", "b,c,a"]);
+    let of = |cluster: &str| Database { login: m.credentials(cluster), client: client.clone() };
+    of("shop").ask("create table canary(n bigint primary key, micros bigint not null)");
+    m.cli(&["cluster", "pitr", "on", "shop"]);
+    until("the first base", || window(m, "shop")["from"].is_string());
+    crate::support::durability::is_ready(m, "shop", 2);
+    let canary = of("shop").canary();
+    reaches(m, "shop", canary.moment());
+    if client.is_none() {
+        // The replicas would recycle these segments if they did not hold them.
+        of("shop").ask("create table bulk as select g, repeat(md5(g::text), 8) t from generate_series(1, 200000) g");
+    }
+    std::thread::sleep(Duration::from_secs(1));
+    let before = whole_second(canary.moment());
+    std::thread::sleep(Duration::from_secs(1));
+    let shop = of("shop");
+    // The cable first, so that the end of its processes tells nobody anything.
+    b.plug(false);
+    let lost_at = std::time::Instant::now();
+    b.cut_power();
+    let took = shop.first_answer() - lost_at;
+    // Past the capture, as this is a figure of the manual.
+    let _ =
+        std::io::Write::write_all(&mut std::io::stderr(), format!("{engine}: the lost host was replaced after {took:.1?}\n").as_bytes());
+    assert!(!soaks() || took < Duration::from_secs(8), "{took:?}");
+    std::thread::sleep(Duration::from_secs(2));
+    let after = whole_second(canary.moment());
+    let mut written = canary.end();
+    if client.is_some() {
+        // Its replication is asynchronous.
+        let kept = of("shop").rows();
+        let kept: HashSet<u64> = kept.lines().map(|l| l.split('|').next().unwrap().parse().unwrap()).collect();
+        written.retain(|(n, at)| *at <= before || kept.contains(n));
+    }
+    moments_come_back(m, &of, &written, (before, after));
+}
+
+fn moments_come_back(m: &Mainstay, of: &dyn Fn(&str) -> Database, written: &[(u64, i64)], (before, after): (i64, i64)) {
+    reaches(m, "shop", after);
+    let show = window(m, "shop");
+    assert_eq!((&show["gaps"], &show["breaks"]), (&json!([]), &json!([])), "{show}");
+    // From the backup that was there before the first promotion, over all of them.
+    let backups = m.cli(&["backup", "list", "shop"]);
+    let first = backups.as_array().unwrap().last().unwrap()["id"].as_str().unwrap().to_string();
+    m.cli(&["restore", "run", &first, "--until", &text(after), "--new", "shop-after"]);
+    exactly(&of("shop-after").rows(), written, after);
+    let more = if soaks() { 20 } else { 0 };
+    for n in 0..more {
+        let (name, moment) = (format!("shop-at-{n}"), whole_second(before + (after - before) / more * n));
+        m.cli(&["restore", "run", "--from-cluster", "shop", "--until", &text(moment), "--new", &name]);
+        exactly(&of(&name).rows(), written, moment);
+        m.cli(&["cluster", "delete", &name, "--skip-final-backup", "--yes"]);
+        let _ = writeln!(std::io::stderr(), "{name}: {} came back", text(moment));
+    }
+    m.cli(&["restore", "run", "--until", &text(before), "--to", "shop", "--yes"]);
+    exactly(&of("shop").rows(), written, before);
+}
+
+/// In every run moments come back from both, and such bases from a bucket: see `storage::offsite_recovery` and `storage::pitr`.
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn bases_of_changed_pieces_behind_sftp() {
+    let Some(m) = seventeen() else { return };
+    let Some(host) = SshHost::start() else { return };
+    from_bases_of_changed_pieces(&m, &host.sftp_flags(), true);
+}
+
+/// Borg keeps whole streams: it reads all and finds what it has.
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn bases_in_borg_repositories() {
+    let Some(m) = seventeen() else { return };
+    let vault = m.dir.join("vault");
+    let flags = ["--kind", "borg", "--repository", vault.to_str().unwrap()].map(String::from);
+    from_bases_of_changed_pieces(&m, &flags, false);
+}
+
+/// Some logs note no more than the second.
+fn whole_second(micros: i64) -> i64 {
+    micros / 1_000_000 * 1_000_000
+}

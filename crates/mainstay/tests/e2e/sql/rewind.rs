@@ -1,0 +1,378 @@
+//! A former primary rejoins without a full copy. The engine's own tools judge its files.
+
+use crate::{
+    faults::nodes::{family, signal},
+    support::{
+        Mainstay, Said,
+        clients::{self, project},
+        files, said,
+    },
+};
+use mainstay_testkit::{Disk, saw, until};
+use rustix::process::{Pid, Signal};
+use serde_json::Value;
+use std::{
+    fs::{self, File},
+    os::unix::{
+        fs::{FileExt, MetadataExt},
+        process::CommandExt,
+    },
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+pub const DEBIAN_BIN: &str = "/usr/lib/postgresql/15/bin";
+const RESYNC: [&str; 5] = ["cluster", "resync", "shop", "--rewind", "--yes"];
+
+fn create(m: &Mainstay, flags: &[&str]) {
+    m.cli(&[&["cluster", "create", "shop", "--replicas", "1", "--no-auto-failover"], flags].concat());
+}
+
+fn root(m: &Mainstay, node: usize) -> PathBuf {
+    m.data().join("nodes").join(m.nodes("shop")[node]["id"].as_str().unwrap())
+}
+
+/// A restart would also change the primary.
+fn write_to_disk(m: &Mainstay) {
+    m.cli(&["cluster", "stop", "shop", "--yes"]);
+    m.cli(&["cluster", "start", "shop"]);
+}
+
+fn force_promotion(m: &Mainstay) {
+    m.cli(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"]);
+    assert_eq!(m.nodes("shop")[0]["status"], "fenced");
+}
+
+fn lose_primary(m: &Mainstay) {
+    signal(&family(m, &m.nodes("shop")[0]), Signal::STOP);
+    force_promotion(m);
+}
+
+/// The result of the newest rebuild of a node, when that has succeeded.
+pub fn last_rebuild(m: &Mainstay) -> Value {
+    let newest = || {
+        let all = m.cli(&["operation", "list"]);
+        let is_resync = |operation: &&Value| operation["kind"] == "resync" || operation["kind"] == "resync_node";
+        all.as_array().unwrap().iter().find(is_resync).cloned().unwrap_or_default()
+    };
+    until("the node is rebuilt", || saw(newest())["status"] == "succeeded");
+    let output = newest()["output"].clone();
+    output.pointer("/rebuilt/0").unwrap_or(&output).clone()
+}
+
+fn resync(m: &Mainstay, method: &str) -> Value {
+    m.cli(&RESYNC);
+    let result = last_rebuild(m);
+    assert_eq!(result["method"], method, "{result}");
+    result
+}
+
+/// The file keeps its size and its time.
+pub fn damage(path: &Path, offset: u64, bytes: &[u8]) {
+    let file = File::options().write(true).open(path).unwrap();
+    let before = file.metadata().unwrap();
+    assert!(offset + bytes.len() as u64 <= before.len(), "{path:?} is too short");
+    file.write_all_at(bytes, offset).unwrap();
+    file.set_modified(before.modified().unwrap()).unwrap();
+}
+
+/// PostgreSQL on a data directory, without Mainstay.
+pub struct Server<'a> {
+    bin: &'a Path,
+    data: PathBuf,
+    scratch: tempfile::TempDir,
+}
+
+impl<'a> Server<'a> {
+    pub fn start(bin: &'a Path, data: PathBuf) -> Self {
+        let server = Server { bin, data, scratch: tempfile::tempdir_in("/tmp").unwrap() };
+        let dir = server.scratch.path().to_str().unwrap();
+        std::os::unix::fs::chown(dir, Some(fs::metadata(&server.data).unwrap().uid()), None).unwrap();
+        fs::write(format!("{dir}/hba"), "local all all trust\n").unwrap();
+        _ = fs::remove_file(server.data.join("standby.signal"));
+        let log = format!("{dir}/log");
+        let started = server.run("pg_ctl", &["start", "-l", &log, "-o", &format!("-F -h '' -k {dir} --hba_file={dir}/hba")]);
+        assert_eq!(started.code, 0, "{started:?} {:?}", fs::read_to_string(log));
+        server
+    }
+
+    fn run(&self, tool: &str, args: &[&str]) -> Said {
+        let owner = fs::metadata(&self.data).unwrap();
+        let mut command = Command::new(self.bin.join(tool));
+        command.uid(owner.uid()).gid(owner.gid()).current_dir("/").args(args);
+        command.env("PGDATA", &self.data).env("PGHOST", self.scratch.path()).env("PGUSER", "mainstay").env("PGDATABASE", "shop");
+        said(command.output().unwrap())
+    }
+
+    pub fn output(&self, tool: &str, args: &[&str]) -> String {
+        let said = self.run(tool, args);
+        assert_eq!(said.code, 0, "{tool}: {said:?}");
+        said.out.trim().into()
+    }
+
+    /// It lacks the lines with the random key of `\restrict`.
+    fn dump(&self) -> String {
+        self.output("pg_dumpall", &[]).lines().filter(|line| !line.contains("restrict ")).collect()
+    }
+}
+
+impl Drop for Server<'_> {
+    fn drop(&mut self) {
+        self.run("pg_ctl", &["stop", "-m", "immediate"]);
+    }
+}
+
+/// The tables are on the first node's disk afterwards.
+fn create_postgres(m: &Mainstay, version: &str) {
+    create(m, &["--engine", "postgres", "--version", version]);
+    for table in ["cold", "early", "hot"] {
+        m.psql("shop", &format!("create table {table}(n int primary key, t text) with (autovacuum_enabled = off)"));
+        m.psql("shop", &format!("insert into {table} select g, repeat(md5(g::text), 10) from generate_series(1, 10000) g"));
+    }
+    write_to_disk(m);
+}
+
+fn file_of(m: &Mainstay, relation: &str) -> PathBuf {
+    root(m, 0).join("data").join(m.psql("shop", &format!("select pg_relation_filepath('{relation}')")))
+}
+
+/// The promotion shows that the first node has replayed everything.
+fn assert_equal_nodes(m: &Mainstay, bin: &Path) {
+    m.psql("shop", "insert into hot values (-9, 'after the rewind')");
+    m.cli(&["node", "promote", "shop", "shop-1", "--yes"]);
+    m.cli(&["cluster", "stop", "shop", "--yes"]);
+    let [rebuilt, other] = [0, 1].map(|node| Server::start(bin, root(m, node).join("data")));
+    let dump = rebuilt.dump();
+    assert!(dump == other.dump() && dump.contains("after the rewind"), "the dumps differ");
+    assert!(!dump.contains("pg_read_binary_file"), "the primary still allows rewinds");
+    rebuilt.output("pg_amcheck", &["--all", "--install-missing", "--heapallindexed"]);
+}
+
+#[test]
+fn postgres_is_rewound_and_its_damaged_files_are_replaced() {
+    let m = Mainstay::start();
+    create_postgres(&m, "15");
+    let [table, index] = ["cold", "early_pkey"].map(|relation| file_of(&m, relation));
+    let inode = fs::metadata(&table).unwrap().ino();
+    lose_primary(&m);
+    m.psql("shop", "update hot set t = 'new' where n < 100");
+    damage(&table, 100 * 8192 + 5000, b"damage");
+    damage(&index, 5 * 8192, &[0; 8192]);
+    damage(&table.with_file_name("PG_VERSION"), 0, b"99");
+    damage(&table.with_file_name("pg_filenode.map"), 40, b"damage");
+    assert_eq!(resync(&m, "rewind")["kept_in"], Value::Null);
+    assert_eq!(fs::metadata(&table).unwrap().ino(), inode);
+    assert_equal_nodes(&m, Path::new(DEBIAN_BIN));
+}
+
+fn keeps_lost_writes(m: &Mainstay, version: &str, bin: &Path, has_reflinks: bool) {
+    create_postgres(m, version);
+    // A new replica makes the primary write a checkpoint, which lists the running transactions.
+    m.cli(&["cluster", "resync", "shop", "--yes"]);
+    assert_eq!(last_rebuild(m)["method"], "copy");
+    let mut open = m.credentials("shop").session();
+    open.ask("begin; insert into early values (-1, 'written before the fork') returning n").unwrap();
+    m.psql("shop", "insert into hot values (-1, 'on both nodes')");
+    m.cli(&["cluster", "resync", "shop", "--yes"]);
+    let node = m.nodes("shop")[0].clone();
+    let is_sender =
+        |pid: &Pid| fs::read_to_string(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).is_ok_and(|title| title.contains("walsender"));
+    signal(&family(m, &node).into_iter().filter(is_sender).collect::<Vec<_>>(), Signal::STOP);
+    open.ask("commit; select 1").unwrap();
+    m.psql("shop", "insert into hot values (-2, 'lost'); create table late as select 7 n");
+    // The WAL is out of reach during the promotion, as on a lost host.
+    let old = root(m, 0);
+    signal(&family(m, &node), Signal::STOP);
+    fs::rename(old.join("data/pg_wal"), old.join("away")).unwrap();
+    force_promotion(m);
+    fs::rename(old.join("away"), old.join("data/pg_wal")).unwrap();
+    assert_eq!(m.psql("shop", "select count(*) from early where n < 0"), "0");
+    m.psql("shop", "create table other as select 'it gets the file name of the lost table' t");
+
+    let result = resync(m, "rewind");
+    assert_equal_nodes(m, bin);
+    let aside = Server::start(bin, old.join(result["kept_in"].as_str().unwrap()));
+    let lost = "select (select t from early where n = -1), (select t from hot where n = -2), (select count(t) from hot), n from late";
+    assert_eq!(aside.output("psql", &["-Atc", lost]), "written before the fork|lost|10002|7");
+    assert_eq!(aside.run("psql", &["-c", "select count(t) from cold"]).code == 0, has_reflinks);
+}
+
+#[test]
+fn postgres_keeps_the_tables_with_lost_writes() {
+    let Some(disk) = Disk::mount("ext4", 4096) else { return };
+    keeps_lost_writes(&Mainstay::start_in(&disk.path()), "15", Path::new(DEBIAN_BIN), false);
+}
+
+#[test]
+fn postgres_keeps_all_old_data_with_reflinks() {
+    let Some(disk) = Disk::mount("xfs", 4096) else { return };
+    keeps_lost_writes(&Mainstay::start_in(&disk.path()), "15", Path::new(DEBIAN_BIN), true);
+}
+
+#[test]
+fn postgres_17_keeps_the_tables_with_lost_writes() {
+    let Some(m) = clients::with("postgresql17") else { return };
+    let [original, copy] = [(); 2].map(|()| tempfile::tempfile_in(m.data()).unwrap());
+    let bin = project().join(".deps/postgresql17/usr/lib/postgresql/17/bin").canonicalize().unwrap();
+    keeps_lost_writes(&m, "17", &bin, rustix::fs::ioctl_ficlone(copy, original).is_ok());
+}
+
+/// The checkpoint of its shutdown removes the WAL with the last common checkpoint.
+#[test]
+fn postgres_is_rewound_after_a_checkpoint_of_its_own() {
+    let m = Mainstay::start();
+    create_postgres(&m, "15");
+    m.psql("shop", "create table wide as select repeat(md5(g::text), 30) from generate_series(1, 20000) g");
+    lose_primary(&m);
+    let data = root(&m, 0).join("data");
+    fs::remove_dir_all(data.join("pg_replslot/shop_2")).unwrap();
+    _ = fs::remove_file(data.join("postmaster.pid"));
+    Server::start(Path::new(DEBIAN_BIN), data).output("pg_ctl", &["stop"]);
+    assert!(resync(&m, "rewind")["reason"].is_null());
+    assert_equal_nodes(&m, Path::new(DEBIAN_BIN));
+}
+
+#[test]
+fn postgres_without_its_wal_gets_a_full_copy() {
+    let m = Mainstay::start();
+    create_postgres(&m, "15");
+    lose_primary(&m);
+    files(&root(&m, 0).join("data/pg_wal")).iter().for_each(|file| fs::remove_file(file).unwrap());
+    let result = resync(&m, "copy");
+    assert!(result["reason"].as_str().unwrap().contains("WAL"), "{result}");
+    assert!(root(&m, 0).join(result["kept_in"].as_str().unwrap()).join("PG_VERSION").is_file());
+    assert_equal_nodes(&m, Path::new(DEBIAN_BIN));
+}
+
+#[test]
+fn postgres_gets_a_full_copy_after_an_interrupted_rewind() {
+    let mut m = Mainstay::start();
+    create_postgres(&m, "15");
+    lose_primary(&m);
+    let old = root(&m, 0);
+    let id = m.cli(&[&RESYNC[..], &["--no-wait"]].concat())["id"].as_str().unwrap().to_string();
+    let is_rewinding = || fs::read_dir(&old).unwrap().flatten().any(|entry| entry.file_name().to_string_lossy().starts_with("rewind-"));
+    let began = std::time::Instant::now();
+    while !is_rewinding() {
+        assert!(began.elapsed().as_secs() < 30, "{}", m.cli(&["operation", "show", &id]));
+        std::thread::sleep(std::time::Duration::from_millis(1));
+    }
+    m.kill();
+    m.up();
+    let result = last_rebuild(&m);
+    assert!(result["reason"].as_str().is_some_and(|reason| reason.contains("interrupted")) && !is_rewinding(), "{result}");
+    assert_equal_nodes(&m, Path::new(DEBIAN_BIN));
+}
+
+#[test]
+fn postgres_keeps_wal_for_a_fenced_node_until_it_is_removed() {
+    let m = Mainstay::start();
+    create(&m, &["--engine", "postgres"]);
+    lose_primary(&m);
+    let bounded_slots = "select count(*), count(safe_wal_size) from pg_replication_slots where slot_name = 'shop_1'";
+    assert_eq!(m.psql("shop", bounded_slots), "1|1");
+    let plan = m.cli(&["cluster", "resync", "shop", "--dry-run"]);
+    assert!(plan["warnings"].to_string().contains("shop-1 is fenced"), "{plan}");
+    assert!(m.cli(&["cluster", "resync", "shop", "--rewind", "--dry-run"])["numbers"]["bytes_to_copy"].is_null());
+    m.cli(&["node", "remove", "shop", "shop-1", "--yes"]);
+    assert_eq!(m.psql("shop", bounded_slots), "0|0");
+    assert!(m.say(&["cluster", "resync", "shop"]).err.contains("no replica to rebuild"));
+}
+
+/// A cluster of MariaDB or MySQL.
+struct Pair {
+    m: Mainstay,
+    engine: &'static str,
+}
+
+impl Pair {
+    fn create(engine: &'static str) -> Option<Pair> {
+        let pair = Pair { m: clients::with(engine)?, engine };
+        create(&pair.m, &["--engine", engine]);
+        pair.sql("create table t (n int primary key, v longtext); insert into t values (1, repeat('long value', 20000))");
+        pair.sql("create table u (n int primary key, v longtext)");
+        write_to_disk(&pair.m);
+        pair.sql("insert into u values (1, 'before')");
+        until("the replica has everything", || has_logged(&root(&pair.m, 1), b"before"));
+        Some(pair)
+    }
+
+    fn client(&self, program: &str, args: &[&str]) -> String {
+        let login = self.m.credentials("shop");
+        let mut client = Command::new(project().join(format!(".deps/{}/usr/bin/{program}", self.engine)));
+        client.args(["--no-defaults", "-u", &login.user, "-h", &login.host, "-P", &login.port.to_string()]);
+        let said = said(client.args(args).arg(&login.database).env("MYSQL_PWD", &login.password).output().unwrap());
+        assert_eq!(said.code, 0, "{said:?}");
+        said.out
+    }
+
+    fn sql(&self, sql: &str) {
+        self.client(self.engine, &["-e", sql]);
+    }
+
+    fn dump(&self) -> String {
+        match self.engine {
+            "mysql" => self.client("mysqldump", &["--compact", "--set-gtid-purged=OFF"]),
+            _ => self.client("mariadb-dump", &["--compact"]),
+        }
+    }
+
+    fn rejoin(&self, method: &str) -> Value {
+        self.sql("insert into u values (2, 'after')");
+        let result = resync(&self.m, method);
+        let dump = self.dump();
+        self.m.cli(&["node", "promote", "shop", "shop-1", "--yes"]);
+        assert!(self.dump() == dump && dump.contains("after"), "the dumps differ");
+        result
+    }
+}
+
+fn find(path: &Path, text: &[u8]) -> Option<usize> {
+    fs::read(path).ok()?.windows(text.len()).rposition(|window| window == text)
+}
+
+fn has_logged(root: &Path, text: &[u8]) -> bool {
+    files(root).iter().any(|file| file.to_string_lossy().contains("/binlog.0") && find(file, text).is_some())
+}
+
+fn follows_again(engine: &'static str) {
+    let Some(pair) = Pair::create(engine) else { return };
+    lose_primary(&pair.m);
+    assert_eq!(pair.rejoin("follow")["kept_in"], Value::Null);
+}
+
+fn is_copied_if_damaged(engine: &'static str) {
+    let Some(pair) = Pair::create(engine) else { return };
+    lose_primary(&pair.m);
+    let table = files(&root(&pair.m, 0)).into_iter().find(|file| file.ends_with("t.ibd")).unwrap();
+    damage(&table, find(&table, b"long value").unwrap() as u64, b"damage");
+    assert!(pair.rejoin("copy")["kept_in"].is_string());
+}
+
+fn is_copied_if_diverged(engine: &'static str) {
+    let Some(pair) = Pair::create(engine) else { return };
+    let [primary, replica] = [0, 1].map(|node| family(&pair.m, &pair.m.nodes("shop")[node]));
+    signal(&replica, Signal::STOP);
+    // This is more than the sockets hold.
+    pair.sql("insert into u values (3, repeat('x', 12000000)), (4, repeat('x', 12000000)); insert into u values (5, 'only here')");
+    signal(&primary, Signal::STOP);
+    signal(&replica, Signal::CONT);
+    force_promotion(&pair.m);
+    let result = pair.rejoin("copy");
+    assert!(result["reason"].as_str().unwrap().contains("transactions that shop-2 lacks"), "{result}");
+    assert!(has_logged(&root(&pair.m, 0).join(result["kept_in"].as_str().unwrap()), b"only here"));
+}
+
+macro_rules! cases {
+    ($engine:ident: $($case:ident),*) => {
+        mod $engine {
+            $(#[test]
+            fn $case() {
+                super::$case(stringify!($engine));
+            })*
+        }
+    };
+}
+
+cases!(mariadb: follows_again, is_copied_if_damaged, is_copied_if_diverged);
+cases!(mysql: follows_again, is_copied_if_damaged, is_copied_if_diverged);

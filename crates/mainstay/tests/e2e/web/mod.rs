@@ -1,0 +1,3 @@
+//! The dashboard's HTTPS certificate. The browser tests are in `web/e2e`.
+
+mod acme;
