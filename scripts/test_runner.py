@@ -116,7 +116,7 @@ class Assignment(unittest.TestCase):
     def test_paths_stand_for_their_tests(self):
         for path, name in [
             ("crates/model/src/allow_list.rs", "model/unit::allow_list"),
-            ("./crates/control/src/plan/mod.rs", "control/unit::plan"),
+            ("./crates/control/src/ops/mod.rs", "control/unit::ops"),
             ("crates/mainstay/tests/e2e/basics/tls.rs", "mainstay/e2e::basics::tls"),
             ("crates/gateway/", "gateway/"),
             ("web/e2e/story.test.ts", "web/e2e::story"),
@@ -126,7 +126,7 @@ class Assignment(unittest.TestCase):
     def test_only_the_named_suites_are_built(self):
         for words, wanted in [
             (["mainstay/e2e::basics::tls::one"], "-p mainstay --test e2e"),
-            (["control/unit::plan", "control/loops"], "-p mainstay -p mainstay-control --lib --test loops"),
+            (["control/unit::ops", "control/loops"], "-p mainstay -p mainstay-control --lib --test loops"),
             (["crates/mainstay/src/output.rs"], "-p mainstay --bins"),
             (["support/unit"], "-p mainstay -p mainstay-engine-support --lib"),
             (["web/e2e::story"], "-p mainstay --test cli"),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Crates without an import cycle, and their layers. A layer may use those before it.
 const ROOMS: &[(&str, &[&str])] = &[
-    ("control", &["plan", "app", "state", "ops", "requests", "start", "tasks"]),
+    ("control", &["app", "state", "ops", "requests", "start", "tasks"]),
     ("gateway", &["system", "certificates", "transport", "routing", "sessions", "endpoints", "control"]),
     ("agent", &[]),
     ("api", &[]),
@@ -16,13 +16,14 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("engines/postgres", &[]),
     ("engines/redis", &[]),
     ("engines/support", &[]),
+    ("plan", &[]),
     ("storages", &[]),
 ];
 
 /// Folders without an import cycle, in crates that have cycles elsewhere.
 const FOLDERS: &[(&str, &str)] = &[("mainstay", "cli/")];
 
-/// `control/src/plan/mod.rs` is `["plan"]`.
+/// `control/src/ops/mod.rs` is `["ops"]`.
 type Module = Vec<String>;
 
 /// The paths in one file, as they are written.
@@ -216,22 +217,22 @@ mod tests {
 
     #[test]
     fn a_cycle_is_found_however_it_is_written() {
-        for back in ["use crate::plan::{x::{self, Y}};", "use super::x::Y;", "fn f() { crate::plan::x::f() }", "use super::{z, x};"] {
-            let found = faults(&[("lib.rs", ""), ("plan/mod.rs", ""), ("plan/x.rs", "use crate::plan::y;"), ("plan/y.rs", back)]);
+        for back in ["use crate::ops::{x::{self, Y}};", "use super::x::Y;", "fn f() { crate::ops::x::f() }", "use super::{z, x};"] {
+            let found = faults(&[("lib.rs", ""), ("ops/mod.rs", ""), ("ops/x.rs", "use crate::ops::y;"), ("ops/y.rs", back)]);
             assert_eq!(found.len(), 1, "{back}: {found:?}");
-            assert!(found[0].contains("plan::x -> plan::y -> plan::x"), "{found:?}");
+            assert!(found[0].contains("ops::x -> ops::y -> ops::x"), "{found:?}");
         }
     }
 
     #[test]
     fn a_table_of_contents_is_no_cycle() {
-        let lib = ("lib.rs", "pub mod app;\npub use app::App;");
-        let facade = ("plan/mod.rs", "pub mod x;\npub use x::{Y, z};");
+        let lib = ("lib.rs", "pub mod requests;\npub use requests::App;");
+        let facade = ("ops/mod.rs", "pub mod x;\npub use x::{Y, z};");
         assert_eq!(
-            faults(&[lib, ("app.rs", "use crate::plan::Y;"), facade, ("plan/x.rs", "use super::W; // crate::app")]),
+            faults(&[lib, ("requests.rs", "use crate::ops::Y;"), facade, ("ops/x.rs", "use super::W; // crate::requests")]),
             Vec::<String>::new()
         );
-        let found = faults(&[lib, ("app.rs", "use crate::plan;"), ("plan/mod.rs", "use crate::{App, other};")]);
+        let found = faults(&[lib, ("requests.rs", "use crate::ops;"), ("ops/mod.rs", "use crate::{App, other};")]);
         assert!(found.iter().any(|f| f.contains("import cycle")), "{found:?}");
     }
 

@@ -67,7 +67,7 @@ const RULES: &[Rule] = &[
 ];
 
 /// Pure rooms: no async, no files, no sockets.
-const PURE: &[&str] = &["model/src/", "coordination/src/lead", "control/src/plan/"];
+const PURE: &[&str] = &["model/src/", "coordination/src/lead", "plan/src/"];
 const IMPURE: &[&str] = &["async fn", ".await", "std::fs", "std::net::Tcp", "tokio::"];
 
 /// rustc compiles each free `pub async fn` and all that it calls into the unit tests too. In these crates that would be everything.
@@ -147,7 +147,7 @@ mod tests {
         for (path, line) in [
             ("control/src/app.rs", "sqlx::query(\"x\")"),
             ("agent/src/a.rs", "Command::new(\"x\")"),
-            ("control/src/plan/x.rs", "async fn f() {}"),
+            ("plan/src/x.rs", "async fn f() {}"),
             ("api/src/x.rs", "if engine == \"postgres\" {"),
             ("engines/src/x.rs", "run(\"sh\")"),
             ("mainstay/src/x.rs", "pub async fn run() {}"),

@@ -2,7 +2,7 @@
 //!
 //! Each layer uses only those before it:
 //!
-//! 1. `plan/`: pure decisions.
+//! 1. `plan`: pure decisions, in a crate of their own.
 //! 2. `app`: the services, and what is kept in memory.
 //! 3. `state/`: what operations, requests and tasks share.
 //! 4. `ops/`: durable operations, one a file.
@@ -13,10 +13,10 @@
 
 pub mod app;
 pub mod ops;
-pub mod plan;
 pub mod requests;
 mod start;
 pub mod state;
 pub mod tasks;
 
 pub use app::{Actor, App, Options, Parts};
+pub use mainstay_plan as plan;

@@ -6,6 +6,7 @@
 //!
 //! Real programs that tests talk to are in [`servers`].
 
+pub mod backups;
 pub mod builds;
 pub mod disk;
 pub mod fake_endpoint;

@@ -23,7 +23,12 @@ use mainstay_control::{
             create::{self, NewCluster},
         },
     },
-    state::{self, backups::new_backup, clusters::topology::Topology, people::projects},
+    state::{
+        self,
+        backups::new_backup,
+        clusters::topology::{self, Topology},
+        people::projects,
+    },
     tasks::{self, Periodic, monitoring::deliver},
 };
 use mainstay_drivers::storage::Storages;
@@ -339,7 +344,7 @@ pub async fn cluster(app: &App, name: &str) -> Result<Cluster> {
 }
 
 pub async fn topology(app: &App, name: &str) -> Result<Topology> {
-    Topology::load(app, &cluster(app, name).await?.id).await
+    topology::load(app, &cluster(app, name).await?.id).await
 }
 
 /// What `cluster create` takes.

@@ -50,7 +50,7 @@ use crate::{
     requests::{backups::pitr, submit::submit},
     state::{
         backups::{cluster_storages, offsite::Reach},
-        clusters::{self, topology::Topology},
+        clusters::{self, topology},
         monitoring::probe,
         nodes::{leaders, shards},
     },
@@ -155,7 +155,7 @@ pub async fn get(app: &App, id: &ClusterId) -> Result<Cluster> {
 /// Looks at the nodes now.
 pub async fn show(app: &App, cluster: &Cluster) -> Result<ClusterView> {
     if cluster.deleted_at.is_none() && cluster.wanted != Wanted::Deleted {
-        let topology = Topology::load(app, &cluster.id).await?;
+        let topology = topology::load(app, &cluster.id).await?;
         probe::look(app, &topology).await?;
     }
     let mut shown = view(app, cluster.clone()).await?;

@@ -29,7 +29,7 @@ use crate::{
     },
     state::{
         self,
-        clusters::topology::Topology,
+        clusters::topology::{self, Topology},
         hosts::{engines, placement},
         monitoring::probe,
         nodes::{destroy, multi_primary, shards},
@@ -132,7 +132,7 @@ pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<NodeView>> {
 }
 
 pub async fn show(app: &App, cluster: &Cluster, id_or_name: &str) -> Result<NodeView> {
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let node = find(&topology, id_or_name)?.clone();
     probe::look(app, &topology).await?;
     Ok(requests::clusters::node_view(app, &shards::as_seen(app, topology.cluster), node))
@@ -175,7 +175,7 @@ pub async fn plan_add(app: &App, cluster: &Cluster, (host, shard): Where<'_>, si
     }
     let mut placed = placement::choose_in(app, &sized, shard_for(cluster, shard)?, &Vec::from_iter(host.map(String::from))).await?;
     if cluster.is_multi_primary() || engines::votes(app, &cluster.engine).await? {
-        placed.warnings.extend(crate::plan::nodes::multi_primary::too_few(Topology::load(app, &cluster.id).await?.nodes.len() as u32 + 1));
+        placed.warnings.extend(crate::plan::nodes::multi_primary::too_few(topology::load(app, &cluster.id).await?.nodes.len() as u32 + 1));
     }
     Ok(placed)
 }
@@ -200,7 +200,7 @@ pub async fn plan_on_machine(
         return Err(Error::conflict(ErrorCode::EngineNotInstalled, why));
     }
     let in_shard = shard_for(cluster, shard)?;
-    let nodes = Topology::load(app, &cluster.id).await?.nodes;
+    let nodes = topology::load(app, &cluster.id).await?.nodes;
     let copies = nodes.into_iter().filter(|node| in_shard.is_none_or(|shard| shard.nodes.contains(&node.id)));
     let apart = machines::Apart::FromHosts(copies.filter_map(|node| node.host).collect());
     let machines::Ordered { hosts, plan, sentence, warnings } = machines::plan(app, order, 1, None, &apart).await?;
@@ -227,7 +227,7 @@ async fn new_node(
     shard: Option<u32>,
     size: Option<NodeSize>,
 ) -> Result<add_node::State> {
-    let (shard, topology) = (shard_for(cluster, shard)?, Topology::load(app, &cluster.id).await?);
+    let (shard, topology) = (shard_for(cluster, shard)?, topology::load(app, &cluster.id).await?);
     if shard.map_or(topology.nodes.len(), |shard| shard.nodes.len()) as u32 > state::clusters::MAX_REPLICAS {
         return Err(Error::conflict(
             ErrorCode::TooManyNodes,
@@ -272,7 +272,7 @@ pub async fn plan_move(app: &App, topology: &Topology, nodes: &[String], to: Opt
 }
 
 pub async fn move_away(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], to: Option<&str>) -> Result<OperationId> {
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let one = |(name, to): (&String, _)| Ok(move_node::Move { old: find(&topology, name)?.id.clone(), new: NodeId::new(), to });
     let state = move_node::State {
         cluster: cluster.id.clone(),
@@ -411,7 +411,7 @@ fn is_primary(node: &Node) -> Error {
 
 pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Result<OperationId> {
     state::clusters::running(cluster)?;
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let node = find(&topology, node)?;
     if node.is_fenced() {
         return Err(Error::conflict(ErrorCode::Fenced, format!("{} is fenced and cannot start before it is rebuilt", node.name)));
@@ -437,7 +437,7 @@ async fn refuse_before_replicas(app: &App, topology: &Topology) -> Result<()> {
 }
 
 pub async fn usage(app: &App, cluster: &Cluster, node: &str) -> Result<NodeUsageReply> {
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let node = find(&topology, node).map_err(|e| e.context(shown(node)))?.id.clone();
     app.agent.look(&NodeUsage { node }).await
 }

@@ -194,9 +194,9 @@ pub fn running(cluster: &Cluster) -> Result<()> {
 }
 
 /// The nodes of a cluster whose servers can be asked.
-pub(crate) async fn serving(app: &App, cluster: &Cluster) -> Result<crate::plan::clusters::topology::Topology> {
+pub(crate) async fn serving(app: &App, cluster: &Cluster) -> Result<topology::Topology> {
     running(cluster)?;
-    let topology = crate::plan::clusters::topology::Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     match topology.primary_plan() {
         Ok(_) if cluster.phase != Some(ClusterStatus::Creating) => Ok(topology),
         _ => Err(Error::conflict(ErrorCode::ClusterCreating, format!("cluster {} is still being created", cluster.name))),

@@ -1,6 +1,6 @@
 //! The in-memory cache of clusters that background tasks read matches the store.
 
-use mainstay_control::state::clusters::topology::{Topology, census};
+use mainstay_control::state::clusters::topology::{self, Topology, census};
 use mainstay_model::{Secret, credentials::Accounts};
 use mainstay_store as store;
 use mainstay_world::World;
@@ -13,7 +13,7 @@ async fn it_follows_every_change_and_reads_nothing_else_again() {
     let (app, quiet) = (&desk.app, desk.deploy("quiet", "memo", 0).await.unwrap());
     let first = census(app).await.unwrap();
     let shop = desk.deploy("shop", "memo", 1).await.unwrap();
-    let stored = Topology::load(app, &shop.id).await.unwrap();
+    let stored = topology::load(app, &shop.id).await.unwrap();
     let second = census(app).await.unwrap();
     assert!(second.get(&shop.id) == Some(&stored) && second.nodes_version > first.nodes_version);
     let is_same = |known: &Arc<Topology>| first.all().any(|before| Arc::ptr_eq(before, known));

@@ -189,7 +189,7 @@ impl Story for Vacated {
         match self {
             Vacated::Cluster => clusters::delete(app, &administrator(), &shop, planned_deletion(app).await?).await,
             Vacated::Node => {
-                let topology = state::clusters::topology::Topology::load(app, &shop.id).await?;
+                let topology = state::clusters::topology::load(app, &shop.id).await?;
                 let (machines, _) = destruction::with_node(app, &administrator(), nodes::find(&topology, "shop-2")?).await?;
                 nodes::remove_with(
                     app,

@@ -21,7 +21,10 @@ use crate::{
     },
     state::{
         backups::{self, schedules},
-        clusters::{topology::Topology, unlogged},
+        clusters::{
+            topology::{self, Topology},
+            unlogged,
+        },
         monitoring::probe,
         nodes::shards,
         storages::{repositories, write_queue},
@@ -152,7 +155,7 @@ async fn last_good(cx: &Cx<App>, s: &State) -> Result<Option<Backup>> {
 }
 
 async fn choose_source(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     if topology.cluster.is_sharded() {
         return shard_steps::readable(cx, &topology).await.map(|()| s.source = topology.cluster.primary.clone());
     }
@@ -195,13 +198,13 @@ async fn capture(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let missing: Vec<StorageId> = backup.copies.iter().filter(missing).map(|c| c.storage.clone()).collect();
     let by_itself = backup.schedule.is_some();
     let turn = write_queue::take(cx, by_itself, s.barrier.as_ref().map(|p| p.id.as_str()), &missing).await?;
-    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    let mut topology = topology::load(&cx.world, &s.cluster).await?;
     probe::look(&cx.world, &topology).await?;
     let is_up = s.source.as_ref().is_some_and(|source| cx.world.observed(source).serves());
     if turn.waited || !is_up || topology.cluster.is_sharded() {
         // The node chosen before the wait may no longer be suitable.
         choose_source(cx, s).await?;
-        topology = Topology::load(&cx.world, &s.cluster).await?;
+        topology = topology::load(&cx.world, &s.cluster).await?;
         topology.cluster = shards::as_seen(&cx.world, topology.cluster);
     }
     let source = s.source.clone().unwrap_or(topology.primary()?.id.clone());

@@ -12,7 +12,7 @@ use crate::{
     state::nodes::destroy,
     state::{
         backups::{self, damage, restore_tests},
-        clusters::topology::Topology,
+        clusters::topology::{self, Topology},
     },
 };
 use mainstay_drivers::engine::NodePlan;
@@ -191,7 +191,7 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let storage = s.storage.as_ref().map(|(id, _)| id);
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, storage).await?;
     let began = cx.world.now();
-    let plan = temporary_node(&Topology::load(&cx.world, &backup.cluster).await?, &s.node, &backup.engine_version, "drill");
+    let plan = temporary_node(&topology::load(&cx.world, &backup.cluster).await?, &s.node, &backup.engine_version, "drill");
     let assertions = store::assertions::of_cluster(&mut *cx.world.store.read().await?, &backup.cluster).await?;
     act(cx, PrepareNode { plan: plan.clone() }).await?;
     let (drill, label) = (Some(Asked { assertions: assertions.clone() }), "drill".to_string());

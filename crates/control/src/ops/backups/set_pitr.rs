@@ -6,7 +6,7 @@ use crate::{
     ops::backups::child_backup,
     state::{
         backups::{self, archive_wal, wal_archive},
-        clusters::topology::Topology,
+        clusters::topology,
     },
 };
 use mainstay_model::{
@@ -92,7 +92,7 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State, keeping: Option<Keeping>) 
 }
 
 async fn apply(cx: &Cx<App>, s: &State, on: bool) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     if on {
         return archive_wal::keep(&cx.world, &topology.cluster).await.map(drop);
     }

@@ -7,7 +7,7 @@ use crate::{
     state::{
         clusters::{
             routes,
-            topology::{Topology, census},
+            topology::{self, Topology, census},
         },
         hosts::engines,
     },
@@ -150,7 +150,7 @@ pub async fn pooled_route(cx: &Cx<App>, cluster: &Cluster) -> Result<PooledRoute
 /// Where clients connect to every node: gives each one a port at the address of the cluster's endpoint, unless it has one there.
 /// The node of a shard listens at the same port, and keeps it. Returns whether any is new.
 pub async fn node_endpoints(cx: &Cx<App>, cluster: &ClusterId) -> Result<bool> {
-    let Topology { cluster, nodes, .. } = Topology::load(&cx.world, cluster).await?;
+    let Topology { cluster, nodes, .. } = topology::load(&cx.world, cluster).await?;
     if !cluster.is_sharded() && engines::clients(&cx.world, &cluster.engine).await? != Clients::EveryNode {
         return Ok(false);
     }

@@ -5,7 +5,7 @@ use crate::{
     app::act,
     ops::clusters::create_cluster,
     state::nodes::destroy,
-    state::{clusters::topology::Topology, monitoring::probe},
+    state::{clusters::topology, monitoring::probe},
 };
 use mainstay_model::{ClusterId, NodeId, Result, output};
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
@@ -39,7 +39,7 @@ impl Operation for AttachCluster {
     const KIND: &'static str = "attach_cluster";
 
     async fn effect(&self, Effect::Register: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         act(cx, BootstrapNode { plan: topology.primary_plan()? }).await?;
         probe::look(&cx.world, &topology).await.map(drop)
     }

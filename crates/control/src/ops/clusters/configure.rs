@@ -4,7 +4,10 @@ use crate::{
     App,
     app::act,
     state::{
-        clusters::{settings, topology::Topology},
+        clusters::{
+            settings,
+            topology::{self, Topology},
+        },
         monitoring::alerts,
     },
 };
@@ -124,11 +127,11 @@ async fn forget(tx: &mut Tx, s: &State) -> Result<()> {
 /// Replicas first: some engines refuse a replica whose limits are lower than its primary's. Returns whether a setting
 /// needs a restart.
 async fn apply(cx: &Cx<App>, s: &State) -> Result<bool> {
-    configure(cx, &Topology::load(&cx.world, &s.cluster).await?).await
+    configure(cx, &topology::load(&cx.world, &s.cluster).await?).await
 }
 
 async fn restore_settings(cx: &Cx<App>, s: &State) -> Result<()> {
-    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    let mut topology = topology::load(&cx.world, &s.cluster).await?;
     topology.cluster.settings.clone_from(&s.before);
     topology.cluster.setup = s.before_setup.clone().unwrap_or(topology.cluster.setup);
     configure(cx, &topology).await.map(drop)

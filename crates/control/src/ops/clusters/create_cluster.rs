@@ -13,7 +13,7 @@ use crate::{
     plan::nodes::slot_map,
     state::nodes::destroy,
     state::{
-        clusters::{certificates, routes, topology::Topology},
+        clusters::{certificates, routes, topology},
         hosts::{self, tunnels},
         monitoring::probe,
     },
@@ -111,7 +111,7 @@ pub(crate) async fn record(tx: &mut Tx, s: &State) -> Result<()> {
 pub(crate) async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     addresses::node_endpoints(cx, cluster).await?;
     tunnels::connect(&cx.world, cluster).await?;
-    let topology = Topology::load(&cx.world, cluster).await?;
+    let topology = topology::load(&cx.world, cluster).await?;
     for plan in topology.plans()? {
         act(cx, PrepareNode { plan }).await?;
     }
@@ -119,7 +119,7 @@ pub(crate) async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
 }
 
 pub(crate) async fn start_primary(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let topology = Topology::load(&cx.world, cluster).await?;
+    let topology = topology::load(&cx.world, cluster).await?;
     for node in topology.primaries() {
         act(cx, BootstrapNode { plan: topology.plan(node)? }).await?;
     }
@@ -131,7 +131,7 @@ pub(crate) async fn start_primary(cx: &Cx<App>, cluster: &ClusterId) -> Result<(
 }
 
 pub(crate) async fn seed_replicas(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let topology = Topology::load(&cx.world, cluster).await?;
+    let topology = topology::load(&cx.world, cluster).await?;
     let mut joins = vec![];
     for replica in topology.replicas() {
         joins.push(hosts::joining(&cx.world, &topology, replica).await?);
@@ -151,7 +151,7 @@ pub(crate) async fn seed_replicas(cx: &Cx<App>, cluster: &ClusterId) -> Result<(
 /// The endpoint leads to nodes without a phase; those of a cluster being created get theirs taken
 /// away only in `ready`, so the route is made from a copy without.
 pub(crate) async fn open_endpoint(cx: &Cx<App>, s: &State) -> Result<()> {
-    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    let mut topology = topology::load(&cx.world, &s.cluster).await?;
     topology.nodes.iter_mut().for_each(|n| n.phase = None);
     routes::lead(cx, &topology, &routes::Lead::Roles { without: vec![] }).await?;
     probe::look(&cx.world, &topology).await.map(drop)

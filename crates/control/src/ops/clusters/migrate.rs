@@ -11,7 +11,7 @@ use crate::{
     state::clusters::{
         preconditions,
         routes::{self, Lead},
-        topology::Topology,
+        topology::{self, Topology},
     },
 };
 use mainstay_drivers::{
@@ -143,13 +143,13 @@ impl Operation for Migrate {
     }
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        let topology = Topology::load(app, &s.cluster).await?;
+        let topology = topology::load(app, &s.cluster).await?;
         preconditions::refuse_interrupted(&topology.cluster)?;
         preconditions::require_hosts(app, topology.primaries()).await
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         let plan = topology.primary_plan()?;
         match step {
             Effect::CloseEndpoint => routes::lead(cx, &topology, &Lead::Closed).await,
@@ -205,7 +205,7 @@ impl Operation for Migrate {
     }
 
     async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
+        let plan = topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
         match step {
             UndoEffect::CloseEndpoint => {
                 drop_dump(cx, s).await?;
@@ -261,7 +261,7 @@ async fn source(cx: &Cx<App>, s: &State) -> Result<Source> {
 
 /// Clients may have written to the cluster since the user's own check.
 async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
+    let plan = topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
     let source = if s.source.is_some() { Some(source(cx, s).await?) } else { None };
     let survey = act(cx, CheckMigration { plan, source }).await?;
     migration::may_start(&migration::judged(survey.checks, s.trusts_source))?;

@@ -4,7 +4,7 @@
 use crate::{
     App,
     ops::clusters::addresses::{self, Placing},
-    state::clusters::{certificates, routes, topology::Topology},
+    state::clusters::{certificates, routes, topology},
 };
 use mainstay_model::{
     ClusterId, Error, Result,
@@ -57,7 +57,7 @@ impl Operation for MoveEndpoint {
             Effect::FindPorts => s.placing.find_ports(cx).await,
             Effect::Apply => {
                 addresses::node_endpoints(cx, &s.cluster).await?;
-                let topology = Topology::load(&cx.world, &s.cluster).await?;
+                let topology = topology::load(&cx.world, &s.cluster).await?;
                 certificates::install(&cx.world, &topology.cluster, &topology.nodes).await?;
                 routes::lead_as_wanted(cx, &topology).await
             }
@@ -82,7 +82,7 @@ impl Operation for MoveEndpoint {
     }
 
     async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+        let mut topology = topology::load(&cx.world, &s.cluster).await?;
         s.put_back(&mut topology.cluster)?;
         routes::lead_as_wanted(cx, &topology).await
     }

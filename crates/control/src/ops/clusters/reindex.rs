@@ -3,7 +3,7 @@
 use crate::{
     App,
     app::act,
-    state::{clusters::topology::Topology, monitoring::probe},
+    state::{clusters::topology, monitoring::probe},
 };
 use mainstay_model::{ClusterId, Result, output};
 use mainstay_operations::{Cx, Operation, steps};
@@ -30,7 +30,7 @@ impl Operation for Reindex {
     const KIND: &'static str = "reindex";
 
     async fn effect(&self, Effect::Reindex: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         s.indexes = act(cx, verbs::Reindex { plan: topology.primary_plan()? }).await?;
         probe::look(&cx.world, &topology).await.map(drop)
     }

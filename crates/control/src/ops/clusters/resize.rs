@@ -10,7 +10,7 @@ use crate::{
         submit::child,
     },
     state::clusters::preconditions,
-    state::{clusters::topology::Topology, monitoring::probe},
+    state::{clusters::topology, monitoring::probe},
 };
 use mainstay_drivers::runtime::Limits;
 use mainstay_model::{
@@ -140,7 +140,7 @@ async fn configure(cx: &Cx<App>, key: &str, state: &configure::State) -> Result<
 
 /// Without a promotion, and only the nodes that run with the new settings.
 async fn restart_back(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let topology = Topology::load(&cx.world, cluster).await?;
+    let topology = topology::load(&cx.world, cluster).await?;
     let looks = probe::look(&cx.world, &topology).await?;
     for (node, _) in topology.nodes.iter().zip(looks).filter(|(node, seen)| !node.is_fenced() && !seen.waiting.is_empty()) {
         let state = restart_node::State::new(cluster, &node.id);
@@ -159,7 +159,7 @@ fn larger(old: Limits, new: Limits) -> Limits {
 
 /// `choose` gets the old and the new limits of a node. A host that cannot set limits is reported by the task `limits`.
 async fn limit(cx: &Cx<App>, s: &State, choose: fn(Limits, Limits) -> Limits) -> Result<()> {
-    for node in &Topology::load(&cx.world, &s.cluster).await?.nodes {
+    for node in &topology::load(&cx.world, &s.cluster).await?.nodes {
         let old = s.node_sizes_before.get(&node.id).map(|size| &size.plan).or(s.size_before.as_ref());
         match cx.world.agent.look(&LimitNode { node: node.id.clone(), limits: choose(limits(old), limits(s.size.as_ref())) }).await {
             Err(e) if e.is_transient() => return Err(e),

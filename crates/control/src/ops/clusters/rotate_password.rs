@@ -3,7 +3,7 @@
 use crate::{
     App,
     app::{self, act},
-    state::clusters::topology::Topology,
+    state::clusters::topology,
 };
 use mainstay_model::{ClusterId, Error, Result, Secret, credentials::Accounts, output};
 use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
@@ -41,7 +41,7 @@ impl Operation for Rotate {
     }
 
     async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         apply(cx, s, topology.accounts.clone()).await?;
         // A pooler that does not take it now is shown with the cluster, and gets it later.
         let _ = crate::state::clusters::pooling::keep(&cx.world, &topology).await;
@@ -87,7 +87,7 @@ async fn before(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<Accounts> {
 }
 
 async fn apply(cx: &Cx<App>, s: &State, accounts: Accounts) -> Result<()> {
-    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    let mut topology = topology::load(&cx.world, &s.cluster).await?;
     topology.accounts = accounts;
     for node in topology.primary_first() {
         act(cx, EnsureAccounts { plan: topology.plan(node)? }).await?;

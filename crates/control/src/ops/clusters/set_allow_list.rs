@@ -62,7 +62,7 @@ async fn record(tx: &mut Tx, s: &State, list: Vec<AllowEntry>) -> Result<Vec<All
 }
 
 async fn apply(cx: &Cx<App>, s: &State, list: Vec<AllowEntry>) -> Result<()> {
-    let mut topology = topology::Topology::load(&cx.world, &s.cluster).await?;
+    let mut topology = topology::load(&cx.world, &s.cluster).await?;
     topology.cluster.allow_list = list;
     routes::lead_as_wanted(cx, &topology).await
 }

@@ -1,6 +1,6 @@
 //! Create a database, or back the cluster up and delete one.
 
-use crate::{App, app::act, ops::backups::child_backup, state::clusters::topology::Topology};
+use crate::{App, app::act, ops::backups::child_backup, state::clusters::topology};
 use mainstay_model::{
     BackupId, ClusterId, Result,
     backup::{BackupKind, ReadFrom},
@@ -45,7 +45,7 @@ impl Operation for SetDatabase {
                 Ok(())
             }
             Effect::Create | Effect::Delete => {
-                let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
+                let plan = topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
                 act(cx, verbs::SetDatabase { plan, name: s.name.clone(), wanted: s.wanted }).await.map(drop)
             }
         }

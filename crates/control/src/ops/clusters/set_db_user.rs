@@ -7,7 +7,10 @@ use crate::{
     app::{self, act},
     ops::clusters::configure,
     state::{
-        clusters::{pooling, preconditions, topology::Topology},
+        clusters::{
+            pooling, preconditions,
+            topology::{self, Topology},
+        },
         restores::db_users,
     },
 };
@@ -71,11 +74,11 @@ impl Operation for SetDbUser {
     const GIVES_WAY: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, Topology::load(app, &s.cluster).await?.primary_first()).await
+        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first()).await
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         let outcome = match (step, &mut s.configure) {
             (Effect::Apply, _) => match apply(cx, &topology, &s.user.name).await {
                 Ok(()) if s.disconnects => disconnect(cx, &topology, &s.user.name).await,
@@ -104,7 +107,7 @@ impl Operation for SetDbUser {
         match (step, &mut s.configure) {
             (UndoEffect::Apply, _) => {
                 let account = before(&cx.world, &mut *cx.world.store.read().await?, &s.cluster).await?;
-                apply_as(cx, Topology::load(&cx.world, &s.cluster).await?, &s.user.name, account).await
+                apply_as(cx, topology::load(&cx.world, &s.cluster).await?, &s.user.name, account).await
             }
             (UndoEffect::Configure, Some(state)) => configure::Configure.undo(configure::UndoEffect::Apply, cx, state).await,
             (UndoEffect::Configure, None) => Ok(()),

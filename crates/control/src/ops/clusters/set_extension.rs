@@ -1,7 +1,7 @@
 //! Create or remove a database extension. Some extensions must be loaded when the server starts; this setting waits for
 //! a restart.
 
-use crate::{App, app::act, ops::clusters::configure, state::clusters::topology::Topology};
+use crate::{App, app::act, ops::clusters::configure, state::clusters::topology};
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     ClusterId, Error, Result,
@@ -87,7 +87,7 @@ pub async fn list(app: &App, plan: NodePlan, database: Option<&str>) -> Result<V
 }
 
 async fn read_state(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
+    let plan = topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
     let all = list(&cx.world, plan, s.database.as_deref()).await?;
     let missing = || Error::not_found("extension", &s.name);
     let found = all.iter().find(|e| e.name == s.name).ok_or_else(missing)?;
@@ -120,13 +120,13 @@ async fn tell_nodes(cx: &Cx<App>, s: &State, others: Option<&BTreeMap<String, St
     if s.before.is_none() {
         return Ok(());
     }
-    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    let mut topology = topology::load(&cx.world, &s.cluster).await?;
     topology.cluster.settings = others.cloned().unwrap_or(topology.cluster.settings);
     configure::configure(cx, &topology).await.map(drop)
 }
 
 async fn set(cx: &Cx<App>, s: &State, wanted: bool) -> Result<()> {
-    let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
+    let plan = topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
     let name = s.name.clone();
     match s.database.clone() {
         Some(database) => act(cx, SetExtensionIn { plan, database, name, wanted }).await.map(drop),

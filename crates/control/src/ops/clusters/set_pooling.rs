@@ -3,7 +3,10 @@
 use crate::{
     App,
     ops::clusters::addresses,
-    state::clusters::{pooling, routes, topology::Topology},
+    state::clusters::{
+        pooling, routes,
+        topology::{self, Topology},
+    },
 };
 use mainstay_model::{
     ClusterId, Result, output,
@@ -82,7 +85,7 @@ async fn record(tx: &mut Tx, cluster: &ClusterId, pooling: &Option<Pooling>) -> 
 
 /// An agent ends the pooler of a route that has none.
 async fn lead(cx: &Cx<App>, cluster: &ClusterId, pooling: &Option<Pooling>) -> Result<Topology> {
-    let mut topology = Topology::load(&cx.world, cluster).await?;
+    let mut topology = topology::load(&cx.world, cluster).await?;
     topology.cluster.setup.pooling.clone_from(pooling);
     routes::lead_as_wanted(cx, &topology).await.map(|()| topology)
 }

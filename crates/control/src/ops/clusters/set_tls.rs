@@ -2,7 +2,7 @@
 
 use crate::{
     App,
-    state::clusters::{gateways, routes, topology::Topology},
+    state::clusters::{gateways, routes, topology},
 };
 use mainstay_model::{ClusterId, Result, output};
 use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
@@ -64,7 +64,7 @@ async fn record(tx: &mut Tx, cluster: &ClusterId, require_tls: bool) -> Result<b
 }
 
 async fn apply(cx: &Cx<App>, cluster: &ClusterId, require_tls: bool) -> Result<()> {
-    let mut topology = Topology::load(&cx.world, cluster).await?;
+    let mut topology = topology::load(&cx.world, cluster).await?;
     topology.cluster.setup.require_tls = require_tls;
     routes::lead_as_wanted(cx, &topology).await
 }

@@ -9,7 +9,7 @@ use crate::{
     },
     state::nodes::destroy,
     state::{
-        clusters::{certificates, routes, topology::Topology},
+        clusters::{certificates, routes, topology},
         hosts::{self, engines, tunnels},
         monitoring::probe,
         nodes::shards,
@@ -152,7 +152,7 @@ async fn prepare(cx: &Cx<App>, s: &State) -> Result<()> {
     if addresses::node_endpoints(cx, &s.cluster).await? {
         routes::lead_by_role(cx, &s.cluster).await?;
     }
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
     tunnels::connect(&cx.world, &s.cluster).await?;
     act(cx, PrepareNode { plan }).await?;
@@ -161,7 +161,7 @@ async fn prepare(cx: &Cx<App>, s: &State) -> Result<()> {
 
 async fn unprepare(cx: &Cx<App>, s: &State) -> Result<()> {
     destroy::remove_own_node(cx, &s.node).await?;
-    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    let mut topology = topology::load(&cx.world, &s.cluster).await?;
     topology.nodes.retain(|node| node.id != s.node);
     if topology.cluster.setup.node_endpoints.is_empty() { Ok(()) } else { routes::lead_as_wanted(cx, &topology).await }
 }
@@ -172,7 +172,7 @@ async fn seed(cx: &Cx<App>, s: &State) -> Result<()> {
 }
 
 async fn leave(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let leaving = topology.peer_of(&s.node)?;
     cold_start::leave_early(cx, &s.cluster, &s.node).await?;
     destroy::remove_own_node(cx, &s.node).await?;
@@ -181,13 +181,13 @@ async fn leave(cx: &Cx<App>, s: &State) -> Result<()> {
 
 async fn open(cx: &Cx<App>, s: &State) -> Result<()> {
     routes::lead_by_role(cx, &s.cluster).await?;
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     probe::look(&cx.world, &topology).await.map(drop)
 }
 
 /// Stops sending clients to the node before it is removed.
 async fn close(cx: &Cx<App>, s: &State) -> Result<()> {
-    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    let mut topology = topology::load(&cx.world, &s.cluster).await?;
     if !s.had_read_only {
         topology.cluster.read_only = None;
     }

@@ -6,7 +6,11 @@ use crate::{
     app::{act, agents::lacks_verb},
     ops::nodes::{node_steps, shard_steps},
     plan::nodes::multi_primary,
-    state::{self, clusters::topology::Topology, monitoring::probe},
+    state::{
+        self,
+        clusters::topology::{self, Topology},
+        monitoring::probe,
+    },
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use mainstay_drivers::{engine::Upstream, multi_primary::StopFor};
@@ -111,7 +115,7 @@ async fn start_voters(cx: &Cx<App>, topology: &Topology) -> Result<bool> {
 
 /// Where nodes vote: an error if the others cannot do without this one now.
 pub async fn may_stop(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId, purpose: StopFor) -> Result<()> {
-    let topology = Topology::load(&cx.world, cluster).await?;
+    let topology = topology::load(&cx.world, cluster).await?;
     if state::nodes::multi_primary::vote(&cx.world, &topology.cluster).await? {
         act(cx, MayStop { plan: topology.plan_of(node)?, purpose }).await?;
     }
@@ -130,7 +134,7 @@ pub async fn evacuate(cx: &Cx<App>, topology: &Topology, node: &NodeId, is_wante
 
 /// Where nodes vote, a node leaves before it is stopped: one of two has no majority to remove the other.
 pub async fn leave_early(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
-    let topology = Topology::load(&cx.world, cluster).await?;
+    let topology = topology::load(&cx.world, cluster).await?;
     if state::nodes::multi_primary::vote(&cx.world, &topology.cluster).await? {
         start_voters(cx, &topology).await?;
         act(cx, LeaveNode { primary: topology.primary_plan()?, leaving: topology.peer_of(node)? }).await?;

@@ -14,7 +14,10 @@ use crate::{
         submit::child,
     },
     state::{
-        clusters::{preconditions, topology::Topology},
+        clusters::{
+            preconditions,
+            topology::{self, Topology},
+        },
         nodes::{multi_primary, shards},
     },
 };
@@ -128,7 +131,7 @@ async fn check_own(cx: &Cx<App>, s: &State, topology: &Topology) -> Result<()> {
 
 async fn add(cx: &Cx<App>, s: &State) -> Result<()> {
     for one in &s.moves {
-        let mut cluster = Topology::load(&cx.world, &s.cluster).await?.cluster;
+        let mut cluster = topology::load(&cx.world, &s.cluster).await?.cluster;
         let state = add_node::State {
             shard: cluster.shard_of(&one.old).map(|shard| shard.number),
             cluster: s.cluster.clone(),
@@ -147,7 +150,7 @@ async fn add(cx: &Cx<App>, s: &State) -> Result<()> {
 
 async fn remove(cx: &Cx<App>, s: &State, which: fn(&Move) -> &NodeId) -> Result<()> {
     for node in s.moves.iter().map(which) {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         // Without a row it is gone already, but its removal may not have ended, and is waited for.
         let nobody = Upstream { node: node.clone(), name: node.to_string(), ..topology.peer(topology.primary()?)? };
         let (key, peer) = (format!("remove-{node}"), topology.peer_of(node).unwrap_or(nobody));

@@ -8,7 +8,7 @@ use crate::{
         clusters::{
             preconditions,
             routes::{self, Lead},
-            topology::Topology,
+            topology::{self, Topology},
         },
         monitoring::probe,
         nodes::shards,
@@ -100,7 +100,7 @@ struct Awaited {
 }
 
 async fn not_running(cx: &Cx<App>, cluster: &ClusterId, wanted: &(dyn Fn(&Node, &Observed) -> bool + Sync)) -> Result<Vec<Awaited>> {
-    let mut topology = Topology::load(&cx.world, cluster).await?;
+    let mut topology = topology::load(&cx.world, cluster).await?;
     let looks = probe::look(&cx.world, &topology).await?;
     topology.cluster = shards::as_seen(&cx.world, topology.cluster);
     let now = cx.world.now();
@@ -162,7 +162,7 @@ pub async fn lead_past_replica(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId)
 
 /// Sends clients to the other nodes. If `node` is the only primary, new connections wait.
 pub async fn lead_past(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
-    let topology = Topology::load(&cx.world, cluster).await?;
+    let topology = topology::load(&cx.world, cluster).await?;
     let waits = topology.cluster.primary.as_ref() == Some(node) && !topology.cluster.has_own_failover();
     let lead = if waits { Lead::HoldAndCut } else { Lead::Roles { without: vec![node.clone()] } };
     routes::lead(cx, &topology, &lead).await

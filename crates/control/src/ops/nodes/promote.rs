@@ -18,7 +18,7 @@ use crate::{
             preconditions, rolling_update,
             routes::{self, Lead},
             slots,
-            topology::Topology,
+            topology::{self, Topology},
             unlogged,
         },
         hosts::shutdowns,
@@ -144,7 +144,7 @@ impl Operation for Promote {
         match step {
             UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
             UndoEffect::StopWrites => {
-                let plan = Topology::load(&cx.world, &s.cluster).await?.plan_of(&s.old)?;
+                let plan = topology::load(&cx.world, &s.cluster).await?.plan_of(&s.old)?;
                 act(cx, ResumeWrites { plan }).await.map(drop)
             }
         }
@@ -175,7 +175,7 @@ impl Operation for Promote {
 }
 
 async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     is_ready_for(&cx.world, &topology, &s.node).await?;
     prepare_stop(cx, PrepareStop { plan: topology.plan_of(&s.old)? }).await;
     s.emptied = unlogged::warning(&cx.world, &topology).await?;
@@ -210,7 +210,7 @@ pub async fn may_promote(app: &App, topology: &Topology, node: &NodeId) -> Resul
 }
 
 async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let verifiers = sessions::verifiers(&cx.world, topology.plan_of(&s.old)?).await;
     s.held_at.get_or_insert(cx.world.now());
     routes::lead(cx, &topology, &Lead::Hold).await?;
@@ -223,7 +223,7 @@ async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
 /// Also closes the client connections that have not paused: an engine allows writes again after a while, or after a restart, and this
 /// operation may be interrupted for longer than that.
 async fn stop_writes(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     routes::lead(cx, &topology, &Lead::HoldAndCutWriters).await?;
     // An engine may stop its server for this, which then starts with the cluster's version.
     rolling_update::note_start(&cx.world, &s.cluster, &s.old).await?;
@@ -233,14 +233,14 @@ async fn stop_writes(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 async fn wait_for_position(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let position = s.position.clone().ok_or_else(|| Error::internal("no position was recorded"))?;
     let plan = topology.plan_of(&s.node)?;
     act(cx, WaitFor { plan, position, timeout_ms: cx.world.options.catch_up_ms }).await.map(drop)
 }
 
 async fn promote(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
     act(cx, PromoteVerb { plan, replicas: topology.others(&s.node)? }).await.map(drop)
 }
@@ -259,7 +259,7 @@ async fn follow(cx: &Cx<App>, s: &State) -> Result<()> {
 }
 
 async fn open(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let let_in = async {
         new_primary::open(cx, &topology, vec![s.old.clone()], &mut s.opened_at).await?;
         s.sessions = sessions::count(&cx.world, &s.cluster, &s.paused_on).await;

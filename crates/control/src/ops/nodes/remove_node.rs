@@ -7,7 +7,7 @@ use crate::{
         nodes::{cold_start, node_steps},
     },
     state::{
-        clusters::{preconditions, routes, topology::Topology},
+        clusters::{preconditions, routes, topology},
         nodes::{destroy, shards},
     },
 };
@@ -82,7 +82,7 @@ impl Operation for RemoveNode {
     }
 
     async fn undo(&self, UndoEffect::Drain: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        cold_start::evacuate(cx, &Topology::load(&cx.world, &s.cluster).await?, &s.node, false).await?;
+        cold_start::evacuate(cx, &topology::load(&cx.world, &s.cluster).await?, &s.node, false).await?;
         open_endpoint(cx, s).await
     }
 
@@ -94,7 +94,7 @@ impl Operation for RemoveNode {
 /// The endpoints of a stopped cluster stay closed.
 async fn drain(cx: &Cx<App>, s: &State) -> Result<()> {
     cold_start::may_stop(cx, &s.cluster, &s.node, StopFor::Removal).await?;
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     cold_start::evacuate(cx, &topology, &s.node, true).await?;
     match topology.cluster.wanted {
         Wanted::Running => node_steps::lead_past_replica(cx, &s.cluster, &s.node).await,
@@ -103,9 +103,9 @@ async fn drain(cx: &Cx<App>, s: &State) -> Result<()> {
 }
 
 async fn open_endpoint(cx: &Cx<App>, s: &State) -> Result<()> {
-    routes::lead_as_wanted(cx, &Topology::load(&cx.world, &s.cluster).await?).await
+    routes::lead_as_wanted(cx, &topology::load(&cx.world, &s.cluster).await?).await
 }
 
 async fn clean_up(cx: &Cx<App>, s: &State) -> Result<()> {
-    cold_start::forget(cx, &Topology::load(&cx.world, &s.cluster).await?, s.peer.clone()).await
+    cold_start::forget(cx, &topology::load(&cx.world, &s.cluster).await?, s.peer.clone()).await
 }

@@ -11,7 +11,10 @@ use crate::{
     },
     plan::nodes::better_copy,
     state::{
-        clusters::{preconditions, routes, topology::Topology},
+        clusters::{
+            preconditions, routes,
+            topology::{self, Topology},
+        },
         hosts::{self, placement},
         nodes::{
             destroy::{self, Coverage},
@@ -105,7 +108,7 @@ impl Operation for ResyncNode {
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Drain => {
-                placement::place_anew(&cx.world, &Topology::load(&cx.world, &s.cluster).await?, |node| node.id == s.node).await?;
+                placement::place_anew(&cx.world, &topology::load(&cx.world, &s.cluster).await?, |node| node.id == s.node).await?;
                 cold_start::may_stop(cx, &s.cluster, &s.node, StopFor::Resync).await?;
                 node_steps::lead_past_replica(cx, &s.cluster, &s.node).await
             }
@@ -115,7 +118,7 @@ impl Operation for ResyncNode {
             Effect::WaitRunning => node_steps::wait_for(cx, &s.cluster, &|node, _| node.id == s.node).await,
             Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
             Effect::DropOld => {
-                let topology = Topology::load(&cx.world, &s.cluster).await?;
+                let topology = topology::load(&cx.world, &s.cluster).await?;
                 destroy::dispose(cx, topology.node(&s.node)?, label("old", &cx.operation), &s.coverage_of_old_data()).await
             }
         }
@@ -140,7 +143,7 @@ impl Operation for ResyncNode {
     }
 
     async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         let plan = topology.plan_of(&s.node)?;
         match step {
             UndoEffect::Drain => routes::lead_by_role(cx, &s.cluster).await,
@@ -204,7 +207,7 @@ async fn stop(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 async fn put_aside(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
     act(cx, ReclaimNode { plan: plan.clone() }).await?;
     act(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) }).await.map(drop)

@@ -8,7 +8,7 @@ use crate::{
     state::nodes::destroy,
     state::{
         backups::{self, wal_archive},
-        clusters::topology::Topology,
+        clusters::topology,
     },
 };
 use mainstay_drivers::{
@@ -110,18 +110,18 @@ async fn remove(cx: &Cx<App>, s: &State) -> Result<()> {
 
 /// A node without an address. It has the accounts of the target, so that owners have the same names on both sides.
 async fn temporary(cx: &Cx<App>, s: &State) -> Result<NodePlan> {
-    Ok(temporary_node(&Topology::load(&cx.world, &s.target).await?, &s.node, &s.version, "extract"))
+    Ok(temporary_node(&topology::load(&cx.world, &s.target).await?, &s.node, &s.version, "extract"))
 }
 
 async fn copy(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let plan = temporary(cx, s).await?;
-    let target = Topology::load(&cx.world, &s.target).await?.primary_plan()?;
+    let target = topology::load(&cx.world, &s.target).await?.primary_plan()?;
     let copy = CopyPart { plan, label: label("extract", &cx.operation), target, part: s.part.clone() };
     s.copied = Some(act(cx, copy).await?);
     Ok(())
 }
 
 async fn place(cx: &Cx<App>, s: &State, placing: Placing) -> Result<()> {
-    let target = Topology::load(&cx.world, &s.target).await?.primary_plan()?;
+    let target = topology::load(&cx.world, &s.target).await?.primary_plan()?;
     act(cx, PlacePart { target, part: s.part.clone(), placing }).await.map(drop)
 }

@@ -8,7 +8,7 @@ use crate::{
     state::nodes::destroy,
     state::{
         backups::{self, wal_archive},
-        clusters::topology::Topology,
+        clusters::topology::{self, Topology},
     },
 };
 use mainstay_drivers::{engine::NodePlan, partial::Subset};
@@ -82,7 +82,7 @@ fn node(operation: &OperationId) -> Result<NodeId> {
 async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
-    let (plan, label) = opened(&Topology::load(&cx.world, &s.cluster).await?, &s.version, &cx.operation)?;
+    let (plan, label) = opened(&topology::load(&cx.world, &s.cluster).await?, &s.version, &cx.operation)?;
     act(cx, PrepareNode { plan: plan.clone() }).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
     let restore = RestoreBeside { plan, repository, snapshot, label, drill: None, replay, accept_differences: false, slots: None };
@@ -96,7 +96,7 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
 
 /// After a restart of Mainstay it is open for the rest of the time.
 async fn open(cx: &Cx<App>, s: &State) -> Result<()> {
-    let (plan, label) = opened(&Topology::load(&cx.world, &s.cluster).await?, &s.version, &cx.operation)?;
+    let (plan, label) = opened(&topology::load(&cx.world, &s.cluster).await?, &s.version, &cx.operation)?;
     let seconds = s.closes_at.map_or(0.0, |at| at.seconds_since(cx.world.now()).max(0.0)) as u64;
     let _aside = cx.aside();
     act(cx, KeepOpen { plan, label, seconds }).await.map(drop)

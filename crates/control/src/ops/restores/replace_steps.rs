@@ -12,7 +12,7 @@ use crate::{
     state::{
         clusters::{
             routes::{self, Lead},
-            topology::Topology,
+            topology::{self, Topology},
         },
         restores::db_users,
     },
@@ -57,7 +57,7 @@ pub async fn start_restored(cx: &Cx<App>, plan: NodePlan) -> Result<()> {
 
 /// Lets clients at the primary whose data was just replaced. That data counts from now on, also in a cluster that was closed.
 pub async fn serve_replaced_data(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let mut topology = Topology::load(&cx.world, cluster).await?;
+    let mut topology = topology::load(&cx.world, cluster).await?;
     if topology.cluster.setup.interrupted_by.take().is_some() {
         let mut tx = cx.world.store.begin_write().await?;
         end_interruption(&mut tx, cluster).await?;

@@ -20,7 +20,7 @@ use crate::{
     },
     state::{
         backups::{self, wal_archive},
-        clusters::topology::Topology,
+        clusters::topology::{self, Topology},
         hosts::placement,
         nodes::destroy::{self, Backing},
         restores::db_users,
@@ -90,7 +90,7 @@ impl Operation for DeltaRestore {
         let safety = state.base.safety.clone();
         let backing = state.backing(safety.as_ref());
         let s = &mut state.base;
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         // The swap puts an empty directory aside, by which a repeated swap knows that it is done.
         let aside = label("empty", &cx.operation);
         let shared = match step {
@@ -142,7 +142,7 @@ impl Operation for DeltaRestore {
             UndoEffect::Stop => in_place::UndoEffect::Stop,
             UndoEffect::SafetyBackup if s.skip_safety_backup => return Ok(()),
             UndoEffect::SafetyBackup => {
-                let plan = Topology::load(&cx.world, &s.base.cluster).await?.plan_of(&s.base.node)?;
+                let plan = topology::load(&cx.world, &s.base.cluster).await?.plan_of(&s.base.node)?;
                 return replace_steps::start_restored(cx, plan).await;
             }
         };

@@ -25,7 +25,7 @@ use crate::{
         clusters::{
             preconditions,
             routes::{self, Lead},
-            topology::Topology,
+            topology::{self, Topology},
         },
         monitoring::probe,
         nodes::{
@@ -158,16 +158,16 @@ impl Operation for RestoreInPlace {
     const GIVES_WAY: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, Topology::load(app, &s.cluster).await?.primary_first()).await
+        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first()).await
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         match step {
             Effect::SafetyBackup => safety_backup(cx, s, &topology).await,
             Effect::Restore => {
                 crate::state::hosts::placement::place_anew(&cx.world, &topology, |_| true).await?;
-                restore(cx, s, &Topology::load(&cx.world, &s.cluster).await?, None).await
+                restore(cx, s, &topology::load(&cx.world, &s.cluster).await?, None).await
             }
             Effect::Gather => group_barrier::wait(cx, s.group.as_deref(), GATHER).await,
             Effect::Meet => group_barrier::wait(cx, s.group.as_deref(), MEET).await,
@@ -217,7 +217,7 @@ impl Operation for RestoreInPlace {
         if step == UndoEffect::Swap {
             set_release(cx, &s.cluster, s.upgrade.as_ref().map(|(from, _)| from)).await?;
         }
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         let plan = topology.plan_of(&s.node)?;
         let (new, old) = (label("restored", &cx.operation), label("previous", &cx.operation));
         match step {

@@ -17,7 +17,10 @@ use crate::{
     state::nodes::destroy,
     state::{
         backups::{self, wal_archive},
-        clusters::{routes, topology::Topology},
+        clusters::{
+            routes,
+            topology::{self, Topology},
+        },
         restores::{copy_basis, db_users},
     },
 };
@@ -229,7 +232,7 @@ async fn postpone_expiry(tx: &mut Tx, id: &ClusterId, now: Time) -> Result<()> {
 const LABEL: &str = "restored";
 
 pub(crate) async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.create.cluster).await?;
+    let topology = topology::load(&cx.world, &s.create.cluster).await?;
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
@@ -285,7 +288,7 @@ fn data_age(backup: &Backup) -> String {
 const EMPTY: &str = "before-restore";
 
 pub(crate) async fn swap_in(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.create.cluster).await?;
+    let topology = topology::load(&cx.world, &s.create.cluster).await?;
     for node in topology.primaries() {
         act(cx, SwapData { plan: topology.plan(node)?, label: LABEL.into(), aside: EMPTY.into() }).await?;
     }
@@ -294,7 +297,7 @@ pub(crate) async fn swap_in(cx: &Cx<App>, s: &State) -> Result<()> {
 
 /// The empty directory is deleted only here: a repeated `swap_in` step recognizes by it that the switch is done.
 pub(crate) async fn start(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.create.cluster).await?;
+    let topology = topology::load(&cx.world, &s.create.cluster).await?;
     for node in topology.primaries() {
         destroy::drop_own(cx, &node.id, EMPTY.into()).await?;
     }

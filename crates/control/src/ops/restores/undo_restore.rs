@@ -14,7 +14,10 @@ use crate::{
     },
     state::{
         backups::wal_archive,
-        clusters::{preconditions, routes, topology::Topology},
+        clusters::{
+            preconditions, routes,
+            topology::{self, Topology},
+        },
         nodes::destroy::{self, Coverage},
     },
 };
@@ -73,11 +76,11 @@ impl Operation for UndoRestore {
     const GIVES_WAY: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, Topology::load(app, &s.cluster).await?.primary_first()).await
+        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first()).await
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         let plan = topology.plan_of(&s.node)?;
         match step {
             Effect::Hold => {
@@ -121,7 +124,7 @@ impl Operation for UndoRestore {
     }
 
     async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         match step {
             UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,

@@ -3,7 +3,7 @@
 
 use crate::{
     App,
-    state::clusters::{self, topology::Topology},
+    state::clusters::{self, topology},
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
@@ -59,7 +59,7 @@ pub async fn set(app: &App, cluster: &Cluster, assertions: &[Assertion]) -> Resu
     let new: Vec<Assertion> = assertions.iter().filter(|a| !known.iter().any(|k| k.query == a.query)).cloned().collect();
     if !new.is_empty()
         && clusters::running(cluster).is_ok()
-        && let Ok(plan) = Topology::load(app, &cluster.id).await?.primary_plan()
+        && let Ok(plan) = topology::load(app, &cluster.id).await?.primary_plan()
         && let Err(e) = app.agent.look(&CheckAssertions { plan, assertions: new }).await
         && e.field.as_deref() == Some("query")
     {
@@ -73,7 +73,7 @@ pub async fn set(app: &App, cluster: &Cluster, assertions: &[Assertion]) -> Resu
 /// Runs the assertions on the live data and returns one check for each, in order. Nothing is saved.
 pub async fn try_now(app: &App, cluster: &Cluster, assertions: Vec<Assertion>) -> Result<Vec<Check>> {
     clusters::running(cluster)?;
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let plan = topology.plan(topology.primary()?)?;
     app.agent.look(&Assert { plan, assertions }).await
 }

@@ -6,7 +6,10 @@ use crate::{
     plan,
     requests::backups::schedules,
     state::{
-        clusters::{self, Deployment, topology::Topology},
+        clusters::{
+            self, Deployment,
+            topology::{self, Topology},
+        },
         hosts::engines,
     },
 };
@@ -49,7 +52,7 @@ pub async fn examine(app: &App, project: &Project, wish: &Attachment) -> Result<
     let found = store::clusters::by_name(&mut *app.store.read().await?, &project.id, name.as_str()).await.optional()?;
     let mut topology = match &found {
         None => new_rows(app, project, name, &entry, version).await?,
-        Some(cluster) if cluster.engine == entry.name => clusters::alive(cluster).and(Topology::load(app, &cluster.id).await)?,
+        Some(cluster) if cluster.engine == entry.name => clusters::alive(cluster).and(topology::load(app, &cluster.id).await)?,
         Some(_) => {
             return Err(Error::conflict(ErrorCode::NameTaken, format!("project {} already has a cluster named {name}", project.name)));
         }

@@ -8,7 +8,10 @@ use crate::{
     },
     requests::submit::submit,
     state::{
-        clusters::{managed, serving, slots, topology::Topology},
+        clusters::{
+            managed, serving, slots,
+            topology::{self, Topology},
+        },
         hosts::{engines, placement::KNOWS_USER_OPTIONS},
     },
 };
@@ -23,7 +26,7 @@ use mainstay_rpc::verbs::{CheckDatabase, CheckUser, CheckUserChange, CheckUserRe
 
 pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<DbUser>> {
     managed(cluster)?;
-    Ok(Topology::load(app, &cluster.id).await?.accounts.users.into_iter().map(|account| account.user).collect())
+    Ok(topology::load(app, &cluster.id).await?.accounts.users.into_iter().map(|account| account.user).collect())
 }
 
 fn missing<'a>(noun: &str, name: &str, known: impl Iterator<Item = &'a String>) -> Error {

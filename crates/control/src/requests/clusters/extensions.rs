@@ -4,7 +4,7 @@ use crate::{
     Actor, App,
     ops::clusters::set_extension,
     requests::submit::submit,
-    state::clusters::{running, topology::Topology},
+    state::clusters::{running, topology},
 };
 use mainstay_model::{Error, ErrorCode, OperationId, Result, cluster::Cluster, engine::Extension, error::shown};
 
@@ -20,7 +20,7 @@ pub struct Change<'a> {
 pub async fn list(app: &App, cluster: &Cluster, database: Option<&str>) -> Result<Vec<Extension>> {
     running(cluster)?;
     let not_yet = |_| Error::conflict(ErrorCode::ClusterCreating, format!("cluster {} is still being created", cluster.name));
-    let plan = Topology::load(app, &cluster.id).await?.primary_plan().map_err(not_yet)?;
+    let plan = topology::load(app, &cluster.id).await?.primary_plan().map_err(not_yet)?;
     set_extension::list(app, plan, database).await
 }
 

@@ -9,7 +9,11 @@ use crate::{
     plan::clusters::migration,
     requests::clusters,
     state::{
-        clusters::{running, topology::Topology, unchanged},
+        clusters::{
+            running,
+            topology::{self, Topology},
+            unchanged,
+        },
         hosts::engines,
     },
 };
@@ -76,7 +80,7 @@ pub async fn check(app: &App, project: &ProjectId, request: &MigrationRequest) -
         "it cannot import data",
         "import into a cluster without shards, and shard that one afterwards",
     )?;
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let source = match &request.source {
         Some(new) => Some(judged(app, &topology, new).await?),
         None => None,

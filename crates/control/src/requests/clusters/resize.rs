@@ -9,7 +9,10 @@ use crate::{
     },
     requests::{clusters::settings, submit::submit},
     state::{
-        clusters::{plans, running, topology::Topology},
+        clusters::{
+            plans, running,
+            topology::{self, Topology},
+        },
         hosts::{self, engines},
     },
 };
@@ -42,7 +45,7 @@ pub async fn choose(app: &App, cluster: &Cluster, wish: &SizeWish) -> Result<Siz
 /// An error unless the hosts have room for the size, and the size has room for the data.
 pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planned> {
     running(cluster)?;
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let on: Vec<Option<HostId>> = topology.nodes.iter().map(|node| node.host.clone()).collect();
     let others = topology.nodes.iter().filter(|node| cluster.setup.node_sizes.contains_key(&node.id));
     let mut warnings: Vec<_> = others.map(|node| format!("{} has a size of its own now, and gets the new one too", node.name)).collect();
@@ -127,7 +130,7 @@ pub(crate) async fn for_copy(app: &App, source: &Cluster, plan: &str) -> Result<
     }
     if let Some(size) = size.as_ref().filter(|_| running(source).is_ok()) {
         // A source that does not answer can still be copied from its backup.
-        let checked = check(app, &Topology::load(app, &source.id).await?, size, &sized.settings).await;
+        let checked = check(app, &topology::load(app, &source.id).await?, size, &sized.settings).await;
         if let Some(too_small) = checked.err().filter(|e| e.code == ErrorCode::DoesNotFit) {
             return Err(too_small);
         }
@@ -145,7 +148,7 @@ pub async fn of_new_node(app: &App, cluster: &Cluster, wish: &SizeWish) -> Resul
 }
 
 pub(crate) async fn of_size(app: &App, cluster: &Cluster, size: SizePlan) -> Result<NodeSize> {
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let shared = engines::facts(app, &cluster.engine).await?.map(|facts| facts.shared_settings).unwrap_or_default();
     let own =
         changes(app, cluster, &size, &[topology.primary()?.host.clone()]).await?.into_iter().filter(|(name, _)| !shared.contains(name));

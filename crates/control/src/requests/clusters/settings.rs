@@ -6,7 +6,7 @@ use crate::{
     plan,
     state::{
         self,
-        clusters::{running, topology::Topology, unchanged, unlogged},
+        clusters::{running, topology, unchanged, unlogged},
         hosts::engines,
         monitoring::probe,
     },
@@ -48,7 +48,7 @@ pub async fn view(app: &App, cluster: &Cluster) -> Result<View> {
     let parameters = engines::get(app, &cluster.engine).await?.parameters;
     let mut in_force = Settings::new();
     if cluster.wanted == Wanted::Running {
-        let topology = Topology::load(app, &cluster.id).await?;
+        let topology = topology::load(app, &cluster.id).await?;
         probe::look(app, &topology).await?;
         if let Ok(plan) = topology.primary_plan() {
             let shown = tokio::time::timeout(unlogged::ANSWERS, app.agent.look(&ShowSettings { plan })).await;

@@ -4,7 +4,7 @@ use crate::{
     Actor, App, app,
     ops::clusters::start_stop::start_empty::{self, StartEmpty},
     requests::submit::submit,
-    state::clusters::{self, topology::Topology},
+    state::clusters::{self, topology},
 };
 use mainstay_model::{Error, ErrorCode, OperationId, Result, cluster::Cluster};
 use mainstay_store as store;
@@ -13,7 +13,7 @@ use mainstay_store as store;
 pub async fn check(app: &App, cluster: &Cluster) -> Result<()> {
     clusters::alive(cluster)?;
     clusters::managed(cluster)?;
-    start_empty::refuse_with_data(app, &Topology::load(app, &cluster.id).await?).await
+    start_empty::refuse_with_data(app, &topology::load(app, &cluster.id).await?).await
 }
 
 pub async fn start(app: &App, by: &Actor, cluster: &Cluster, confirm: Option<&str>) -> Result<OperationId> {

@@ -8,7 +8,10 @@ use crate::{
     app::terminals::Seat,
     requests::nodes,
     state::{
-        clusters::{self, topology::Topology},
+        clusters::{
+            self,
+            topology::{self, Topology},
+        },
         hosts::engines,
     },
 };
@@ -41,7 +44,7 @@ pub struct Line {
 
 /// The node to open a terminal on, or why that is not possible.
 pub async fn check(app: &App, cluster: &Cluster, node: &str) -> Result<(Topology, Node)> {
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let node = nodes::find(&topology, node)?.clone();
     clusters::running(cluster)?;
     let engine = engines::get(app, &cluster.engine).await?;

@@ -5,7 +5,10 @@ use crate::{
     ops::clusters::upgrade::{major, minor, rehearse, release_of, undo},
     requests::submit::{submit, submit_to, submit_with},
     state::{
-        clusters::{running, topology::Topology},
+        clusters::{
+            running,
+            topology::{self, Topology},
+        },
         hosts::{builds, engines},
     },
 };
@@ -42,7 +45,7 @@ pub enum How {
 /// `version` may be only the beginning of one. `None` is the newest version that serves the same data.
 pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result<Planned> {
     running(cluster)?;
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let node = topology.primary()?.id.clone();
     let found = target(app, &topology, version).await?;
     if found.version == cluster.version {

@@ -7,7 +7,7 @@ use crate::{
         self,
         clusters::{
             managed,
-            topology::{Topology, census},
+            topology::{self, Topology, census},
         },
         restores::replaced_data,
     },
@@ -88,7 +88,7 @@ pub async fn free(app: &App, cluster: &Cluster, with_replaced_data: bool, confir
     if with_replaced_data {
         app::confirmed(confirm, cluster.name.as_str())?;
     }
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let hosts: BTreeSet<Option<HostId>> = topology.nodes.iter().map(|node| node.host.clone()).collect();
     let hosts: Vec<Option<HostId>> = hosts.into_iter().filter(|host| !app.agent.is_silent(host.as_ref())).collect();
     let before = total_bytes(app, &topology, &hosts).await?;

@@ -4,7 +4,7 @@ use crate::{
     App,
     plan::monitoring::connections::session_clients,
     requests::nodes,
-    state::clusters::{self, gateways, topology::Topology},
+    state::clusters::{self, gateways, topology},
 };
 use futures::future::join_all;
 use mainstay_drivers::engine::NodePlan;
@@ -52,7 +52,7 @@ pub async fn sessions(app: &App, cluster: &Cluster, hides_queries: bool) -> Resu
     // After the nodes, so that the gateways know every session that is still open.
     let (reports, left_out) = gateways::connections(app, &cluster.id).await?;
     let clients = session_clients(&reports);
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let client = |session: &DbSession| {
         let node = topology.nodes.iter().find(|node| node.name == session.node)?;
         clients.get(&(node.address.to_string(), session.peer.clone()?)).cloned()
@@ -162,7 +162,7 @@ pub async fn logs(
         return Err(Error::invalid("lines", format!("the number of lines must be 1 to {MAX_LOG_ENTRIES}")));
     }
     refuse_unfiltered(app, cluster, &filter).await?;
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let node = nodes::find(&topology, node)?;
     let is_plain = cursor.is_none() && filter == LogFilter { hides_queries: filter.hides_queries, ..LogFilter::default() };
     let is_old_host = app.agent.require(node.host.as_ref(), since(SearchLogs::NAME)).is_err() && !filter.hides_queries;
@@ -177,7 +177,7 @@ pub async fn logs(
 /// With the name of the node.
 pub async fn download_logs(app: &App, cluster: &Cluster, node: &str, filter: LogFilter) -> Result<(String, Chunks)> {
     refuse_unfiltered(app, cluster, &filter).await?;
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let plan = topology.plan(nodes::find(&topology, node)?)?;
     Ok((plan.name.clone(), app.agent.chunks(&DownloadLogs { plan, filter }).await?))
 }

@@ -6,7 +6,7 @@ use crate::{
     App,
     app::measures::{Curves, NodeCurves, stored_curves},
     plan::monitoring::metrics::Range,
-    state::clusters::topology::Topology,
+    state::clusters::topology,
 };
 use mainstay_model::{Result, Time, cluster::Cluster, node::Node};
 use mainstay_store as store;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 /// The curves of a cluster's nodes, by node number, for a range that ends at `end`.
 pub async fn until(app: &App, cluster: &Cluster, range: Range, end: Time) -> Result<Curves> {
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     let now = app.now().micros().div_euclid(1_000_000);
     let (to, times) = range.times(end.micros().div_euclid(1_000_000).min(now));
     let mut stored = vec![];

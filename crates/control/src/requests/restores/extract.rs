@@ -13,7 +13,7 @@ use crate::{
         submit::submit,
     },
     state::{
-        clusters::{running, topology::Topology},
+        clusters::{running, topology},
         hosts::{self, engines},
     },
 };
@@ -83,7 +83,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
         replace: request.replace,
         stage: format!("mainstay_{node}"),
     };
-    let primary = Topology::load(app, &target.id).await?.primary_plan()?;
+    let primary = topology::load(app, &target.id).await?.primary_plan()?;
     let mut facts = backup.facts.clone().unwrap_or_default();
     if replay.is_some() {
         // A table may have become a logged one between the backup and the point in time.

@@ -8,7 +8,7 @@ use crate::{
         source::{self, RestoreRequest, Source},
         space::refuse_without_space,
     },
-    state::clusters::topology::Topology,
+    state::clusters::topology,
 };
 use futures::StreamExt;
 pub use mainstay_drivers::partial::Subset;
@@ -81,7 +81,7 @@ pub async fn opened(app: &App, project: &ProjectId, id: &str, database: Option<&
         return Err(missing());
     }
     let cluster = view.cluster_key.as_deref().and_then(ClusterId::parse).ok_or_else(missing)?;
-    let topology = Topology::load(app, &cluster).await?;
+    let topology = topology::load(app, &cluster).await?;
     // The agent knows which version it runs with.
     let (mut plan, label) = open_backup::opened(&topology, &topology.cluster.version, &operation)?;
     if let Some(database) = database {

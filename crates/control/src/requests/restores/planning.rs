@@ -22,7 +22,10 @@ use crate::{
     },
     state::{
         self,
-        clusters::{preconditions, topology::Topology},
+        clusters::{
+            preconditions,
+            topology::{self, Topology},
+        },
         hosts::{self, engines},
         monitoring::probe,
     },
@@ -137,7 +140,7 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     state::clusters::alive(&target)?;
     state::clusters::managed(&target)?;
     state::clusters::accepts_backup_of(&target, &backup.cluster)?;
-    let topology = Topology::load(app, &target.id).await?;
+    let topology = topology::load(app, &target.id).await?;
     preconditions::require_hosts(app, topology.primary_first()).await?;
     let upgrade = if request.follow_version { newer_release(app, &topology, backup).await? } else { None };
     if upgrade.is_none() {

@@ -3,7 +3,7 @@
 use crate::{
     App,
     plan::restores::restore::RestorePlan,
-    state::{self, clusters::topology::Topology, hosts},
+    state::{self, clusters::topology, hosts},
 };
 use mainstay_drivers::disk_limits::Space;
 use mainstay_model::{Error, ErrorCode, HostId, Kind, Result, cluster::Cluster};
@@ -30,7 +30,7 @@ pub(super) async fn check(app: &App, target: Option<&Cluster>, plan: &mut Restor
 
 /// `None` if that is unknown.
 async fn left_beside(app: &App, target: &Cluster, plan: &mut RestorePlan) -> Result<Option<Space>> {
-    let support = match Topology::load(app, &target.id).await?.primary_plan() {
+    let support = match topology::load(app, &target.id).await?.primary_plan() {
         Ok(primary) => state::restores::delta::support(app, primary).await,
         Err(_) => Default::default(),
     };

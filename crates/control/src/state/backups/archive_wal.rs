@@ -4,7 +4,7 @@ use crate::{
     App,
     state::{
         backups::wal_archive::{close, new_line},
-        clusters::topology::Topology,
+        clusters::topology::{self, Topology},
         hosts,
     },
 };
@@ -31,7 +31,7 @@ const HOLD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 /// Starts or continues archiving the WAL of the cluster's primary.
 pub(crate) async fn keep(app: &App, cluster: &Cluster) -> Result<(Line, KeptLog)> {
     let _turn = app.archive_locks.acquire(&cluster.id).await;
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     follow_primary(app, &topology).await?;
     resume_if_due(app, &topology).await?;
     let (kept, ()) = tokio::join!(take_over(app, cluster, &topology), hold_on_replicas(app, &topology));

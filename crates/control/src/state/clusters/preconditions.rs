@@ -2,14 +2,14 @@
 
 use crate::{
     App,
-    state::{clusters::topology::Topology, hosts},
+    state::{clusters::topology, hosts},
 };
 use futures::future::join_all;
 use mainstay_model::{ClusterId, Error, ErrorCode, Result, cluster::Cluster, node::Node, text::operation_title};
 
 /// The usual precondition: the records are right, and the hosts of all nodes answer, except those of fenced ones.
 pub async fn require_all_hosts(app: &App, cluster: &ClusterId) -> Result<()> {
-    let topology = Topology::load(app, cluster).await?;
+    let topology = topology::load(app, cluster).await?;
     refuse_interrupted(&topology.cluster)?;
     require_hosts(app, topology.primary_first()).await
 }

@@ -5,7 +5,7 @@ use crate::{
     App,
     app::{act, act_on},
     state::{
-        clusters::topology::Topology,
+        clusters::topology::{self, Topology},
         nodes::{leaders, replication},
     },
 };
@@ -141,7 +141,7 @@ fn unless_silent(e: Error) -> Result<()> {
 
 /// `read_write` leads to the recorded primary, `read_only` to its replicas.
 pub(crate) async fn lead_by_role(cx: &Cx<App>, cluster: &mainstay_model::ClusterId) -> Result<()> {
-    let topology = Topology::load(&cx.world, cluster).await?;
+    let topology = topology::load(&cx.world, cluster).await?;
     lead(cx, &topology, &Lead::Roles { without: vec![] }).await
 }
 
@@ -165,7 +165,7 @@ pub(crate) async fn check_address(cx: &Cx<App>, cluster: &mainstay_model::Cluste
 
 pub(crate) async fn close(cx: &Cx<App>, cluster: &mainstay_model::ClusterId) -> Result<()> {
     if leaders::stored(&cx.world).await?.led.contains(cluster) {
-        leaders::pause(&cx.world, &Topology::load(&cx.world, cluster).await?, false).await?;
+        leaders::pause(&cx.world, &topology::load(&cx.world, cluster).await?, false).await?;
     }
     for known in cx.world.agent.others() {
         act_on(cx, Some(&known.host.id), RemoveRoute { cluster: cluster.clone() }).await.map(drop).or_else(unless_silent)?;

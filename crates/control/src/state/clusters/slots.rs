@@ -3,7 +3,7 @@
 use crate::{
     App,
     plan::clusters::slots::{SeenSlots, usable, will_be_lost},
-    state::clusters::topology::Topology,
+    state::clusters::topology::{self, Topology},
 };
 use futures::future::join_all;
 use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, db_user::ReplicationSlot};
@@ -94,13 +94,13 @@ pub(crate) async fn list(app: &App, topology: &Topology) -> Result<Vec<Replicati
 
 /// A sentence about the slots that are lost when the data of the cluster is replaced.
 pub async fn lost_with_data(app: &App, cluster: &ClusterId) -> Result<Option<String>> {
-    let topology = Topology::load(app, cluster).await?;
+    let topology = topology::load(app, cluster).await?;
     Ok(will_be_lost(&names(app, &topology).await?))
 }
 
 /// A sentence about the slots that are deleted together with this database.
 pub async fn lost_with_database(app: &App, cluster: &ClusterId, database: &str) -> Result<Option<String>> {
-    let topology = Topology::load(app, cluster).await?;
+    let topology = topology::load(app, cluster).await?;
     if !may_have(app, &topology).await? {
         return Ok(None);
     }

@@ -8,17 +8,14 @@ use std::sync::Arc;
 
 const CHANGES_AT_ONCE: i64 = 1000;
 
-impl Topology {
-    pub async fn load(app: &App, cluster: &ClusterId) -> Result<Self> {
-        let mut conn = app.store.read().await?;
-        let cluster = store::clusters::get(&mut conn, cluster).await?;
-        let nodes = store::nodes::of_cluster(&mut conn, &cluster.id).await?;
-        let accounts = store::accounts::get(&mut conn, app.store.sealer(), &cluster.id).await?;
-        let needs_hosts =
-            (cluster.has_own_failover() || !cluster.setup.node_endpoints.is_empty()) && nodes.iter().any(|n| n.host.is_some());
-        let hosts = if needs_hosts { store::hosts::all(&mut conn).await? } else { vec![] };
-        Ok(Topology { cluster, nodes, accounts, hosts })
-    }
+pub async fn load(app: &App, cluster: &ClusterId) -> Result<Topology> {
+    let mut conn = app.store.read().await?;
+    let cluster = store::clusters::get(&mut conn, cluster).await?;
+    let nodes = store::nodes::of_cluster(&mut conn, &cluster.id).await?;
+    let accounts = store::accounts::get(&mut conn, app.store.sealer(), &cluster.id).await?;
+    let needs_hosts = (cluster.has_own_failover() || !cluster.setup.node_endpoints.is_empty()) && nodes.iter().any(|n| n.host.is_some());
+    let hosts = if needs_hosts { store::hosts::all(&mut conn).await? } else { vec![] };
+    Ok(Topology { cluster, nodes, accounts, hosts })
 }
 
 /// The nodes on a host, each with its cluster.
@@ -35,7 +32,7 @@ pub async fn census(app: &App) -> Result<Arc<Census>> {
     let (head, changed) = changed_since(app, known.as_ref().map(|(seq, _)| *seq)).await?;
     let mut census = known.as_ref().map(|(_, census)| census.clone()).unwrap_or_default();
     for id in changed {
-        let now = match Topology::load(app, &id).await {
+        let now = match load(app, &id).await {
             Ok(topology) => Some(topology).filter(|topology| topology.cluster.deleted_at.is_none()),
             Err(e) if e.kind == Kind::NotFound => None,
             // The others are still looked after.

@@ -4,7 +4,7 @@ use crate::{
     App,
     plan::nodes::leader,
     state::{
-        clusters::topology::Topology,
+        clusters::topology::{self, Topology},
         hosts::{self, engines, shutdowns},
         nodes::leaders,
     },
@@ -56,7 +56,7 @@ pub async fn allow(app: &App, cluster: &Cluster, wanted: Replication) -> Result<
     if wanted != Replication::Async && !engine.capabilities.iter().any(|c| c == "synchronous") {
         return Err(Error::invalid("replication", format!("{} has only async replication in Mainstay", engine.title)));
     }
-    if wanted == Replication::Strict && !leader::spans_hosts(&Topology::load(app, &cluster.id).await?.nodes) {
+    if wanted == Replication::Strict && !leader::spans_hosts(&topology::load(app, &cluster.id).await?.nodes) {
         return Err(needs_two_hosts(format!("add one with `mainstay node add {} --host HOST`", cluster.name)));
     }
     Ok(())

@@ -3,7 +3,10 @@
 use crate::{
     App,
     plan::nodes::{shards, slot_map::States},
-    state::{clusters::topology::Topology, monitoring::probe},
+    state::{
+        clusters::topology::{self, Topology},
+        monitoring::probe,
+    },
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Result,
@@ -19,9 +22,9 @@ pub fn as_seen(app: &App, mut cluster: Cluster) -> Cluster {
     cluster
 }
 
-/// [`Topology::load`], for whatever depends on the role of a node. A sharded cluster is probed for it.
+/// [`topology::load`], for whatever depends on the role of a node. A sharded cluster is probed for it.
 pub async fn load(app: &App, cluster: &ClusterId) -> Result<Topology> {
-    let topology = Topology::load(app, cluster).await?;
+    let topology = topology::load(app, cluster).await?;
     if topology.cluster.is_sharded() {
         probe::look(app, &topology).await?;
     }

@@ -2,14 +2,17 @@
 
 use crate::{
     App,
-    state::{clusters::topology::Topology, restores::delta},
+    state::{
+        clusters::topology::{self, Topology},
+        restores::delta,
+    },
 };
 use mainstay_model::{NodeId, OptionalExtension, Result, backup::Backup, node::Node};
 use mainstay_store as store;
 
 /// The node on whose host a new copy of this backup needs the least space. There is none without reflinks.
 pub(crate) async fn for_new_copy(app: &App, backup: &Backup) -> Result<Option<Node>> {
-    let Some(source) = Topology::load(app, &backup.cluster).await.optional()? else { return Ok(None) };
+    let Some(source) = topology::load(app, &backup.cluster).await.optional()? else { return Ok(None) };
     for node in most_similar_first(app, &source, backup).await? {
         let Ok(plan) = source.plan(&node) else { continue };
         if delta::support(app, plan).await.shares_blocks() {
@@ -24,7 +27,7 @@ pub(crate) async fn beside(app: &App, target: &Topology, backup: &Backup) -> Res
     if !backup.is_restorable() || target.cluster.setup.copy.as_ref().is_none_or(|copy| copy.source != backup.cluster) {
         return Ok(None);
     }
-    let Some(source) = Topology::load(app, &backup.cluster).await.optional()? else { return Ok(None) };
+    let Some(source) = topology::load(app, &backup.cluster).await.optional()? else { return Ok(None) };
     let host = &target.primary()?.host;
     Ok(most_similar_first(app, &source, backup).await?.into_iter().find(|node| node.host == *host).map(|node| node.id))
 }

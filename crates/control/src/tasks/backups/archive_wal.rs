@@ -13,7 +13,7 @@ use crate::{
             archive_wal, cluster_storages, copy_queue, offsite,
             wal_archive::{self, Catalogue, close},
         },
-        clusters::topology::{Topology, census},
+        clusters::topology::{self, census},
         storages::{repositories, undeletable},
     },
     tasks::supervisor::catch_panic,
@@ -106,7 +106,7 @@ async fn release(app: &App, cluster: &Cluster) -> Result<()> {
     if cluster.phase.is_some() {
         return Ok(());
     }
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     // A replica holds WAL until it is told, so the archive is not forgotten before.
     if topology.nodes.iter().any(|node| app.agent.is_silent(node.host.as_ref())) {
         return archive_wal::release(app, &cluster.id, topology.plans()?).await;
@@ -227,7 +227,7 @@ async fn store_one(app: &App, cluster: &Cluster, line: &Line, storage: &StorageI
         description: format!("WAL archive, line {}", line.id),
         created_at: app.now(),
     };
-    let plan = Topology::load(app, &cluster.id).await?.primary_plan()?;
+    let plan = topology::load(app, &cluster.id).await?.primary_plan()?;
     let repository = repositories::repository(app, cluster, storage).await?;
     let to = kept.position.clone();
     let removed = garbage.clone();

@@ -257,8 +257,8 @@ async fn lock_part(app: &App, cluster: &Cluster, part: &Part, until: Time) -> Re
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::backups::suspicious::tests::{backup, good_copy};
     use mainstay_model::backup::Facts;
+    use mainstay_testkit::backups::{backup, good_copy};
 
     const HOUR: i64 = 3_600_000_000;
 

@@ -102,8 +102,9 @@ async fn keep(app: &App, cluster: &Cluster, storage: &StorageId, tests: &Tests) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::backups::suspicious::{PLAUSIBLE, tests::backup};
+    use crate::plan::backups::suspicious::PLAUSIBLE;
     use mainstay_model::backup::{Check, Facts};
+    use mainstay_testkit::backups::backup;
 
     #[test]
     fn a_storage_remembers_why_a_backup_is_suspicious() {

@@ -8,7 +8,7 @@ use crate::{
     Actor, App,
     requests::clusters,
     state::{
-        clusters::topology::{Topology, census},
+        clusters::topology::{self, Topology, census},
         hosts::polling,
         monitoring::probe,
         nodes::multi_primary,
@@ -168,7 +168,7 @@ fn all_run(app: &App, topology: &Topology) -> bool {
 
 /// Returns whether the cluster runs as it should.
 async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Result<bool> {
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     if cluster.is_multi_primary() && !is_served(app, &topology).await? {
         if cluster.phase.is_some() {
             return Ok(true);

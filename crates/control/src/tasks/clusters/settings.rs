@@ -6,7 +6,7 @@ use crate::{
     ops::{clusters::configure, submit},
     state::clusters::{
         settings,
-        topology::{Topology, census},
+        topology::{self, Topology, census},
     },
 };
 use mainstay_model::{Error, Kind, Result, engine::RefusedTuning};
@@ -17,7 +17,7 @@ pub async fn all(app: &App) -> Result<()> {
     for topology in census(app).await?.serving() {
         let refused = topology.nodes.iter().find_map(|n| app.with_observed(&n.id, |seen| seen.refused.clone()));
         if let Some(refused) = refused {
-            return_to_previous(app, &Topology::load(app, &topology.cluster.id).await?, refused).await?;
+            return_to_previous(app, &topology::load(app, &topology.cluster.id).await?, refused).await?;
         }
     }
     Ok(())

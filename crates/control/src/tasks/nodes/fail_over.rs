@@ -8,7 +8,7 @@ use crate::{
     state::{
         clusters::{
             self,
-            topology::{Topology, census},
+            topology::{self, Topology, census},
         },
         hosts,
         monitoring::{alerts, probe},
@@ -95,7 +95,7 @@ fn in_doubt<'a>(app: &App, outages: &Outages, cluster: &'a Cluster) -> Option<&'
 }
 
 async fn check_cluster(app: &App, outages: &Outages, cluster: &Cluster, primary: &NodeId) -> Result<Told> {
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = topology::load(app, &cluster.id).await?;
     if topology.nodes.len() == 1 {
         return Ok(Told::Nothing);
     }

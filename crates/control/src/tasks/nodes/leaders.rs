@@ -9,7 +9,7 @@ use crate::{
         backups::copies,
         clusters::{
             routes::{self, Lead},
-            topology::{Topology, census},
+            topology::{self, Topology, census},
         },
         hosts::{self, polling, shutdowns},
         nodes::{
@@ -169,7 +169,7 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
         }
     }
     let is_idle = app.runner.blocker(id.as_str(), Lock::Joining).await?.is_none();
-    let topology = Topology::load(app, id).await?;
+    let topology = topology::load(app, id).await?;
     let (cluster, nodes) = (&topology.cluster, topology.nodes.iter().collect::<Vec<&Node>>());
     if is_idle {
         let_in_again(app, &topology).await?;

@@ -6,7 +6,7 @@ use crate::{
     state::{
         clusters::{
             routes::{self, Lead},
-            topology::{Topology, census},
+            topology::{self, Topology, census},
         },
         nodes::{leaders, shards::looks},
     },
@@ -56,7 +56,7 @@ async fn update_route(app: &App, known: &Topology, status: &RouteStatus) -> Resu
     if app.runner.blocker(known.cluster.id.as_str(), Lock::Joining).await?.is_some() {
         return Ok(());
     }
-    let topology = Topology::load(app, &known.cluster.id).await?;
+    let topology = topology::load(app, &known.cluster.id).await?;
     let Some(without) = without_reads(app, &topology, status) else { return Ok(()) };
     let route = routes::route(&topology, &Lead::Roles { without }, status.generation, app.options.hold_ms);
     match app.agent.look(&SetRoute { route, engine: topology.cluster.engine.clone() }).await {

@@ -4,7 +4,7 @@ use crate::{
     Actor, App,
     ops::nodes::resync_node::{self, ResyncNode},
     requests::submit::submit_with,
-    state::{clusters::topology::Topology, nodes::leaders},
+    state::{clusters::topology, nodes::leaders},
 };
 use mainstay_model::{
     Kind, NodeId, OptionalExtension, Result,
@@ -35,7 +35,7 @@ async fn find(app: &App, id: &NodeId) -> Result<Option<Node>> {
 }
 
 async fn attempt(app: &App, node: &Node) -> Result<()> {
-    let topology = Topology::load(app, &node.cluster).await?;
+    let topology = topology::load(app, &node.cluster).await?;
     let (cluster, primary) = (&topology.cluster, topology.primary()?);
     let is_there = |node: &Node| !app.observed(&node.id).missing && app.observed(&node.id).state != EngineState::Unknown;
     let serves = cluster.wanted == Wanted::Running && cluster.phase.is_none() && app.observed(&primary.id).state == EngineState::Ready;

@@ -19,7 +19,7 @@ use crate::{
         clusters::{
             preconditions,
             routes::{self, Lead},
-            topology::Topology,
+            topology,
         },
         nodes::destroy,
         storages::{
@@ -156,7 +156,7 @@ impl Operation for DeleteCluster {
 /// The endpoint of a stopped cluster stays closed.
 async fn reopen(cx: &Cx<App>, s: &State) -> Result<()> {
     match s.wanted_before {
-        Some(Wanted::Stopped) => routes::lead(cx, &Topology::load(&cx.world, &s.cluster).await?, &Lead::Closed).await,
+        Some(Wanted::Stopped) => routes::lead(cx, &topology::load(&cx.world, &s.cluster).await?, &Lead::Closed).await,
         _ => routes::lead_by_role(cx, &s.cluster).await,
     }
 }

@@ -12,7 +12,11 @@ use crate::{
         submit::child,
     },
     state::{
-        clusters::{preconditions, rolling_update, slots, topology::Topology, unlogged},
+        clusters::{
+            preconditions, rolling_update, slots,
+            topology::{self, Topology},
+            unlogged,
+        },
         monitoring::probe,
     },
 };
@@ -103,7 +107,7 @@ async fn restart(cx: &Cx<App>, s: &State, why: &str, node: &NodeId) -> Result<()
 }
 
 async fn replicas(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let looks = probe::look(&cx.world, &topology).await?;
     let primary = topology.nodes.iter().zip(&looks).find(|(n, _)| Some(&n.id) == s.primary.as_ref());
     s.primary_first = s.next.is_some() && primary.is_some_and(|(_, seen)| seen.waiting.iter().any(|w| w.primary_first));
@@ -162,7 +166,7 @@ async fn hand_over(cx: &Cx<App>, s: &State) -> Result<()> {
 
 /// Promotes the first primary again.
 pub(crate) async fn hand_back(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let current = &topology.primary()?.id;
     match &s.primary {
         Some(first) if first != current && !topology.cluster.is_sharded() => {
@@ -200,7 +204,7 @@ const REPLAY_MS: u64 = 60_000;
 
 /// Restarts the replicas once more, after they have replayed the primary's lower limit.
 async fn lower_replicas(cx: &Cx<App>, s: &State, primary: &NodeId) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let looks = probe::look(&cx.world, &topology).await?;
     let position = topology.nodes.iter().zip(looks).find(|(n, _)| &n.id == primary).and_then(|(_, seen)| seen.position);
     if let Some(position) = position {

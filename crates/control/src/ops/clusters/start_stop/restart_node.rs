@@ -5,7 +5,10 @@ use crate::{
     app::act,
     ops::nodes::{cold_start, node_steps},
     state::{
-        clusters::{preconditions, rolling_update, routes, settings, topology::Topology},
+        clusters::{
+            preconditions, rolling_update, routes, settings,
+            topology::{self, Topology},
+        },
         monitoring::probe,
     },
 };
@@ -54,7 +57,7 @@ impl Operation for RestartNode {
     const GIVES_WAY: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        let topology = Topology::load(app, &s.cluster).await?;
+        let topology = topology::load(app, &s.cluster).await?;
         preconditions::refuse_interrupted(&topology.cluster)?;
         preconditions::require_hosts(app, [topology.node(&s.node)?]).await
     }
@@ -93,7 +96,7 @@ impl Operation for RestartNode {
 
 /// Clients of a primary do not wait until its replicas have connected again.
 async fn wait_running(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let is_primary = topology.cluster.depends_on(&s.node) && !topology.cluster.is_sharded();
     if is_primary {
         node_steps::wait_for(cx, &s.cluster, &|node, _| node.id == s.node).await?;
@@ -123,7 +126,7 @@ async fn reconnect_replicas(cx: &Cx<App>, topology: &Topology, primary: &NodeId)
 /// An error if the node did not start with its new settings and runs with the previous ones. The task `settings`
 /// then makes the previous ones the cluster's settings again.
 async fn check_settings(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let looks = probe::look(&cx.world, &topology).await?;
     let seen = topology.nodes.iter().zip(looks).find(|(n, _)| n.id == s.node);
     let refused = seen.and_then(|(_, seen)| seen.refused).filter(|r| r.refused.settings == topology.cluster.settings);
@@ -134,7 +137,7 @@ async fn check_settings(cx: &Cx<App>, s: &State) -> Result<()> {
 }
 
 async fn take_own_user(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let (node, protocol) = (topology.node(&s.node)?, since(TakeOwnUser::NAME));
     if s.takes_own_user && cx.world.agent.require(node.host.as_ref(), protocol).is_ok() {
         act(cx, TakeOwnUser { plan: topology.plan(node)? }).await?;
@@ -152,6 +155,6 @@ async fn start_as_before(cx: &Cx<App>, s: &State) -> Result<()> {
 }
 
 async fn start(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     cold_start::start(cx, &topology, topology.node(&s.node)?).await
 }

@@ -13,7 +13,7 @@ use crate::{
         clusters::{
             preconditions,
             routes::{self, Lead},
-            topology::Topology,
+            topology::{self, Topology},
         },
         monitoring::probe,
         nodes::{leaders, multi_primary},
@@ -54,13 +54,13 @@ impl Operation for StartCluster {
     const GIVES_WAY: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        let topology = Topology::load(app, &s.cluster).await?;
+        let topology = topology::load(app, &s.cluster).await?;
         preconditions::refuse_interrupted(&topology.cluster)?;
         preconditions::require_hosts(app, needed_nodes(app, &topology).await?).await
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         match step {
             Effect::StartPrimary => start_primary(cx, &topology, s).await,
             Effect::OpenEndpoint => open_endpoint(cx, &topology).await,
@@ -78,7 +78,7 @@ impl Operation for StartCluster {
         if s.wanted_before == Some(Wanted::Running) {
             return Ok(());
         }
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         match step {
             UndoEffect::StartPrimary if topology.cluster.is_sharded() => node_steps::stop_nodes(cx, topology.replicas_first()).await,
             UndoEffect::StartPrimary => node_steps::stop_nodes(cx, topology.writable()).await,

@@ -8,7 +8,10 @@ use crate::{
     ops::{clusters::create_cluster, nodes::node_steps, submit::label},
     state::{
         backups::wal_archive,
-        clusters::{routes, topology::Topology},
+        clusters::{
+            routes,
+            topology::{self, Topology},
+        },
         hosts::placement,
         monitoring::probe,
         nodes::destroy::{self, Coverage},
@@ -51,7 +54,7 @@ impl Operation for StartEmpty {
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            Effect::Check => refuse_with_data(&cx.world, &Topology::load(&cx.world, &s.cluster).await?).await,
+            Effect::Check => refuse_with_data(&cx.world, &topology::load(&cx.world, &s.cluster).await?).await,
             Effect::Prepare => prepare(cx, &s.cluster).await,
             Effect::StartPrimary => create_cluster::start_primary(cx, &s.cluster).await,
             Effect::SeedReplicas => create_cluster::seed_replicas(cx, &s.cluster).await,
@@ -82,10 +85,10 @@ impl Operation for StartEmpty {
 }
 
 async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let topology = Topology::load(&cx.world, cluster).await?;
+    let topology = topology::load(&cx.world, cluster).await?;
     placement::place_anew(&cx.world, &topology, |_| true).await?;
     probe::look(&cx.world, &topology).await?;
-    for plan in Topology::load(&cx.world, cluster).await?.plans()? {
+    for plan in topology::load(&cx.world, cluster).await?.plans()? {
         act(cx, ReclaimNode { plan: plan.clone() }).await?;
         if cx.world.observed(&plan.id).is_data_lost {
             let (node, aside) = (topology.node(&plan.id)?, label("remains", &cx.operation));

@@ -7,7 +7,7 @@ use crate::{
     state::clusters::{
         preconditions,
         routes::{self, Lead},
-        topology::Topology,
+        topology,
     },
 };
 use mainstay_model::{Result, cluster::Wanted, output};
@@ -35,7 +35,7 @@ impl Operation for StopCluster {
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         match step {
             Effect::CloseEndpoint => routes::lead(cx, &topology, &Lead::Closed).await,
             Effect::StopReplicas => node_steps::stop_nodes(cx, topology.replicas()).await,
@@ -52,7 +52,7 @@ impl Operation for StopCluster {
         if s.wanted_before == Some(Wanted::Stopped) {
             return Ok(());
         }
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         match step {
             UndoEffect::CloseEndpoint => routes::lead_by_role(cx, &s.cluster).await,
             UndoEffect::StopReplicas => cold_start::start_replicas_if_possible(cx, &topology).await,

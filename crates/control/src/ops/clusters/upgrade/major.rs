@@ -22,7 +22,7 @@ use crate::{
             preconditions,
             routes::{self, Lead},
             running,
-            topology::Topology,
+            topology::{self, Topology},
         },
         nodes::destroy::{self, Coverage},
     },
@@ -94,7 +94,7 @@ impl Operation for UpgradeCluster {
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         match step {
             Effect::Rehearse => rehearse(cx, s).await,
             Effect::Lock => {
@@ -139,7 +139,7 @@ impl Operation for UpgradeCluster {
     }
 
     async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         let upgraded = label("upgraded", &cx.operation);
         match step {
             UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,

@@ -15,7 +15,7 @@ use crate::{
     },
     plan::clusters::updates::is_patch,
     state::clusters::preconditions,
-    state::{clusters::topology::Topology, hosts::engines},
+    state::{clusters::topology, hosts::engines},
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
@@ -103,7 +103,7 @@ async fn go_back(cx: &Cx<App>, s: &State) -> Result<()> {
     let mut tx = cx.world.store.begin_write().await?;
     record(&mut tx, &s.cluster, &s.from).await?;
     store::commit(tx).await?;
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let Some(update) = &topology.cluster.setup.rolling_update else { return Ok(()) };
     let started = topology.nodes.iter().filter(|node| update.started.contains(&node.id) && !node.is_fenced()).map(|node| &node.id);
     let (primaries, replicas): (Vec<&NodeId>, Vec<&NodeId>) = started.partition(|node| topology.cluster.depends_on(node));

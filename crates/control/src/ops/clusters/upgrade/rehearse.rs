@@ -7,7 +7,7 @@ use crate::{
     app::act,
     ops::backups::restore_test::{first_failure, temporary_node},
     state::nodes::destroy,
-    state::{backups, clusters::topology::Topology},
+    state::{backups, clusters::topology},
 };
 use mainstay_drivers::upgrade::BROKEN;
 use mainstay_model::{
@@ -98,7 +98,7 @@ pub(super) fn warnings(checks: &[Check]) -> Vec<&str> {
 async fn upgrade(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, None).await?;
-    let plan = temporary_node(&Topology::load(&cx.world, &s.cluster).await?, &s.node, &backup.engine_version, "upgrade");
+    let plan = temporary_node(&topology::load(&cx.world, &s.cluster).await?, &s.node, &backup.engine_version, "upgrade");
     let assertions = store::assertions::of_cluster(&mut *cx.world.store.read().await?, &s.cluster).await?;
     act(cx, PrepareNode { plan: plan.clone() }).await?;
     let restore = RestoreBeside {

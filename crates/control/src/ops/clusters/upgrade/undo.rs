@@ -15,7 +15,7 @@ use crate::{
         submit::label,
     },
     state::{
-        clusters::{preconditions, routes, topology::Topology},
+        clusters::{preconditions, routes, topology},
         nodes::destroy::{self, Coverage},
     },
 };
@@ -74,11 +74,11 @@ impl Operation for UndoUpgrade {
     const GIVES_WAY: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, Topology::load(app, &s.cluster).await?.primary_first()).await
+        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first()).await
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         let plan = topology.plan_of(&s.old.node)?;
         match step {
             Effect::Hold => {
@@ -115,7 +115,7 @@ impl Operation for UndoUpgrade {
     }
 
     async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        let topology = topology::load(&cx.world, &s.cluster).await?;
         match step {
             UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,

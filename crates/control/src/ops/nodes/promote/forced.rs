@@ -25,7 +25,7 @@ use crate::{
         clusters::{
             preconditions,
             routes::{self, Lead},
-            topology::Topology,
+            topology::{self, Topology},
             unlogged,
         },
         monitoring::probe,
@@ -129,7 +129,7 @@ impl Operation for ForcePromote {
     const GIVES_WAY: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, [Topology::load(app, &s.cluster).await?.node(&s.node)?]).await
+        preconditions::require_hosts(app, [topology::load(app, &s.cluster).await?.node(&s.node)?]).await
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
@@ -205,7 +205,7 @@ async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss>
 }
 
 async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     if s.reinstates {
         probe::look(&cx.world, &topology).await?;
         s.ahead = topology.replicas().map(|node| node.id.clone()).collect();
@@ -228,7 +228,7 @@ async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     s.held_at.get_or_insert(cx.world.now());
     leaders::pause(&cx.world, &topology, !s.automatic).await?;
     routes::lead(cx, &topology, &Lead::HoldAndCutWriters).await
@@ -236,7 +236,7 @@ async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
 
 /// Probes the old primary once more before it is killed: if it answers, its last position is known.
 async fn fence(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     probe::look(&cx.world, &topology).await?;
     for id in s.fenced() {
         fence_node(cx, topology.node(id)?, s).await?;
@@ -257,7 +257,7 @@ async fn fence_node(cx: &Cx<App>, node: &Node, s: &State) -> Result<()> {
 
 /// Starts the old primary again if it was running.
 async fn unfence(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     if topology.node(&s.node)?.is_fenced() {
         act(cx, FenceNode { node: s.node.clone() }).await?;
     }
@@ -274,7 +274,7 @@ async fn unfence(cx: &Cx<App>, s: &State) -> Result<()> {
 
 /// The old primary takes no more writes: what it had at its last probe and the node does not have now is lost.
 async fn measure(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     if s.reinstates {
         return act(cx, StartNode { plan: topology.plan_of(&s.node)? }).await.map(drop);
     }
@@ -302,7 +302,7 @@ async fn measure(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 async fn promote(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
     // The old primary is among them, as its rewind needs the log from now on.
     let follow = |n: &NodeId| !s.ahead.contains(n);
@@ -342,7 +342,7 @@ fn event(at: Time, cluster: &Cluster, s: &State, outcome: &str) -> AuditEntry {
 }
 
 async fn open(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     if s.reinstates {
         act(cx, EnsureAccounts { plan: topology.plan_of(&s.node)? }).await?;
     }
@@ -351,7 +351,7 @@ async fn open(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 async fn follow(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     for node in s.fenced().filter(|id| **id != s.old) {
         fence_node(cx, topology.node(node)?, s).await?;
     }

@@ -9,7 +9,7 @@ use crate::{
         backups::{self, archive_wal},
         clusters::{
             routes::{self, Lead},
-            topology::Topology,
+            topology::{self, Topology},
         },
         nodes::leaders,
     },
@@ -54,7 +54,7 @@ fn follows(topology: &Topology) -> Result<Vec<Follow>> {
 
 /// Makes the other nodes replicate from the new primary, and sends read-only traffic to them again.
 pub(super) async fn follow(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let topology = Topology::load(&cx.world, cluster).await?;
+    let topology = topology::load(&cx.world, cluster).await?;
     // One that fails must not keep the others from following.
     let followed = futures::future::join_all(follows(&topology)?.into_iter().map(|f| act(cx, f))).await;
     followed.into_iter().try_for_each(|followed| followed.map(drop))?;
@@ -64,7 +64,7 @@ pub(super) async fn follow(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
 /// The archive must read from the new primary before the next promotion: a primary keeps WAL for it only from its own
 /// promotion on. An archive that does not catch up is no reason to fail; its task reports that.
 async fn follow_with_archive(app: &App, cluster: &ClusterId) -> Result<()> {
-    let cluster = Topology::load(app, cluster).await?.cluster;
+    let cluster = topology::load(app, cluster).await?.cluster;
     for _ in 0..if cluster.log.is_some() { ARCHIVE_LOOKS } else { 0 } {
         match archive_wal::keep(app, &cluster).await {
             Ok((_, kept)) if kept.at.is_none() && kept.broken.is_none() => tokio::time::sleep(Duration::from_millis(100)).await,

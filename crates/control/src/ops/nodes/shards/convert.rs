@@ -18,8 +18,7 @@ use crate::{
         clusters::{
             preconditions,
             routes::{self, Lead},
-            settings,
-            topology::Topology,
+            settings, topology,
         },
         hosts::tunnels,
     },
@@ -87,7 +86,7 @@ impl Operation for ConvertToShards {
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let id = s.reshard.cluster.clone();
-        let topology = Topology::load(&cx.world, &id).await?;
+        let topology = topology::load(&cx.world, &id).await?;
         match step {
             Effect::Check => act(cx, CheckConversion { plan: topology.primary_plan()? }).await.map(drop),
             Effect::SafetyBackup => reshard::safety_backup(cx, &id).await.map(|backup| s.reshard.safety = Some(backup)),
@@ -100,7 +99,7 @@ impl Operation for ConvertToShards {
             Effect::Start => {
                 addresses::node_endpoints(cx, &id).await?;
                 tunnels::connect(&cx.world, &id).await?;
-                let topology = Topology::load(&cx.world, &id).await?;
+                let topology = topology::load(&cx.world, &id).await?;
                 shard_steps::form(cx, &topology, &[(topology.primary()?.id.clone(), HashSlots::all())]).await
             }
             Effect::Serve => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
@@ -137,7 +136,7 @@ impl Operation for ConvertToShards {
     }
 
     async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let topology = Topology::load(&cx.world, &s.reshard.cluster).await?;
+        let topology = topology::load(&cx.world, &s.reshard.cluster).await?;
         match step {
             UndoEffect::Hold => routes::lead_by_role(cx, &s.reshard.cluster).await,
             UndoEffect::Prepare => act(cx, EnsureAccounts { plan: topology.primary_plan()? }).await.map(drop),
@@ -178,7 +177,7 @@ impl Operation for ConvertToShards {
 
 /// What a user chose stays. So does everything if the data of a shard would not fit, as no key may be evicted.
 async fn lower_sizes(cx: &Cx<App>, s: &State) -> Result<()> {
-    let cluster = Topology::load(&cx.world, &s.reshard.cluster).await?.cluster;
+    let cluster = topology::load(&cx.world, &s.reshard.cluster).await?.cluster;
     let mut wanted = configure::State::of(&cluster);
     let mut reasons = cluster.setup.reasons.clone();
     for setting in s.lower_sizes.iter().filter(|setting| !cluster.is_chosen(&setting.name)) {

@@ -7,7 +7,10 @@ use crate::{
     plan::nodes::{candidate, shards},
     state::{
         self,
-        clusters::{preconditions, topology::Topology},
+        clusters::{
+            preconditions,
+            topology::{self, Topology},
+        },
     },
 };
 use mainstay_model::{ClusterId, NodeId, Result, output};
@@ -41,7 +44,7 @@ impl Operation for PromoteInShard {
     const GIVES_WAY: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::refuse_interrupted(&Topology::load(app, &s.cluster).await?.cluster)
+        preconditions::refuse_interrupted(&topology::load(app, &s.cluster).await?.cluster)
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {

@@ -17,7 +17,10 @@ use crate::{
     },
     state::{
         self,
-        clusters::{preconditions, routes, topology::Topology},
+        clusters::{
+            preconditions, routes,
+            topology::{self, Topology},
+        },
         hosts::{self, tunnels},
         monitoring::alerts,
         nodes::destroy,
@@ -133,7 +136,7 @@ impl Operation for Reshard {
             UndoEffect::Move => move_to(cx, &s.cluster, &s.before).await,
             UndoEffect::AddNodes => {
                 remove(cx, &s.cluster, |shard| s.new.contains_key(&shard.number)).await?;
-                let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+                let mut topology = topology::load(&cx.world, &s.cluster).await?;
                 topology.nodes.retain(|node| !s.is_new(&node.id));
                 routes::lead_as_wanted(cx, &topology).await
             }
@@ -191,7 +194,7 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
 async fn add_nodes(cx: &Cx<App>, s: &State) -> Result<()> {
     addresses::node_endpoints(cx, &s.cluster).await?;
     tunnels::connect(&cx.world, &s.cluster).await?;
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = topology::load(&cx.world, &s.cluster).await?;
     for node in topology.nodes.iter().filter(|node| s.is_new(&node.id)) {
         act(cx, PrepareNode { plan: topology.plan(node)? }).await?;
     }

@@ -18,7 +18,7 @@ use crate::{
             damage::{Scrub, Which},
             wal_archive,
         },
-        clusters::topology::Topology,
+        clusters::topology,
         monitoring::probe,
     },
 };
@@ -122,7 +122,7 @@ impl Recovery<'_> {
     async fn plan(&self) -> Result<Vec<ClusterPlan>> {
         let clusters = store::clusters::all_alive(&mut *self.app.store.read().await?).await?;
         for cluster in clusters {
-            probe::look(self.app, &Topology::load(self.app, &cluster.id).await?).await?;
+            probe::look(self.app, &topology::load(self.app, &cluster.id).await?).await?;
         }
         plan::plan(&self.app.store, self.options, &|node| self.app.observed(&node.id).has_no_data()).await
     }

@@ -1,0 +1,140 @@
+//! Describes what a complete backup lacks: pages that were already damaged on the node's disk, and rows of unlogged
+//! and `MEMORY` tables.
+
+use mainstay_model::backup::{Backup, DamagedTable, Facts, UnloggedTable};
+
+/// The name of the check that a backup with damaged pages fails.
+pub const PAGES: &str = "page_checksums";
+
+/// How many objects are listed by name.
+const NAMED: usize = 5;
+
+/// Whether the backup contains damaged pages. A restore of it fails its checks.
+pub fn is_damaged(backup: &Backup) -> bool {
+    backup.facts.as_ref().is_some_and(|f| !f.damaged.is_empty())
+}
+
+/// Lists the damaged pages.
+pub fn damaged(facts: &Facts) -> Option<String> {
+    let all = &facts.damaged;
+    let pages: u64 = all.iter().map(|d| d.count).sum();
+    let verb = if pages == 1 { "page is" } else { "pages are" };
+    (pages > 0).then(|| format!("{pages} {verb} damaged on the disk of {}: {}", facts.node, listed(all, damaged_pages)))
+}
+
+fn damaged_pages(d: &DamagedTable) -> String {
+    let blocks: Vec<String> = d.blocks.iter().map(u32::to_string).collect();
+    let noun = if d.count == 1 { "block" } else { "blocks" };
+    let more = if d.count > blocks.len() as u64 { format!(" and {} more", d.count - blocks.len() as u64) } else { String::new() };
+    format!("{}, {noun} {}{more}", d.name, blocks.join(", "))
+}
+
+/// Lists the tables that are empty after a restore or a promotion.
+pub fn emptied(tables: &[UnloggedTable]) -> Option<String> {
+    let bytes: u64 = tables.iter().map(|t| t.bytes).sum();
+    let noun = if tables.len() == 1 { "unlogged table is" } else { "unlogged tables are" };
+    let names = listed(tables, |t| format!("{} ({})", t.name, size(t.bytes)));
+    let sentence = || {
+        format!("{} {noun} empty afterwards, up to {}: {names}; these rows are in no backup and on no replica", tables.len(), size(bytes))
+    };
+    (!tables.is_empty()).then(sentence)
+}
+
+/// Lists the tables whose rows a backup lacks.
+pub fn emptied_by_restore(facts: &Facts) -> Option<String> {
+    emptied(&facts.unlogged).or_else(|| emptied_by_restart(facts))
+}
+
+/// Lists the tables whose rows a clean stop of the server loses.
+pub fn emptied_by_restart(facts: &Facts) -> Option<String> {
+    let names = listed(&facts.memory_tables, String::clone);
+    let sentence = || format!("MEMORY tables are empty afterwards: {names}; their rows are in no backup, and no undo brings them back");
+    (!names.is_empty()).then(sentence)
+}
+
+/// Names the tables that a backup has without their rows.
+pub fn left_out(facts: &Facts) -> Option<String> {
+    match (&facts.unlogged[..], &facts.memory_tables[..]) {
+        ([], []) => None,
+        ([], memory) => Some(format!("rows of MEMORY tables: {}", listed(memory, String::clone))),
+        (unlogged, _) => Some(format!("rows of unlogged tables: {}", listed(unlogged, |t| t.name.clone()))),
+    }
+}
+
+fn listed<T>(all: &[T], say: impl Fn(&T) -> String) -> String {
+    let mut said: Vec<String> = all.iter().take(NAMED).map(say).collect();
+    if all.len() > NAMED {
+        said.push(format!("and {} more", all.len() - NAMED));
+    }
+    said.join("; ")
+}
+
+fn size(bytes: u64) -> String {
+    const UNITS: [&str; 4] = ["KB", "MB", "GB", "TB"];
+    let power = (bytes.max(1).ilog2() / 10).clamp(1, 4);
+    let value = bytes as f64 / f64::from(1u32 << 10).powi(power as i32);
+    format!("{value:.*} {}", usize::from(value < 10.0), UNITS[power as usize - 1])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_lost_is_named_with_its_size() {
+        let table = |name: &str, bytes| UnloggedTable { name: name.into(), bytes };
+        assert_eq!(emptied(&[]), None);
+        let one = emptied(&[table("shop.public.sessions", 5 << 19)]).unwrap();
+        assert!(
+            one.starts_with(
+                "1 unlogged table is empty afterwards, up to 2.5 MB: shop.public.sessions (2.5 MB); these rows are in no backup"
+            ),
+            "{one}"
+        );
+        let many = emptied(&[0; 7].map(|_| table("a", 40_960))).unwrap();
+        assert!(
+            many.starts_with("7 unlogged tables are empty afterwards, up to 280 KB: a (40 KB); ") && many.contains("and 2 more;"),
+            "{many}"
+        );
+    }
+
+    #[test]
+    fn a_restore_names_unlogged_and_memory_tables() {
+        let unlogged = vec![UnloggedTable { name: "shop.public.sessions".into(), bytes: 8192 }];
+        assert_eq!(emptied_by_restore(&Facts { unlogged: unlogged.clone(), ..Facts::default() }), emptied(&unlogged));
+        let facts = Facts { memory_tables: vec!["shop.cache".into(), "shop.carts".into()], ..Facts::default() };
+        assert!(emptied_by_restore(&facts).unwrap().starts_with("MEMORY tables are empty afterwards: shop.cache; shop.carts;"));
+        assert_eq!(emptied_by_restore(&Facts::default()), None);
+        assert_eq!(left_out(&facts).unwrap(), "rows of MEMORY tables: shop.cache; shop.carts");
+        assert_eq!(left_out(&Facts::default()), None);
+        assert_eq!(emptied_by_restart(&Facts { unlogged, ..Facts::default() }), None);
+    }
+
+    #[test]
+    fn a_backup_of_damaged_pages_waits_for_no_drill() {
+        use crate::backups::test_schedule;
+        use mainstay_model::{StorageId, backup::Proof};
+        use mainstay_testkit::backups;
+        let facts =
+            Facts { damaged: vec![DamagedTable { name: "q".into(), file: "f".into(), blocks: vec![1], count: 1 }], ..Facts::default() };
+        let copies = vec![backups::good_copy(&StorageId::new())];
+        let doubtful = |facts| Backup { proof: Proof::Suspicious, copies: copies.clone(), ..backups::backup(1, facts) };
+        assert!(is_damaged(&doubtful(facts.clone())) && !test_schedule::is_doubtful(&doubtful(facts)));
+        assert!(test_schedule::is_doubtful(&doubtful(Facts::default())));
+    }
+
+    #[test]
+    fn damage_is_named_by_table_and_block() {
+        let damaged_of = |blocks: &[u32], count| DamagedTable {
+            name: "table shop.public.q".into(),
+            file: "base/5/7".into(),
+            blocks: blocks.into(),
+            count,
+        };
+        let facts = |damaged| Facts { node: "shop-1".into(), damaged, ..Facts::default() };
+        assert_eq!(damaged(&facts(vec![])), None);
+        let one = damaged(&facts(vec![damaged_of(&[40], 1)])).unwrap();
+        assert_eq!(one, "1 page is damaged on the disk of shop-1: table shop.public.q, block 40");
+        assert!(damaged(&facts(vec![damaged_of(&[1, 2], 9)])).unwrap().ends_with("blocks 1, 2 and 7 more"));
+    }
+}

@@ -1,0 +1,384 @@
+//! Alerts about missing and failed backups of clusters and groups.
+//!
+//! They are derived from the backups that exist, not from what was tried. A schedule that silently stopped, a job that
+//! reported success without a backup and a Mainstay that was off for a week all look the same: there is no good backup.
+//! If the state is unknown, the alert says so.
+
+#[cfg(test)]
+mod tests;
+
+use crate::backups::{damage, preflight, schedule::slots};
+use mainstay_model::{
+    BackupId, Error, GroupBackupId, ProjectId, Result, ScheduleId, StorageId, Time,
+    alert::{AlertKind, Condition},
+    backup::{Backup, BackupStatus, LastCheck},
+    cluster::Cluster,
+    group::Group,
+    retention::Retention,
+    schedule::{RunStatus, Schedule, ScheduleRun, Timing},
+};
+use std::collections::{BTreeMap, HashMap};
+
+/// The alerts that [`conditions`] decides about.
+pub const KINDS: [AlertKind; 12] = [
+    AlertKind::BackupOverdue,
+    AlertKind::BackupFailed,
+    AlertKind::BackupPartial,
+    AlertKind::DrillFailed,
+    AlertKind::DrillOverdue,
+    AlertKind::RunMissed,
+    AlertKind::StorageUnwell,
+    AlertKind::ControlPlaneLate,
+    AlertKind::ControlPlaneKeyUnsaved,
+    AlertKind::LogBehind,
+    AlertKind::DataDamaged,
+    AlertKind::ClockBehind,
+];
+
+/// A good backup is overdue after this many intervals of the schedule.
+const INTERVALS: f64 = 2.0;
+/// Restore tests are weekly. One more day is not late.
+const DRILL_DAYS: i64 = 8;
+/// Long enough for every weekday to follow every other one.
+const WINDOW_DAYS: i64 = 15;
+
+pub struct WatchedCluster {
+    pub cluster: Cluster,
+    /// With the latest run if it was missed.
+    pub schedules: Vec<(Schedule, Option<ScheduleRun>)>,
+    /// An error if the backups are unknown.
+    pub backups: Result<BackupSummary>,
+    /// What is wrong with the WAL archive, if there is one.
+    pub log: Option<String>,
+}
+
+/// A group that has schedules.
+pub struct WatchedGroup {
+    pub group: Group,
+    /// With the latest run if it was missed.
+    pub schedules: Vec<(Schedule, Option<ScheduleRun>)>,
+    /// An error if the backups are unknown.
+    pub backups: Result<GroupSummary>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct GroupSummary {
+    /// The latest group backup that can be restored completely.
+    pub last_good: Option<Time>,
+    /// The latest finished group backup if it failed, and the reason.
+    pub failed: Option<(GroupBackupId, String)>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct BackupSummary {
+    pub last_good: Option<Time>,
+    /// The ID of the last good backup, and when it was finished.
+    pub last_finished: Option<(BackupId, Time)>,
+    /// For each schedule, the last backup with a good copy in all its storages. Manual backups count too.
+    pub last_whole: HashMap<ScheduleId, Time>,
+    /// The latest finished backup, if it is not a complete one.
+    pub newest: Option<Backup>,
+    /// The latest backup that can be restored, if it is suspicious.
+    pub doubtful: Option<Backup>,
+    /// When the latest restore test failed, unless one has passed since.
+    pub last_failed_drill: Option<Time>,
+    pub last_passed_drill: Option<Time>,
+}
+
+/// A storage with its latest check.
+pub struct WatchedStorage {
+    pub project: ProjectId,
+    pub id: StorageId,
+    pub name: String,
+    pub last_check: Option<LastCheck>,
+}
+
+/// The longest time between two runs in seconds; `None` without runs.
+pub fn interval(timings: &[&Timing], now: Time) -> Result<Option<f64>> {
+    let mut all = Vec::new();
+    for timing in timings {
+        all.extend(slots(timing, now)?.take_while(|slot| *slot <= now.plus_days(WINDOW_DAYS)));
+    }
+    all.sort();
+    let gaps = all.windows(2).map(|pair| pair[1].seconds_since(pair[0]));
+    Ok(gaps.reduce(f64::max))
+}
+
+/// All conditions that hold now.
+pub fn conditions(clusters: &[WatchedCluster], storages: &[WatchedStorage], now: Time) -> Vec<Condition> {
+    let mut intervals = Intervals::default();
+    let mut all: Vec<Condition> = clusters.iter().flat_map(|watched| of_cluster(watched, &mut intervals, now)).collect();
+    all.extend(partial(clusters));
+    all.extend(storages.iter().filter_map(unwell));
+    all
+}
+
+/// Caches the intervals, as many clusters have the same schedules.
+#[derive(Default)]
+pub struct Intervals(HashMap<String, Result<Option<f64>>>);
+
+impl Intervals {
+    pub fn of(&mut self, timings: &[&Timing], now: Time) -> Result<Option<f64>> {
+        self.0.entry(format!("{timings:?}")).or_insert_with(|| interval(timings, now)).clone()
+    }
+}
+
+fn of_cluster(watched: &WatchedCluster, intervals: &mut Intervals, now: Time) -> Vec<Condition> {
+    let c = &watched.cluster;
+    let condition = |kind, sentence| Condition::of_cluster(c, kind, sentence);
+    let found = watched.backups.as_ref().ok();
+    let mut all = vec![];
+    all.extend(overdue(watched, intervals, now).map(|s| condition(AlertKind::BackupOverdue, s)));
+    all.extend(found.and_then(|f| failed(c, f)).map(|s| condition(AlertKind::BackupFailed, s)));
+    all.extend(found.and_then(|f| drill_failed(c, f)).map(|s| condition(AlertKind::DrillFailed, s)));
+    all.extend(found.and_then(|f| drill_overdue(c, f, now)).map(|s| condition(AlertKind::DrillOverdue, s)));
+    all.extend(found.and_then(|f| damaged(c, f)).map(|s| condition(AlertKind::DataDamaged, s)));
+    all.extend(found.and_then(|f| clock_behind(c, f, now)).map(|s| condition(AlertKind::ClockBehind, s)));
+    all.extend(watched.log.clone().map(|s| condition(AlertKind::LogBehind, s)));
+    let of_schedule = |schedule: &Schedule, kind, sentence| Condition {
+        object_kind: "schedule".into(),
+        object: schedule.id.to_string(),
+        object_name: format!("{} {}", c.name, schedule.name),
+        ..condition(kind, sentence)
+    };
+    let behind = all.iter().any(|c| c.kind == AlertKind::BackupOverdue);
+    for (schedule, _) in &watched.schedules {
+        let late = found.filter(|_| !behind).and_then(|f| schedule_overdue(schedule, f, intervals, now));
+        all.extend(late.map(|s| of_schedule(schedule, AlertKind::BackupOverdue, s)));
+    }
+    all.extend(missed_of(&watched.schedules, condition));
+    all
+}
+
+/// All conditions that hold for groups now. Their members have alerts of their own.
+pub fn of_groups(groups: &[WatchedGroup], now: Time) -> Vec<Condition> {
+    let mut intervals = Intervals::default();
+    groups.iter().flat_map(|watched| of_group(watched, &mut intervals, now)).collect()
+}
+
+fn of_group(watched: &WatchedGroup, intervals: &mut Intervals, now: Time) -> Vec<Condition> {
+    let g = &watched.group;
+    let condition = |kind, sentence| Condition {
+        project: g.project.clone(),
+        kind,
+        object_kind: "group".into(),
+        object: g.id.to_string(),
+        object_name: g.name.to_string(),
+        cluster: None,
+        cluster_name: None,
+        clusters: vec![],
+        sentence,
+    };
+    let what = format!("group {}", g.name);
+    let last_good = watched.backups.as_ref().map(|found| found.last_good);
+    let failed = watched.backups.as_ref().ok().and_then(|found| found.failed.as_ref());
+    let mut all = vec![];
+    all.extend(late(&what, &watched.schedules, last_good, intervals, now).map(|s| condition(AlertKind::BackupOverdue, s)));
+    all.extend(failed.map(|(id, why)| condition(AlertKind::BackupFailed, format!("the newest backup of {what} ({id}) failed: {why}"))));
+    all.extend(missed_of(&watched.schedules, condition));
+    all
+}
+
+/// One condition for each schedule whose latest run was missed.
+fn missed_of(schedules: &[(Schedule, Option<ScheduleRun>)], condition: impl Fn(AlertKind, String) -> Condition) -> Vec<Condition> {
+    let of = |(schedule, run): &(Schedule, Option<ScheduleRun>)| {
+        let of_owner = condition(AlertKind::RunMissed, missed(schedule, run.as_ref())?);
+        let object_name = format!("{} {}", of_owner.object_name, schedule.name);
+        Some(Condition { object_kind: "schedule".into(), object: schedule.id.to_string(), object_name, ..of_owner })
+    };
+    schedules.iter().filter_map(of).collect()
+}
+
+fn overdue(watched: &WatchedCluster, intervals: &mut Intervals, now: Time) -> Option<String> {
+    let last_good = watched.backups.as_ref().map(|found| found.last_good);
+    late(&format!("cluster {}", watched.cluster.name), &watched.schedules, last_good, intervals, now)
+}
+
+/// A sentence if the last good backup is older than the schedules allow.
+fn late(
+    what: &str,
+    schedules: &[(Schedule, Option<ScheduleRun>)],
+    last_good: Result<Option<Time>, &Error>,
+    intervals: &mut Intervals,
+    now: Time,
+) -> Option<String> {
+    let enabled: Vec<&Schedule> = schedules.iter().map(|(s, _)| s).filter(|s| s.enabled).collect();
+    let since = enabled.iter().map(|s| s.created_at).min()?;
+    let timings: Vec<&Timing> = enabled.iter().map(|s| &s.timing).collect();
+    let unknown = |e: &Error| Some(format!("it is unknown whether {what} has a good backup: {e}"));
+    let (last_good, interval) = match (last_good, intervals.of(&timings, now)) {
+        (Err(e), _) => return unknown(e),
+        (_, Err(e)) => return unknown(&e),
+        (Ok(last_good), Ok(interval)) => (last_good, interval?),
+    };
+    let reference = last_good.map_or(since, |t| t.max(since));
+    if now.seconds_since(reference) <= INTERVALS * interval {
+        return None;
+    }
+    let last = match last_good {
+        Some(t) => format!("the last good one is from {t}"),
+        None => "there is none".into(),
+    };
+    Some(format!("{what} should have a good backup every {}, but {last}", span(interval)))
+}
+
+/// Checks one schedule, as another one may use other storages. Not called if the whole cluster has no good backup,
+/// which is an alert of its own.
+fn schedule_overdue(schedule: &Schedule, found: &BackupSummary, intervals: &mut Intervals, now: Time) -> Option<String> {
+    // An invalid schedule is already part of the cluster's alert.
+    let interval = intervals.of(&[&schedule.timing], now).ok()?.filter(|_| schedule.enabled)?;
+    if !stays_for(&schedule.retention, INTERVALS * interval) {
+        return None;
+    }
+    let last = found.last_whole.get(&schedule.id).copied();
+    if now.seconds_since(last.map_or(schedule.created_at, |t| t.max(schedule.created_at))) <= INTERVALS * interval {
+        return None;
+    }
+    let last = last.map_or("there is none".into(), |t| format!("the last one is from {t}"));
+    let (name, owner) = (&schedule.name, &schedule.owner);
+    Some(format!("schedule {name} of {owner} should make a good backup in all its storages every {}, but {last}", span(interval)))
+}
+
+/// Whether the latest backup is kept at least this long. Otherwise it is no surprise that it is gone.
+fn stays_for(kept: &Retention, seconds: f64) -> bool {
+    let by_rank = kept.keep_last.is_some_and(|n| n > 0) || kept.gfs.is_some() || kept.max_bytes.is_some();
+    by_rank || kept.days.is_none_or(|days| (days * 86_400) as f64 >= seconds)
+}
+
+fn span(seconds: f64) -> String {
+    let hours = (seconds / 3600.0).ceil() as i64;
+    match hours {
+        1 => "hour".into(),
+        h if h % 24 == 0 && h > 24 => format!("{} days", h / 24),
+        h => format!("{h} hours"),
+    }
+}
+
+/// A cancelled backup did not fail.
+fn failed(c: &Cluster, found: &BackupSummary) -> Option<String> {
+    let b = found.newest.as_ref().filter(|b| b.status == BackupStatus::Failed)?;
+    let why = b.error.as_deref().unwrap_or("no copy was stored");
+    (!matches!(why, "cancelled" | "abandoned")).then(|| format!("the newest backup of cluster {} ({}) failed: {why}", c.name, b.id))
+}
+
+/// No backup is made if the clock is earlier than the end of the last one.
+fn clock_behind(c: &Cluster, found: &BackupSummary, now: Time) -> Option<String> {
+    let (backup, finished) = found.last_finished.as_ref().filter(|(_, finished)| preflight::is_ahead(*finished, now))?;
+    Some(format!(
+        "no backup of cluster {} can be made: its latest backup, {backup}, was finished at {finished}, which is in the future for this \
+         host's clock. Check the clock with `timedatectl`. If it is behind, set it with NTP. If it was ahead when the backup was made, \
+         delete that backup: `mainstay backup delete {backup}`",
+        c.name
+    ))
+}
+
+/// The damage is on the node's disk, not only in the backup.
+fn damaged(c: &Cluster, found: &BackupSummary) -> Option<String> {
+    let backup = found.doubtful.as_ref()?;
+    let damage = damage::damaged(backup.facts.as_ref()?)?;
+    let good = match found.last_good {
+        Some(at) => format!("restore the last good backup, from {at}, as a new cluster and copy the damaged tables from there"),
+        None => "there is no good backup to restore the damaged tables from".into(),
+    };
+    Some(format!(
+        "the data of cluster {} is damaged: {damage}. New backups contain the damage and are not considered good (the latest: {}). \
+         Promote a replica if there is one, or {good}; repair a damaged index with REINDEX. Then check the disk and the memory of the \
+         host",
+        c.name, backup.id
+    ))
+}
+
+fn drill_failed(c: &Cluster, found: &BackupSummary) -> Option<String> {
+    let at = found.last_failed_drill?;
+    Some(format!("a restore or restore test of cluster {0} found at {at} that a backup cannot be restored; see `backup list {0}`", c.name))
+}
+
+fn drill_overdue(c: &Cluster, found: &BackupSummary, now: Time) -> Option<String> {
+    // Mainstay cannot start the backup of an attached cluster.
+    let good = found.last_good.filter(|_| !c.setup.attached)?;
+    let limit = now.plus_days(-DRILL_DAYS);
+    match found.last_passed_drill {
+        Some(at) if at < limit => {
+            Some(format!("no restore test of cluster {} has passed since {at}; run one with `mainstay backup test`", c.name))
+        }
+        Some(_) => None,
+        None if c.created_at < limit && good.max(c.created_at) <= now => {
+            Some(format!("no backup of cluster {} has passed a restore test yet; run one with `mainstay backup test`", c.name))
+        }
+        None => None,
+    }
+}
+
+fn missed(schedule: &Schedule, run: Option<&ScheduleRun>) -> Option<String> {
+    let run = run.filter(|r| schedule.enabled && r.status == RunStatus::Missed)?;
+    let why = run.reason.as_deref().unwrap_or("it could not start in time");
+    Some(format!("schedule {} of {} made no backup at {}: {why}", schedule.name, schedule.owner, run.nominal))
+}
+
+/// One condition for each storage that is missing copies, however many clusters are affected.
+fn partial(clusters: &[WatchedCluster]) -> Vec<Condition> {
+    let mut storages: BTreeMap<String, (Condition, Vec<String>)> = BTreeMap::new();
+    for watched in clusters {
+        let newest = watched.backups.as_ref().ok().and_then(|f| f.newest.as_ref()).filter(|b| b.status == BackupStatus::Partial);
+        let Some(backup) = newest else { continue };
+        for copy in backup.copies.iter().filter(|c| c.status == BackupStatus::Failed) {
+            let (_, lacking) = storages.entry(copy.storage.to_string()).or_insert_with(|| (of_storage(watched, copy), vec![]));
+            lacking.push(watched.cluster.name.to_string());
+        }
+    }
+    let said = |(mut condition, lacking): (Condition, Vec<String>)| {
+        let why = std::mem::take(&mut condition.sentence);
+        condition.sentence = format!("storage {} is missing the latest backup of {}: {why}", condition.object_name, lacking.join(", "));
+        condition
+    };
+    storages.into_values().map(said).collect()
+}
+
+/// A new storage is checked within minutes.
+fn unwell(storage: &WatchedStorage) -> Option<Condition> {
+    let last = storage.last_check.as_ref().filter(|l| !l.ok)?;
+    let bad: Vec<_> = last.rows.iter().filter(|r| r.failed()).map(|r| format!("{}: {}", r.name, r.detail)).collect();
+    let why = if bad.is_empty() { "the storage check failed".into() } else { bad.join("; ") };
+    Some(Condition {
+        project: storage.project.clone(),
+        kind: AlertKind::StorageUnwell,
+        object_kind: "storage".into(),
+        object: storage.id.to_string(),
+        object_name: storage.name.clone(),
+        cluster: None,
+        cluster_name: None,
+        clusters: vec![],
+        sentence: format!("storage {} is unhealthy: {why}", storage.name),
+    })
+}
+
+/// Merges the two conditions of a storage that fails its check and is missing copies, so that there is one alert. It
+/// keeps the kind that is already open.
+pub fn one_matter_each(holding: Vec<Condition>, is_open: impl Fn(&Condition) -> bool) -> Vec<Condition> {
+    let (mut unwell, mut rest): (Vec<_>, Vec<_>) = holding.into_iter().partition(|c| c.kind == AlertKind::StorageUnwell);
+    for lacking in rest.iter_mut().filter(|c| c.kind == AlertKind::BackupPartial) {
+        let Some(at) = unwell.iter().position(|c| c.object == lacking.object) else { continue };
+        let (first, second) = if is_open(&unwell[at]) && !is_open(lacking) {
+            (unwell.swap_remove(at), lacking.sentence.clone())
+        } else {
+            (lacking.clone(), unwell.swap_remove(at).sentence)
+        };
+        *lacking = Condition { sentence: format!("{}; {second}", first.sentence), ..first };
+    }
+    rest.extend(unwell);
+    rest
+}
+
+fn of_storage(watched: &WatchedCluster, copy: &mainstay_model::backup::Copy) -> Condition {
+    Condition {
+        project: watched.cluster.project.clone(),
+        kind: AlertKind::BackupPartial,
+        object_kind: "storage".into(),
+        object: copy.storage.to_string(),
+        object_name: copy.storage_name.clone(),
+        cluster: None,
+        cluster_name: None,
+        clusters: vec![],
+        sentence: copy.error.clone().unwrap_or_else(|| "its copy was not stored".into()),
+    }
+}

@@ -1,0 +1,99 @@
+//! Checks before a backup: how much space it will need, and whether the clock is correct.
+
+use mainstay_model::{Error, ErrorCode, Result, StorageId, Time, backup::Backup};
+
+/// How much earlier than the end of the latest backup the clock may be. Hosts with NTP differ by less.
+const BEHIND_SECONDS: f64 = 300.0;
+
+/// For the repository's own files, and for other writers.
+const FLOOR: u64 = 64 << 20;
+
+/// The bytes that the next backup will add to the storage: one and a half times what the last one added, or a tenth of
+/// the first one, which added everything. `None` without a previous backup.
+pub fn expected(newest_first: &[Backup], storage: &StorageId) -> Option<u64> {
+    let copies = newest_first.iter().flat_map(|b| &b.copies).filter(|c| c.storage == *storage && c.is_good());
+    let mut added = copies.filter_map(|c| c.added_bytes);
+    let last = added.next()?;
+    Some(match added.next() {
+        Some(_) => last.saturating_add(last / 2),
+        None => last / 10,
+    })
+}
+
+/// The free space that a later copy of a backup of `data` bytes needs.
+pub fn room_for_copy(newest_first: &[Backup], storage: &StorageId, data: u64) -> u64 {
+    expected(newest_first, storage).unwrap_or(data / 2).saturating_add(FLOOR)
+}
+
+/// Whether the backup was finished in the future.
+pub fn is_ahead(finished: Time, now: Time) -> bool {
+    finished.seconds_since(now) > BEHIND_SECONDS
+}
+
+/// An error if the clock is earlier than the end of the latest good backup. A backup with too early a date would expire
+/// first, would not be chosen as the latest, and would hide overdue backups.
+pub fn clock_is_sane(now: Time, newest: Option<&Backup>) -> Result<()> {
+    let Some((newest, finished)) = newest.and_then(|b| Some((b, b.finished_at?))) else { return Ok(()) };
+    if !is_ahead(finished, now) {
+        return Ok(());
+    }
+    let sentence = format!(
+        "this host's clock says {now}, but backup {} of this cluster was finished at {finished}, which is in the future. Set the clock \
+         with NTP and start the backup again; if the time of that backup is wrong, delete it",
+        newest.id
+    );
+    Err(Error::failed(ErrorCode::ClockBehind, sentence))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_testkit::backups::{backup, good_copy};
+    use {mainstay_model::backup::BackupStatus, mainstay_model::backup::Copy, mainstay_model::backup::Facts};
+
+    fn stored(copies: &[(&StorageId, Option<u64>, BackupStatus)]) -> Backup {
+        let mut made = backup(1, Facts::default());
+        let copy = |(storage, added_bytes, status): &(&StorageId, Option<u64>, BackupStatus)| Copy {
+            status: *status,
+            added_bytes: *added_bytes,
+            ..good_copy(storage)
+        };
+        made.copies = copies.iter().map(copy).collect();
+        made
+    }
+
+    #[test]
+    fn by_what_earlier_ones_added() {
+        use BackupStatus::{Completed, Failed};
+        let (a, b) = (StorageId::new(), StorageId::new());
+        let first = stored(&[(&a, Some(1000), Completed), (&b, Some(900), Completed)]);
+        let second = stored(&[(&a, Some(40), Completed), (&b, None, Failed)]);
+        let all = [second.clone(), first.clone()];
+        assert_eq!((expected(&[], &a), expected(&all, &StorageId::new())), (None, None));
+        assert_eq!(expected(std::slice::from_ref(&first), &a), Some(100), "the first brought everything");
+        assert_eq!(expected(&all, &a), Some(60));
+        assert_eq!(expected(&all, &b), Some(90), "what failed there says nothing");
+        let huge = stored(&[(&a, Some(u64::MAX), Completed)]);
+        assert_eq!(room_for_copy(&[], &a, 1000), 500 + FLOOR);
+        assert_eq!(room_for_copy(std::slice::from_ref(&first), &a, 1000), 100 + FLOOR);
+        assert_eq!(expected(&[huge, second], &a), Some(u64::MAX));
+    }
+
+    #[test]
+    fn a_clock_behind_the_newest_backup_is_not_believed() {
+        let mut newest = backup(1, Facts::default());
+        let finished = Time::parse("2026-11-30T12:00:00Z").unwrap();
+        newest.finished_at = Some(finished);
+        for (seconds, sane) in [(3600, true), (0, true), (-299, true), (-300, true), (-301, false), (-86_400, false)] {
+            let now = finished.plus_seconds(seconds);
+            let verdict = clock_is_sane(now, Some(&newest));
+            assert_eq!(verdict.is_ok(), sane, "{seconds}");
+            if let Err(e) = verdict {
+                let told = [now.to_string(), finished.to_string(), newest.id.to_string()].iter().all(|word| e.message.contains(word));
+                assert!(told && !e.is_transient(), "{e:?}");
+            }
+        }
+        newest.finished_at = None;
+        assert!(clock_is_sane(Time(0), Some(&newest)).is_ok() && clock_is_sane(Time(0), None).is_ok());
+    }
+}

@@ -1,0 +1,65 @@
+use super::*;
+use crate::backups::pitr::tests::{FAR, NEAR, at, base, part};
+use mainstay_testkit::backups::good_copy;
+
+fn far(stop: u64) -> Backup {
+    Backup { copies: vec![good_copy(&NEAR), good_copy(&FAR)], ..base(stop) }
+}
+
+fn offsite(backups: &[Backup], parts: &[Part]) -> Inventory {
+    Inventory { backups: backups.to_vec(), parts: parts.to_vec() }.within(std::slice::from_ref(&*FAR))
+}
+
+fn newest(inventory: &Inventory, until: Option<i64>) -> Option<(Time, bool)> {
+    inventory.restore_points(until.map(at)).first().map(|point| (point.at, point.replays_wal))
+}
+
+#[test]
+fn only_what_has_arrived_off_site_counts() {
+    let wal = [part(&NEAR, "a", 0, 500), part(&FAR, "a", 0, 300)];
+    assert_eq!(newest(&offsite(&[base(50)], &wal), None), None, "WAL without a backup restores nothing");
+    assert_eq!(newest(&offsite(&[far(50), base(400)], &wal), None), Some((at(300), true)));
+    assert_eq!(newest(&offsite(&[far(50)], &wal[..1]), None), Some((far(50).data_as_of(), false)));
+    assert_eq!(newest(&offsite(&[far(50), far(400)], &wal), None), Some((far(400).data_as_of(), false)));
+}
+
+#[test]
+fn a_gap_ends_the_restore_point_and_is_named() {
+    let inventory = offsite(&[far(50)], &[part(&FAR, "a", 0, 100), part(&FAR, "a", 200, 300)]);
+    assert_eq!(newest(&inventory, None), Some((at(100), true)));
+    assert!(matches!(inventory.unusable().as_slice(), [sentence] if sentence.contains("gap")));
+}
+
+#[test]
+fn no_restore_point_is_after_the_chosen_time() {
+    let inventory = offsite(&[far(50), far(400)], &[part(&FAR, "a", 0, 300)]);
+    assert_eq!(newest(&inventory, Some(120)), Some((at(120), true)));
+    assert_eq!(newest(&inventory, Some(350)), Some((at(300), true)));
+    assert_eq!(newest(&inventory, Some(10)), None);
+}
+
+#[test]
+fn suspicious_and_safety_backups_are_not_chosen_over_good_ones() {
+    let suspicious = Backup { proof: Proof::Suspicious, ..far(300) };
+    let safety = Backup { kind: BackupKind::PreRestore, ..far(200) };
+    let inventory = offsite(&[far(50), safety.clone(), suspicious], &[]);
+    assert_eq!(newest(&inventory, None), Some((far(50).data_as_of(), false)));
+    assert_eq!(inventory.unusable().len(), 1);
+    assert_eq!(offsite(std::slice::from_ref(&safety), &[]).newest().map(|point| point.backup), Some(safety.id));
+}
+
+#[test]
+fn a_restore_of_older_data_is_told_what_is_newer() {
+    let name = ClusterName::parse("shop").unwrap();
+    let inventory = offsite(&[far(50)], &[part(&FAR, "a", 0, 300)]);
+    assert!(inventory.newer_than(at(50), &name).is_some_and(|warning| warning.contains(&at(300).for_flag())));
+    assert_eq!(inventory.newer_than(at(300), &name), None);
+}
+
+#[test]
+fn members_of_a_group_come_back_at_the_last_moment_that_all_have() {
+    let member = |stop, end| (ClusterId::new(), offsite(&[far(stop)], &[part(&FAR, "a", 0, end)]));
+    let times = |members: BTreeMap<_, _>| consistent(&members, &[], None).map(|all| all.values().map(|points| points[0].at).collect());
+    assert_eq!(times([member(50, 300), member(60, 280)].into()), Some(vec![at(280), at(280)]));
+    assert_eq!(times([member(50, 100), member(200, 280)].into()), None::<Vec<Time>>, "their windows do not overlap");
+}

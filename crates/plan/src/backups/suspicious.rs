@@ -1,0 +1,297 @@
+//! Decides whether a backup is so different from the previous one that only a restore test can clear it, and which
+//! backup in a storage is restored by default.
+//!
+//! Only numbers that both backups have are compared: a number that an engine cannot tell is unknown, not 0. Backups
+//! before and after a restore are not compared, as the data was replaced: the one that was restored takes their place.
+
+use mainstay_drivers::{
+    storage::{CONTROL_PLANE, FoundBackup, LOG},
+    tested::{TESTS, Tested},
+};
+use mainstay_model::{
+    BackupId, Error, ErrorCode, Result, Time,
+    backup::{Backup, BackupKind, Facts},
+    restore::{Restore, RestoreStatus},
+};
+use std::collections::BTreeMap;
+
+/// The reason, if the backup is suspicious. `previous` comes from [`measure`].
+pub fn suspicious(data_bytes: u64, facts: &Facts, previous: Option<&Backup>) -> Option<String> {
+    let previous = previous.filter(|p| p.facts.as_ref().is_none_or(|was| was.contents == facts.contents))?;
+    let smaller = previous.data_bytes.and_then(|before| fewer_bytes(data_bytes, before));
+    let was = previous.facts.as_ref();
+    let other = || {
+        let was = was.filter(|was| !was.engine_version.is_empty() && was.engine_version != facts.engine_version)?;
+        Some(format!("made by version {}, the previous one by {}", facts.engine_version, was.engine_version))
+    };
+    smaller.or_else(other).or_else(|| fewer(facts, was?))
+}
+
+/// The backup to compare with: the last good one, unless a restore has replaced the data since.
+pub fn measure(last_good: Option<Backup>, restores: &[Restore]) -> Option<Backup> {
+    let replaced = |b: &Backup, r: &Restore| {
+        let done = matches!(r.status, RestoreStatus::Completed | RestoreStatus::Undone);
+        r.target == b.cluster && done && r.finished_at.is_none_or(|t| t >= b.created_at)
+    };
+    last_good.filter(|b| b.kind != BackupKind::PreRestore && !restores.iter().any(|r| replaced(b, r)))
+}
+
+/// The restore that the data of a cluster comes from.
+pub fn source(restores: &[Restore]) -> Option<&Restore> {
+    let ended = restores.iter().filter(|r| matches!(r.status, RestoreStatus::Completed | RestoreStatus::Undone));
+    ended.max_by_key(|r| r.finished_at).filter(|r| r.status == RestoreStatus::Completed)
+}
+
+pub use mainstay_model::backup::PLAUSIBLE;
+
+fn fewer_bytes(bytes: u64, before: u64) -> Option<String> {
+    let much = bytes.saturating_mul(2) < before;
+    much.then(|| format!("{bytes} bytes, less than half of the {before} bytes of the previous backup"))
+}
+
+/// The prefix and name of each number, and whether a missing one is 0 or unknown.
+const COUNTED: [(&str, &str, bool); 3] = [("keys.", "keys", true), ("tables.", "tables", false), ("live_rows.", "rows", false)];
+
+fn fewer(facts: &Facts, was: &Facts) -> Option<String> {
+    COUNTED.iter().find_map(|(prefix, noun, none_is_zero)| {
+        let (now, then) = (counts(facts, prefix), counts(was, prefix));
+        let (mut rows, mut before) = (0u64, 0u64);
+        for (name, count) in &then {
+            let Some(now) = now.get(name).copied().or(none_is_zero.then_some(0)) else { continue };
+            (rows, before) = (rows.saturating_add(now), before.saturating_add(*count));
+        }
+        // The keys may have moved to a database that had none.
+        let new = now.iter().filter(|(name, _)| *none_is_zero && !then.contains_key(*name)).map(|(_, n)| n);
+        let rows = rows.saturating_add(new.sum());
+        let much = before > 0 && rows.saturating_mul(2) < before;
+        much.then(|| format!("about {rows} {noun}, less than half of the {before} of the previous backup"))
+    })
+}
+
+/// The exact numbers if there are any, else the estimates.
+fn counts<'a>(facts: &'a Facts, prefix: &str) -> BTreeMap<&'a str, u64> {
+    let all = facts.estimates.iter().chain(&facts.exact);
+    all.filter(|(name, _)| name.starts_with(prefix)).map(|(name, count)| (name.as_str(), *count)).collect()
+}
+
+// ---- found in a storage ----
+
+/// The suspicious backups among those found in a storage, oldest first: they failed a restore test, or are much smaller
+/// than the previous backup that is not suspicious, and no restore test has cleared them.
+pub fn doubts(found: &[FoundBackup]) -> BTreeMap<BackupId, String> {
+    let mut doubts = BTreeMap::new();
+    let mut measure: Option<&FoundBackup> = None;
+    for backup in found.iter().filter(|b| is_a_clusters(b)) {
+        let smaller = |m: &FoundBackup| fewer_bytes(backup.data_bytes, m.data_bytes).or_else(|| fewer(&backup.facts, &m.facts));
+        let doubt = match &backup.tested {
+            Some(Tested::Passed) => None,
+            Some(Tested::Damaged(why) | Tested::Doubtful(why)) => Some(why.clone()),
+            None => measure.filter(|m| m.facts.contents == backup.facts.contents).and_then(smaller),
+        };
+        match doubt {
+            Some(why) => drop(doubts.insert(backup.backup.clone(), why)),
+            None => measure = Some(backup),
+        }
+        if is_of(backup, BackupKind::PreRestore) {
+            // The backups after it contain other data.
+            measure = None;
+        }
+    }
+    doubts
+}
+
+fn is_a_clusters(backup: &FoundBackup) -> bool {
+    backup.error.is_none() && ![CONTROL_PLANE, LOG, TESTS].contains(&backup.kind.as_str())
+}
+
+fn is_of(backup: &FoundBackup, kind: BackupKind) -> bool {
+    serde_json::from_value::<BackupKind>(backup.kind.clone().into()).is_ok_and(|k| k == kind)
+}
+
+/// The backup that is restored if the user names none.
+#[derive(Debug, PartialEq)]
+pub enum Choice<'a> {
+    /// The latest complete one.
+    Newest(&'a FoundBackup),
+    /// The latest one is suspicious: the user has to choose between it and an older one.
+    Asks { newest: &'a FoundBackup, why: String, older: &'a FoundBackup },
+}
+
+/// `None` if no backup is complete.
+pub fn choose(found: &[FoundBackup]) -> Option<Choice<'_>> {
+    let mut doubts = doubts(found);
+    let whole: Vec<&FoundBackup> = found.iter().filter(|b| is_a_clusters(b)).collect();
+    let newest = *whole.last()?;
+    // A safety backup contains the data that a restore replaced. A final backup counts only if it is the latest one.
+    let aside = |b: &FoundBackup| is_of(b, BackupKind::PreRestore) || is_of(b, BackupKind::Final) && b.backup != newest.backup;
+    let sound = |b: &&&FoundBackup| !doubts.contains_key(&b.backup);
+    let sound = whole.iter().rev().filter(sound).find(|b| !aside(b)).or_else(|| whole.iter().rev().find(sound));
+    let Some(older) = sound.copied().filter(|b| b.backup != newest.backup) else { return Some(Choice::Newest(newest)) };
+    let why = doubts.remove(&newest.backup).unwrap_or_else(|| "it contains the data that a restore replaced right after it".into());
+    Some(Choice::Asks { newest, why, older })
+}
+
+/// The backup to restore, or an error that names both and says how to choose.
+pub fn chosen<'a>(found: &'a [FoundBackup], cluster: &str) -> Result<Option<&'a FoundBackup>> {
+    let (newest, why, older) = match choose(found) {
+        None => return Ok(None),
+        Some(Choice::Newest(newest)) => return Ok(Some(newest)),
+        Some(Choice::Asks { newest, why, older }) => (newest, why, older),
+    };
+    let made = |at: Time| Time::from_micros(at.micros() / 1_000_000 * 1_000_000);
+    let why = format!(
+        "the latest backup of {}, {} from {}, may not be the right one: {why}. The latest earlier one without this problem is {} from \
+         {}. Choose one of them with --backup {} or --backup {}",
+        mainstay_model::error::shown(cluster),
+        newest.backup,
+        made(newest.created_at),
+        older.backup,
+        made(older.created_at),
+        newest.backup,
+        older.backup,
+    );
+    let choices = vec![newest.backup.to_string(), older.backup.to_string()];
+    Err(Error { choices, ..Error::conflict(ErrorCode::ChooseBackup, why).with_field("backup") })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::{RestoreId, backup};
+    use mainstay_testkit::backups::backup;
+
+    fn facts(version: &str, keys: u64) -> Facts {
+        Facts { engine_version: version.into(), exact: [("keys.db0".into(), keys)].into(), ..Facts::default() }
+    }
+
+    #[test]
+    fn half_the_size_half_the_keys_or_another_version() {
+        let before = backup(1000, facts("7.0", 100));
+        assert_eq!(suspicious(900, &facts("7.0", 90), Some(&before)), None);
+        assert!(suspicious(400, &facts("7.0", 90), Some(&before)).is_some());
+        assert!(suspicious(900, &facts("7.0", 0), Some(&before)).is_some());
+        assert!(suspicious(900, &facts("7.2", 100), Some(&before)).is_some());
+        assert_eq!(suspicious(1, &facts("7.0", 0), None), None);
+        let other_kind = Facts { contents: Some("definitions".into()), ..facts("7.0", 0) };
+        assert_eq!(suspicious(1, &other_kind, Some(&before)), None);
+    }
+
+    fn counted(exact: &[(&str, u64)], estimates: &[(&str, u64)]) -> Facts {
+        let of = |all: &[(&str, u64)]| all.iter().map(|(k, v)| (k.to_string(), *v)).collect();
+        Facts { exact: of(exact), estimates: of(estimates), ..Facts::default() }
+    }
+
+    #[test]
+    fn what_is_unknown_is_not_none_and_nothing_is_counted_twice() {
+        let whole = counted(&[("tables.shop", 4)], &[("live_rows.shop.public.a", 5000), ("live_rows.shop.public.b", 10)]);
+        let fewer = |now: &Facts, was: &Facts| suspicious(1, now, Some(&backup(1, was.clone()))).is_some();
+        assert!(!fewer(&counted(&[("tables.shop", 4)], &[]), &whole), "no statistics yet");
+        assert!(!fewer(&counted(&[], &[("live_rows.shop.public.b", 9)]), &whole));
+        assert!(fewer(&counted(&[], &[("live_rows.shop.public.a", 0), ("live_rows.shop.public.b", 10)]), &whole));
+        assert!(fewer(&counted(&[("tables.shop", 1)], &[]), &whole));
+        // Earlier versions recorded 0 if PostgreSQL did not know the number.
+        let earlier = |rows| counted(&[("tables.shop", 4)], &[("rows.shop", rows), ("rows.shop.public.a", rows)]);
+        assert!(!fewer(&earlier(0), &earlier(5000)));
+        // The numbers of a busy server are estimates, those of a quiet one are exact too.
+        let (quiet, busy) = (counted(&[("keys.db0", 100)], &[("keys.db0", 100)]), counted(&[], &[("keys.db0", 60)]));
+        assert!(!fewer(&busy, &quiet) && fewer(&counted(&[], &[]), &quiet));
+        assert!(!fewer(&counted(&[], &[("keys.db1", 100)]), &quiet), "moved to another database");
+    }
+
+    #[test]
+    fn across_a_restore_nothing_is_measured() {
+        let made = |at, kind| Backup { created_at: Time(at), kind, ..backup(1, facts("1", 1)) };
+        let last = made(10, backup::BackupKind::Scheduled);
+        let restore = |at, status| Restore {
+            id: RestoreId::new(),
+            project: last.project.clone(),
+            backup: last.id.clone(),
+            target: last.cluster.clone(),
+            target_name: "abc".into(),
+            in_place: true,
+            status,
+            started_at: Time(at),
+            finished_at: Some(Time(at)),
+            previous_label: None,
+            previous_node: None,
+            previous_voters: vec![],
+            previous_backup: None,
+            previous_until: None,
+            differences: vec![],
+            undoes: None,
+            skipped_safety_backup: false,
+            safety_backup: None,
+            error: None,
+            until: None,
+        };
+        let by = |restores: &[Restore]| measure(Some(last.clone()), restores).is_some();
+        assert!(by(&[]) && by(&[restore(9, RestoreStatus::Completed)]) && by(&[restore(11, RestoreStatus::Failed)]));
+        assert!(!by(&[restore(11, RestoreStatus::Completed)]) && !by(&[restore(11, RestoreStatus::Undone)]));
+        assert_eq!(measure(Some(made(10, backup::BackupKind::PreRestore)), &[]), None);
+
+        let (first, second) = (restore(11, RestoreStatus::Completed), restore(12, RestoreStatus::Completed));
+        assert_eq!(source(&[first.clone(), second.clone(), restore(13, RestoreStatus::Failed)]), Some(&second));
+        assert_eq!(source(&[first, restore(12, RestoreStatus::Undone)]), None, "what was there before is unknown");
+    }
+
+    fn found(bytes: u64, version: &str, error: Option<&str>) -> FoundBackup {
+        FoundBackup {
+            snapshot: "s".into(),
+            backup: BackupId::new(),
+            kind: "scheduled".into(),
+            description: String::new(),
+            created_at: Time(0),
+            data_bytes: bytes,
+            facts: facts(version, 0),
+            error: error.map(Into::into),
+            tested: None,
+        }
+    }
+
+    /// The ID of the latest backup, and of the one that is proposed instead.
+    fn asks(all: &[FoundBackup]) -> Option<(&BackupId, &BackupId)> {
+        match choose(all) {
+            Some(Choice::Asks { newest, older, .. }) => Some((&newest.backup, &older.backup)),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn an_older_one_is_never_taken_by_itself() {
+        let control_plane = FoundBackup { kind: CONTROL_PLANE.into(), ..found(1, "1", None) };
+        let mut all = vec![
+            found(1000, "7.0", None),
+            found(900, "7.2", None),
+            found(2000, "7.2", Some("torn")),
+            found(300, "7.2", None),
+            found(350, "7.2", None),
+            control_plane,
+        ];
+        assert_eq!(asks(&all), Some((&all[4].backup, &all[1].backup)));
+        assert_eq!(doubts(&all).len(), 2);
+        let refused = chosen(&all, "shop").unwrap_err();
+        assert_eq!(refused.choices, [all[4].backup.to_string(), all[1].backup.to_string()]);
+        assert!(refused.choices.iter().all(|id| refused.message.contains(&format!("--backup {id}"))), "{refused}");
+        assert!(refused.message.contains("less than half of the 900 bytes"), "{refused}");
+        // A passed restore test clears the backup, and later ones are compared with it.
+        all[3].tested = Some(Tested::Passed);
+        assert_eq!(choose(&all), Some(Choice::Newest(&all[4])));
+        all[4].tested = Some(Tested::Damaged("no table".into()));
+        assert_eq!(asks(&all), Some((&all[4].backup, &all[3].backup)));
+        assert_eq!(choose(&all[4..]), Some(Choice::Newest(&all[4])), "there is no other");
+        assert_eq!(choose(&[]), None);
+    }
+
+    #[test]
+    fn what_a_restore_replaced_does_not_come_back_by_itself() {
+        let of = |kind: &str, bytes| FoundBackup { kind: kind.into(), ..found(bytes, "1", None) };
+        let all = [of("manual", 100), of("pre_restore", 1000), of("manual", 100)];
+        assert_eq!(choose(&all), Some(Choice::Newest(&all[2])), "it is measured by nothing");
+        assert_eq!(asks(&all[..2]), Some((&all[1].backup, &all[0].backup)), "lost right after the restore");
+        assert_eq!(choose(&all[1..2]), Some(Choice::Newest(&all[1])), "there is no other");
+        let shrunk = [of("manual", 900), of("final", 1000), of("manual", 100)];
+        assert_eq!(asks(&shrunk), Some((&shrunk[2].backup, &shrunk[0].backup)));
+        assert_eq!(choose(&shrunk[..2]), Some(Choice::Newest(&shrunk[1])), "the cluster's last word");
+        assert_eq!(asks(&shrunk[1..]), Some((&shrunk[2].backup, &shrunk[1].backup)), "where nothing else is left");
+    }
+}

@@ -1,0 +1,69 @@
+//! Remedies for one node of a cluster that serves clients.
+
+use super::{Facts, NodeFacts, remedy};
+use crate::nodes::better_copy;
+use mainstay_model::{
+    node::EngineState,
+    remedy::{Remedy, RemedyAction},
+};
+
+pub(super) fn remedies(facts: &Facts, node: &NodeFacts) -> Vec<Remedy> {
+    let (name, seen) = (&node.node.name, &node.seen);
+    if facts.cluster.depends_on(&node.node.id) {
+        return seen.trouble.iter().map(|_| facts.restart(node, &format!("a part of {name} does not work"))).collect();
+    }
+    if node.node.is_fenced() {
+        return rejoin(facts, node);
+    }
+    if seen.lacks_data() || node.node.phase.is_some() {
+        return replace(facts, node, &format!("{name} has no complete data"));
+    }
+    if seen.is_ahead {
+        let reason = format!("{name} has writes that the primary lacks");
+        return vec![facts.promote(node, &reason), facts.remove(node, &reason)];
+    }
+    if better_copy::is_writable_replica(facts.cluster.role_of(&node.node.id), node.node, seen) {
+        return vec![facts.remove(node, &format!("{name} accepts writes of its own; {}", better_copy::how_to_save_writes(name)))];
+    }
+    if seen.apply_error.is_some() {
+        return replace(facts, node, &format!("{name} has stopped applying changes"));
+    }
+    let reason = match seen.serves() {
+        true if seen.link_up == Some(false) => format!("{name} is not connected to the primary"),
+        true if seen.trouble.is_some() => format!("a part of {name} does not work"),
+        true => return vec![],
+        false => node.condition(),
+    };
+    let mut all = Vec::from_iter(facts.wait(node, facts.settle_seconds, &reason));
+    // A start waits for as long as the node makes progress, so a long recovery is not broken off.
+    if matches!(seen.state, EngineState::Stopped | EngineState::Crashed | EngineState::Starting) {
+        all.push(facts.start(&reason));
+    }
+    if !matches!(seen.state, EngineState::Stopped | EngineState::Crashed) {
+        all.push(facts.restart(node, &reason));
+    }
+    // Only the member itself can say whether it has the only copy of some data. Asking one that hangs would outlast the dry run.
+    if !(facts.cluster.is_multi_primary() && seen.state == EngineState::Unknown) {
+        all.extend(replace(facts, node, &reason));
+    }
+    all
+}
+
+fn rejoin(facts: &Facts, node: &NodeFacts) -> Vec<Remedy> {
+    let name = &node.node.name;
+    let reason = format!("{name} is fenced, as another node has taken over");
+    let command = format!("cluster resync {} --node {name} --rewind", facts.cluster.name);
+    let rewind = node.with_its_loss(remedy(RemedyAction::Rewind, Some(name), format!("Make {name} a replica"), &reason, Some(command)));
+    let can_rewind = !facts.cluster.has_own_failover() && !node.seen.lacks_data();
+    can_rewind.then_some(rewind).into_iter().chain([resync(facts, node, &reason)]).collect()
+}
+
+fn replace(facts: &Facts, node: &NodeFacts, reason: &str) -> Vec<Remedy> {
+    vec![resync(facts, node, reason), facts.remove(node, reason)]
+}
+
+fn resync(facts: &Facts, node: &NodeFacts, reason: &str) -> Remedy {
+    let name = &node.node.name;
+    let command = format!("cluster resync {} --node {name}", facts.cluster.name);
+    node.with_its_loss(remedy(RemedyAction::Resync, Some(name), format!("Rebuild {name}"), reason, Some(command)))
+}

@@ -1,0 +1,229 @@
+//! Decides which updates are pending for a cluster, and which of them its maintenance window applies.
+
+use crate::hosts::build_updates;
+use mainstay_drivers::upgrade::same_series;
+use mainstay_model::{
+    Time,
+    build::{EngineBuild, Wanted, is_pinned, plain},
+    cluster::Cluster,
+    engine::EngineEntry,
+    maintenance::{BadBuild, PendingUpdate, PendingUpdateKind},
+    node::{Node, Observed},
+};
+use mainstay_rpc::verbs::EngineFacts;
+use std::collections::BTreeMap;
+
+/// How long before the end of its life a version is pointed out.
+const NOTICE_DAYS: i64 = 180;
+/// Less than a week, as a change of the clock can shorten one.
+const RESTART_SECONDS: f64 = 6.5 * 86_400.0;
+
+/// What is known to wait. Nothing here says that a cluster is up to date.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Pending {
+    /// The pinned version of the newest build of its series.
+    pub new_build: Option<String>,
+    /// The name of a node, and a file that it runs and that was replaced.
+    pub replaced_file: Option<(String, String)>,
+    /// Whether its package was upgraded to another version.
+    pub is_package_gone: bool,
+    pub settings_wait: bool,
+    /// `None` if the day is not known.
+    pub end_of_life: Option<Time>,
+}
+
+/// `engine` and `facts` are as the first host has them. `builds` are those of the engine and of what it needs, such as Java.
+pub fn pending(
+    cluster: &Cluster,
+    nodes: &[(&Node, &Observed)],
+    engine: &EngineEntry,
+    facts: &EngineFacts,
+    builds: &[EngineBuild],
+) -> Pending {
+    let version = &cluster.version;
+    let series = facts.patch_numbers.unwrap_or(facts.series_numbers).max(1);
+    let is_on_first_host = nodes.iter().all(|(node, _)| node.host.is_none());
+    let has_packages = engine.versions.iter().any(|installed| !is_pinned(installed));
+    Pending {
+        new_build: build_updates::newest(builds, &cluster.engine, version).filter(|to| same_series(version, to, series)),
+        replaced_file: nodes.iter().find_map(|(node, seen)| Some((node.name.clone(), seen.health.replaced_files.first()?.clone()))),
+        is_package_gone: is_on_first_host && has_packages && !is_pinned(version) && !engine.versions.contains(version),
+        settings_wait: nodes.iter().any(|(_, seen)| !seen.waiting.is_empty()),
+        end_of_life: end_of_life(&facts.end_of_life, version),
+    }
+}
+
+fn end_of_life(days: &BTreeMap<String, String>, version: &str) -> Option<Time> {
+    let (_, day) = days.iter().find(|(series, _)| Wanted::parse(series).has_version(version))?;
+    Time::parse(&format!("{day}T00:00:00Z"))
+}
+
+/// `2027-11-11`
+pub fn day(at: Time) -> String {
+    at.in_utc().chars().take(10).collect()
+}
+
+/// Whether a change from one version to the other may be made without a person.
+pub fn is_patch(from: &str, to: &str, patch_numbers: Option<usize>) -> bool {
+    from == to || patch_numbers.is_some_and(|count| same_series(from, to, count))
+}
+
+/// `version 18.6`, or `a new build of version 18.6`.
+fn target(from: &str, to: &str) -> String {
+    let build = if plain(from) == plain(to) { "a new build of " } else { "" };
+    format!("{build}version {}", plain(to))
+}
+
+pub fn update_to(from: &str, to: &str) -> String {
+    format!("the update from {} to {}", plain(from), target(from, to))
+}
+
+/// The new build, if a node did not start with it.
+pub fn bad_build<'a>(cluster: &'a Cluster, pending: &Pending) -> Option<&'a BadBuild> {
+    let bad = cluster.setup.maintenance_log.as_ref()?.bad_build.as_ref()?;
+    (bad.from == cluster.version && pending.new_build.as_ref() == Some(&bad.to)).then_some(bad)
+}
+
+impl Pending {
+    pub fn sentences(&self, cluster: &Cluster, now: Time) -> Vec<PendingUpdate> {
+        let (name, version) = (&cluster.name, &cluster.version);
+        let window = cluster.setup.maintenance_window.as_ref();
+        let upgrades = window.is_some_and(|wanted| wanted.auto_upgrade);
+        let way = |is_automatic: bool, command: &str| match is_automatic {
+            true => format!("the next maintenance window applies that, or now: mainstay cluster {command}"),
+            false => format!("to apply that: mainstay cluster {command}"),
+        };
+        let (restart, upgrade) = (format!("restart {name}"), format!("upgrade {name}"));
+        let new_build = self.new_build.as_ref().map(|to| {
+            let is_automatic = upgrades && bad_build(cluster, self).is_none();
+            format!("{} is available; {}", target(version, to), way(is_automatic, &format!("{upgrade} --to {to}")))
+        });
+        let replaced = match &self.replaced_file {
+            _ if self.is_package_gone => Some(format!("the package of version {version} was replaced; {}", way(upgrades, &upgrade))),
+            Some((node, file)) => Some(format!("{file} was replaced, and {node} still runs the old file; {}", way(upgrades, &restart))),
+            None => None,
+        };
+        let settings = self.settings_wait.then(|| format!("changed settings need a restart; {}", way(window.is_some(), &restart)));
+        let end_of_life = self.end_of_life.filter(|at| *at <= now.plus_days(NOTICE_DAYS)).map(|at| {
+            let ends = if at <= now { "reached" } else { "reaches" };
+            let state = format!("version {} {ends} the end of its life on {}", plain(version), day(at));
+            format!("{state}, after which it gets no security fixes; to leave it: mainstay cluster {upgrade} --to VERSION")
+        });
+        let all = [
+            (PendingUpdateKind::NewBuild, new_build),
+            (PendingUpdateKind::ReplacedPackage, replaced),
+            (PendingUpdateKind::Restart, settings),
+            (PendingUpdateKind::EndOfLife, end_of_life),
+        ];
+        all.into_iter().filter_map(|(kind, sentence)| Some(PendingUpdate { kind, sentence: sentence? })).collect()
+    }
+}
+
+/// What a window does. Each restarts all nodes, and so includes those after it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Work {
+    /// With its pinned version.
+    NewBuild(String),
+    ReplacedPackage,
+    Settings,
+    WeeklyRestart,
+}
+
+impl Work {
+    pub fn in_words(&self, version: &str) -> String {
+        match self {
+            Work::NewBuild(to) => update_to(version, to),
+            Work::ReplacedPackage => "the restart for replaced packages".into(),
+            Work::Settings => "the restart for changed settings".into(),
+            Work::WeeklyRestart => "the weekly restart".into(),
+        }
+    }
+}
+
+/// For the window that `begins` then.
+pub fn work(cluster: &Cluster, pending: &Pending, begins: Time) -> Option<Work> {
+    let wanted = cluster.setup.maintenance_window.as_ref()?;
+    let restarted_in = cluster.setup.maintenance_log.as_ref().and_then(|log| log.restarted_in);
+    let is_week_over = restarted_in.is_none_or(|last| begins.seconds_since(last) >= RESTART_SECONDS);
+    match &pending.new_build {
+        Some(to) if wanted.auto_upgrade && bad_build(cluster, pending).is_none() => Some(Work::NewBuild(to.clone())),
+        _ if wanted.auto_upgrade && (pending.replaced_file.is_some() || pending.is_package_gone) => Some(Work::ReplacedPackage),
+        _ if pending.settings_wait => Some(Work::Settings),
+        _ => (wanted.weekly_restart && is_week_over).then_some(Work::WeeklyRestart),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::{
+        ClusterId, ProjectId,
+        maintenance::{MaintenanceLog, MaintenanceWindow},
+        timing::Window,
+    };
+
+    /// `9.1.0a` stands for 9.1.0 with the build `aaaaaaaaaaaa`.
+    fn full(short: &str) -> String {
+        let (version, id) = short.split_at(short.len() - 1);
+        format!("{version}+{}", id.repeat(12))
+    }
+
+    fn shop(auto_upgrade: bool, weekly_restart: bool, log: MaintenanceLog) -> Cluster {
+        let row = serde_json::json!({
+            "id": ClusterId::new(), "project": ProjectId::new(), "name": "shop", "engine": "memo", "version": full("9.1.0a"),
+            "mode": "single", "wanted": "running", "protected": false, "auto_failover": false, "settings": {}, "allow_list": [],
+            "read_write": {"host": "127.70.1.2", "port": 1}, "next_node": 2, "generation": 1, "created_at": Time(0),
+        });
+        let mut cluster: Cluster = serde_json::from_value(row).unwrap();
+        let window = Window::parse("3-5", "UTC").unwrap();
+        cluster.setup.maintenance_window = Some(Box::new(MaintenanceWindow { window, auto_upgrade, weekly_restart, done_until: Time(0) }));
+        cluster.setup.maintenance_log = Some(Box::new(log));
+        cluster
+    }
+
+    #[test]
+    fn a_patch_keeps_the_series() {
+        assert!(is_patch("7.0.15", "7.0.16", Some(2)) && is_patch("7.0.15", "7.0.15", None));
+        assert!(!is_patch("7.0.15", "8.0.2", Some(2)) && !is_patch("7.0.15", "7.0.16", None));
+    }
+
+    #[test]
+    fn a_window_does_only_what_was_asked_for() {
+        let now = Time(0).plus_days(100);
+        let build = |short: &str| Pending { new_build: Some(full(short)), ..Pending::default() };
+        let replaced = Pending { replaced_file: Some(("shop-1".into(), "/usr/bin/memo".into())), ..Pending::default() };
+        let settings = Pending { settings_wait: true, ..build("9.1.1b") };
+        let bad_build = Some(BadBuild { from: full("9.1.0a"), to: full("9.1.1b"), why: String::new() });
+        let bad = MaintenanceLog { bad_build, ..MaintenanceLog::default() };
+        let restarted = |days: i64| MaintenanceLog { restarted_in: Some(now.plus_days(-days).plus_seconds(3600)), ..Default::default() };
+        let fresh = MaintenanceLog::default;
+        for (cluster, pending, expected) in [
+            (shop(true, false, fresh()), Pending::default(), None),
+            (shop(true, true, fresh()), build("9.1.1b"), Some(Work::NewBuild(full("9.1.1b")))),
+            (shop(false, false, fresh()), build("9.1.1b"), None),
+            (shop(true, false, fresh()), replaced.clone(), Some(Work::ReplacedPackage)),
+            (shop(false, false, fresh()), replaced, None),
+            (shop(false, false, fresh()), settings.clone(), Some(Work::Settings)),
+            (shop(true, false, bad.clone()), build("9.1.1b"), None),
+            (shop(true, false, bad.clone()), settings, Some(Work::Settings)),
+            (shop(true, false, bad), build("9.1.2c"), Some(Work::NewBuild(full("9.1.2c")))),
+            (shop(false, true, fresh()), Pending::default(), Some(Work::WeeklyRestart)),
+            (shop(false, true, restarted(6)), Pending::default(), None),
+            (shop(false, true, restarted(7)), Pending::default(), Some(Work::WeeklyRestart)),
+        ] {
+            assert_eq!(work(&cluster, &pending, now), expected, "{pending:?} with {:?}", cluster.setup);
+        }
+    }
+
+    #[test]
+    fn the_end_of_life_is_shown_when_it_is_near_and_known() {
+        let days = BTreeMap::from([("9.1".to_string(), "2027-11-11".to_string())]);
+        assert_eq!(end_of_life(&days, "9.10.1"), None);
+        let pending = Pending { end_of_life: end_of_life(&days, &full("9.1.0a")), ..Pending::default() };
+        let cluster = shop(false, false, MaintenanceLog::default());
+        let shown = |day: &str| pending.sentences(&cluster, Time::parse(&format!("{day}T12:00:00Z")).unwrap());
+        assert_eq!(shown("2027-05-01"), []);
+        assert!(shown("2027-06-01")[0].sentence.starts_with("version 9.1.0 reaches the end of its life on 2027-11-11"));
+        assert!(shown("2027-11-12")[0].sentence.contains("reached"));
+    }
+}

@@ -1,0 +1,171 @@
+//! The list of all checks, the most urgent first. Scripts rely on the codes.
+
+use crate::monitoring::doctor::{
+    clusters,
+    facts::{ClusterFacts, Gap, HostFacts, InstallationFacts, ProjectFacts},
+    installation,
+};
+
+#[derive(Debug)]
+pub struct Check {
+    pub code: &'static str,
+    pub title: &'static str,
+    /// It names no command, as the dashboard shows it too.
+    pub remedy: &'static str,
+    pub test: Test,
+}
+
+/// By what it is about.
+#[derive(Debug, Clone, Copy)]
+pub enum Test {
+    Cluster(fn(&ClusterFacts) -> Option<Gap>),
+    Project(fn(&ProjectFacts) -> Option<Gap>),
+    Host(fn(&HostFacts) -> Option<Gap>),
+    Installation(fn(&InstallationFacts) -> Option<Gap>),
+}
+
+impl Test {
+    pub fn object_kind(self) -> &'static str {
+        match self {
+            Test::Cluster(_) => "cluster",
+            Test::Project(_) => "project",
+            Test::Host(_) => "host",
+            Test::Installation(_) => "installation",
+        }
+    }
+}
+
+pub const CHECKS: &[Check] = &[
+    Check {
+        code: "no_offsite_storage",
+        title: "No off-site backup storage",
+        remedy: "Add a storage on another machine, so that backups survive the loss of this one.",
+        test: Test::Project(installation::no_offsite_storage),
+    },
+    Check {
+        code: "backups_only_local",
+        title: "Data would be lost with this machine",
+        remedy: "Send the backups and the WAL archive to an off-site storage, and save a kit that names it.",
+        test: Test::Cluster(clusters::backups_only_local),
+    },
+    Check {
+        code: "no_schedule",
+        title: "No automatic backups",
+        remedy: "Create or resume a backup schedule.",
+        test: Test::Cluster(clusters::no_schedule),
+    },
+    Check {
+        code: "restore_not_tested",
+        title: "Restore not tested yet",
+        remedy: "Make a backup, and run a restore test on it.",
+        test: Test::Cluster(clusters::restore_not_tested),
+    },
+    Check {
+        code: "recovery_kit_not_saved",
+        title: "Recovery kit not saved, or out of date",
+        remedy: "Export the recovery key, including storage addresses and credentials, and keep the file on another machine.",
+        test: Test::Project(installation::recovery_kit_not_saved),
+    },
+    Check {
+        code: "control_plane_kit_not_saved",
+        title: "Control-plane kit not saved, or out of date",
+        remedy: "Save the control-plane kit, and keep the file on another machine.",
+        test: Test::Installation(installation::control_plane_kit_not_saved),
+    },
+    Check {
+        code: "no_notification_channel",
+        title: "No one is notified of alerts",
+        remedy: "Add a notification channel.",
+        test: Test::Project(installation::no_notification_channel),
+    },
+    Check {
+        code: "tls_not_required",
+        title: "Plain text is accepted from the network",
+        remedy: "Switch the clients to TLS, then require it.",
+        test: Test::Cluster(clusters::tls_not_required),
+    },
+    Check {
+        code: "no_allow_list",
+        title: "Any IP address can connect",
+        remedy: "Allow only the networks of your applications.",
+        test: Test::Cluster(clusters::no_allow_list),
+    },
+    Check {
+        code: "no_second_factor",
+        title: "Administrators sign in from the network with a password alone",
+        remedy: "Require a second factor or single sign-on.",
+        test: Test::Installation(installation::no_second_factor),
+    },
+    Check {
+        code: "identity_provider_unreachable",
+        title: "The identity provider could not be reached",
+        remedy: "Check the provider and its address. Linked accounts stop working 12 hours after its last answer.",
+        test: Test::Installation(installation::identity_provider_unreachable),
+    },
+    Check {
+        code: "old_password_overdue",
+        title: "An old password still works after its overlap",
+        remedy: "End the overlap of the database user.",
+        test: Test::Cluster(clusters::old_password_overdue),
+    },
+    Check {
+        code: "node_certificate_not_renewed",
+        title: "A node's certificate is not renewed",
+        remedy: "Make sure that the node runs, and that its host answers and has the current Mainstay.",
+        test: Test::Cluster(clusters::node_certificate_not_renewed),
+    },
+    Check {
+        code: "public_url_not_https",
+        title: "TLS is required, but the public address is not HTTPS",
+        remedy: "Set the address at which users reach the service, with https://.",
+        test: Test::Cluster(clusters::public_url_not_https),
+    },
+    Check {
+        code: "end_of_life",
+        title: "The engine's version is at the end of its life",
+        remedy: "Upgrade to a newer major version.",
+        test: Test::Cluster(clusters::end_of_life),
+    },
+    Check {
+        code: "updates_pending",
+        title: "Updates are waiting",
+        remedy: "Apply the updates now, or in the maintenance window.",
+        test: Test::Cluster(clusters::updates_pending),
+    },
+    Check {
+        code: "no_maintenance_window",
+        title: "No maintenance window with automatic updates",
+        remedy: "Choose a weekly window, and turn on automatic updates.",
+        test: Test::Cluster(clusters::no_maintenance_window),
+    },
+    Check {
+        code: "no_host_failover",
+        title: "The loss of one host stops the cluster",
+        remedy: "Use three hosts, keep a replica on another host than the primary, and turn on automatic failover.",
+        test: Test::Cluster(clusters::no_host_failover),
+    },
+    Check {
+        code: "limits_not_enforced",
+        title: "The limits of the plan are not enforced",
+        remedy: "Run Mainstay as root on a host with cgroup v2.",
+        test: Test::Cluster(clusters::limits_not_enforced),
+    },
+    Check {
+        code: "gateway_outdated",
+        title: "The gateway runs an older version",
+        remedy: "Replace the gateway of the host. This closes the connections that the old one still holds.",
+        test: Test::Host(installation::gateway_outdated),
+    },
+    Check {
+        code: "clock_not_synchronized",
+        title: "The clock is not synchronized",
+        remedy: "Turn on time synchronization (NTP) on the host.",
+        test: Test::Host(installation::clock_not_synchronized),
+    },
+    Check {
+        code: "not_a_service",
+        title: "Mainstay does not run as a service",
+        remedy: "Install Mainstay's package on the host, and run it as a service, so that it starts after a reboot.",
+        test: Test::Host(installation::not_a_service),
+    },
+];

@@ -1,0 +1,141 @@
+//! The inputs of the checks of `mainstay doctor`, and the result of a check.
+
+use crate::{backups::offsite::Assessment, clusters::updates::Pending};
+use mainstay_model::{Time, cluster::Cluster, gateway::GatewayState, project};
+
+/// What the caller may see.
+#[derive(Debug, Default)]
+pub struct Facts<'a> {
+    pub clusters: Vec<ClusterFacts<'a>>,
+    pub projects: Vec<ProjectFacts>,
+    pub hosts: Vec<HostFacts>,
+    pub installation: Option<InstallationFacts>,
+}
+
+#[derive(Debug, Clone)]
+pub struct ClusterFacts<'a> {
+    pub cluster: &'a Cluster,
+    pub project: &'a str,
+    pub now: Time,
+    /// Its own and those of its groups. Its own come first.
+    pub schedules: Vec<ScheduleFacts>,
+    /// `None` for a copy, and if the project has no off-site storage that takes backups.
+    pub offsite: Option<Assessment>,
+    /// The ID of its latest good backup.
+    pub last_backup: Option<String>,
+    pub is_restore_tested: bool,
+    pub host_loss: HostLoss,
+    /// Whether a node with a plan has not been asked about its limits.
+    pub has_unchecked_limits: bool,
+    /// Why a node is not held to its plan.
+    pub limit_problem: Option<String>,
+    /// By the name of the node. Empty for engines whose nodes have no certificates.
+    pub certificates: Vec<(&'a str, NodeCertificate)>,
+    /// Database users that have two passwords, each with the planned end of the old one.
+    pub overlaps: Vec<(&'a str, Time)>,
+    /// The setting with the URL at which users reach the engine, if the engine has one.
+    pub public_url_setting: Option<&'a str>,
+    pub updates: Pending,
+}
+
+#[derive(Debug, Clone)]
+pub struct ScheduleFacts {
+    pub name: String,
+    /// `None` for a schedule of the cluster itself.
+    pub group: Option<String>,
+    pub is_enabled: bool,
+}
+
+/// What happens to a cluster if one host is lost.
+#[derive(Debug, Clone, PartialEq)]
+pub enum HostLoss {
+    Survives,
+    /// The installation has no second host.
+    OnlyHost,
+    NodesOnOneHost,
+    /// With the reason.
+    NotReady(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum NodeCertificate {
+    ValidUntil(Time),
+    /// The node did not take one at the last attempt.
+    Refused,
+    /// The node has confirmed none since Mainstay started.
+    Unknown,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct ProjectFacts {
+    pub id: String,
+    pub name: String,
+    pub has_off_site_storage: bool,
+    /// Whether an enabled channel gets alerts.
+    pub has_notifier: bool,
+    pub kit: KitFacts,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct KitFacts {
+    /// When a kit with the current key was last saved.
+    pub saved_at: Option<Time>,
+    /// The storages that a new kit would name, each with the time when it was added or its login changed.
+    pub storages: Vec<(String, Time)>,
+}
+
+/// `None` is what could not be checked.
+#[derive(Debug, Clone, Default)]
+pub struct HostFacts {
+    pub id: String,
+    pub name: String,
+    /// Whether the host answered the question about its clock and its service.
+    pub has_answered: bool,
+    pub is_clock_synchronized: Option<bool>,
+    pub is_service: Option<bool>,
+    pub gateway: Option<GatewayState>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct InstallationFacts {
+    /// `None` if Mainstay does not back itself up.
+    pub kit: Option<KitFacts>,
+    pub is_on_network: bool,
+    /// The administrators who can sign in with a password alone.
+    pub password_only: Vec<String>,
+    /// Why the identity provider could not be reached at the last attempt.
+    pub sso_failure: Option<String>,
+}
+
+/// What a check has found on one object.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Gap {
+    pub detail: String,
+    /// Words in capitals are for the user to fill in.
+    pub command: Option<String>,
+    /// The check could not be made.
+    pub is_unknown: bool,
+}
+
+impl Gap {
+    pub fn new(detail: impl Into<String>) -> Gap {
+        Gap { detail: detail.into(), command: None, is_unknown: false }
+    }
+
+    pub fn unknown(detail: impl Into<String>) -> Gap {
+        Gap { is_unknown: true, ..Gap::new(detail) }
+    }
+
+    pub fn run(self, command: impl Into<String>) -> Gap {
+        Gap { command: Some(command.into()), ..self }
+    }
+
+    /// `arguments` are those of a command of Mainstay.
+    pub fn run_in(self, project: &str, arguments: &str) -> Gap {
+        if project == project::DEFAULT {
+            self.run(format!("mainstay {arguments}"))
+        } else {
+            self.run(format!("mainstay {arguments} --project {project}"))
+        }
+    }
+}

@@ -1,0 +1,429 @@
+//! Alerts about nodes that are down and operations that are stuck.
+
+use crate::{
+    clusters::status,
+    monitoring::alert_delays::{Delays, Pending},
+    nodes::better_copy,
+};
+use mainstay_model::{
+    ClusterId, ProjectId, Time,
+    alert::{Alert, AlertKind, Condition},
+    cluster::{Cluster, Wanted},
+    fleet::Host,
+    node::{EngineState, Node, NodeRole, NodeStatus, Observed},
+    remedy,
+};
+use mainstay_operations::View;
+
+/// The alerts that [`nodes_down`], [`nodes_slow`] and [`stuck`] decide about.
+pub const KINDS: [AlertKind; 3] = [AlertKind::NodeDown, AlertKind::NodeSlow, AlertKind::OperationStuck];
+
+/// A node restarts by itself after a crash, which takes less than this.
+const DOWN_SECONDS: f64 = 30.0;
+/// A start may have to replay much WAL, and a probe may fail on a busy machine.
+const STARTING_SECONDS: f64 = 120.0;
+/// An operation may stop nodes for this long.
+const WORKED_ON_SECONDS: f64 = 300.0;
+
+/// From the last answer of a host.
+const SILENT_SECONDS: f64 = 15.0;
+
+/// A node with the result of its latest probe.
+pub struct NodeHealth {
+    pub node: Node,
+    pub role: NodeRole,
+    pub seen: Observed,
+}
+
+pub struct ClusterHealth {
+    pub cluster: Cluster,
+    pub nodes: Vec<NodeHealth>,
+    /// Whether an operation is working on the cluster.
+    pub is_worked_on: bool,
+}
+
+/// One alert for each node that should run and does not. The sentence of an open alert does not change.
+pub fn nodes_down(clusters: &[ClusterHealth], open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
+    let mut all = vec![];
+    for (health, node) in clusters.iter().flat_map(|health| health.nodes.iter().map(move |n| (health, n))) {
+        let (bad, delay, why) = assess(health, node, now);
+        let told = open.iter().find(|a| a.condition.is(AlertKind::NodeDown, node.node.id.as_str()));
+        let delays = Delays { raise: delay, pause: 10.0, clear: 30.0 };
+        let key = (AlertKind::NodeDown, node.node.id.as_str());
+        if let Some(since) = pending.lasts(key, bad, delays, told.map(|a| a.raised_at), now) {
+            all.push(told.map_or_else(|| down(health, node, &why, (since, now)), |a| a.condition.clone()));
+        }
+    }
+    all
+}
+
+/// One alert for each node that keeps answering too late.
+pub fn nodes_slow(clusters: &[ClusterHealth], open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
+    let one = |(health, NodeHealth { node, seen, .. }): (&ClusterHealth, &NodeHealth)| {
+        let (kind, cluster, name) = (AlertKind::NodeSlow, &health.cluster.name, &node.name);
+        let raised = open.iter().find(|a| a.condition.is(kind, node.id.as_str())).map(|a| a.raised_at);
+        let delays = Delays { raise: STARTING_SECONDS, pause: 30.0, clear: 60.0 };
+        pending.lasts((kind, node.id.as_str()), Some(seen.slow), delays, raised, now)?;
+        let sentence = format!(
+            "node {name} of cluster {cluster} responds slowly, but it is running and serves clients. Check the load of its host, \
+             `mainstay node metrics {cluster}` and `mainstay node logs {cluster} {name}`"
+        );
+        let of_cluster = Condition::of_cluster(&health.cluster, kind, sentence);
+        Some(Condition { object_kind: "node".into(), object: node.id.to_string(), object_name: name.clone(), ..of_cluster })
+    };
+    clusters.iter().flat_map(|health| health.nodes.iter().map(move |node| (health, node))).filter_map(one).collect()
+}
+
+/// One alert for `project`, which is for what concerns the whole installation, and for each one with nodes on the host.
+pub fn host_unreachable(
+    host: &Host,
+    (is_silent, answered_at): (Option<bool>, Option<Time>),
+    there: &[&Cluster],
+    project: &ProjectId,
+    (open, pending, now): (&[Alert], &mut Pending, Time),
+) -> Vec<Condition> {
+    // A call that fails just after a pause of this machine says nothing of the other one.
+    let raise = if answered_at.is_some_and(|at| now.seconds_since(at) >= SILENT_SECONDS) { 3.0 } else { SILENT_SECONDS };
+    let projects: std::collections::BTreeSet<&ProjectId> = there.iter().map(|c| &c.project).chain([project]).collect();
+    let one = |project: &ProjectId| {
+        let (kind, object) = (AlertKind::HostUnreachable, format!("{project}:{}", host.id));
+        let raised = open.iter().find(|a| a.condition.is(kind, &object)).map(|a| a.raised_at);
+        pending.lasts((kind, &object), is_silent, Delays { raise, pause: 10.0, clear: 10.0 }, raised, now)?;
+        Some(Condition {
+            project: project.clone(),
+            kind,
+            object_kind: "host".into(),
+            object,
+            object_name: host.name.clone(),
+            cluster: None,
+            cluster_name: None,
+            clusters: there.iter().filter(|c| &c.project == project).map(|c| c.id.clone()).collect(),
+            sentence: format!("host {0} does not answer, so the state of its nodes is unknown; see `mainstay host show {0}`", host.name),
+        })
+    };
+    projects.into_iter().filter_map(one).collect()
+}
+
+pub fn etcd_unwell(
+    is_unwell: bool,
+    sentence: String,
+    project: &ProjectId,
+    (open, pending, now): (&[Alert], &mut Pending, Time),
+) -> Option<Condition> {
+    let (kind, etcd) = (AlertKind::EtcdUnwell, String::from("etcd"));
+    let told = open.iter().find(|a| a.condition.is(kind, &etcd));
+    pending.lasts((kind, &etcd), Some(is_unwell), Delays { raise: 30.0, pause: 10.0, clear: 10.0 }, told.map(|a| a.raised_at), now)?;
+    let sentence = told.filter(|_| !is_unwell).map_or(sentence, |a| a.condition.sentence.clone());
+    let (object_kind, object, clusters) = ("coordination".into(), etcd.clone(), vec![]);
+    Some(Condition {
+        project: project.clone(),
+        kind,
+        object_kind,
+        object,
+        object_name: etcd,
+        cluster: None,
+        cluster_name: None,
+        clusters,
+        sentence,
+    })
+}
+
+/// `why` is set while it is so.
+pub fn writes_blocked(cluster: &Cluster, why: Option<&String>, (open, pending, now): (&[Alert], &mut Pending, Time)) -> Option<Condition> {
+    let (kind, object) = (AlertKind::WritesBlocked, cluster.id.as_str());
+    let told = open.iter().find(|a| a.condition.is(kind, object));
+    pending.lasts((kind, object), Some(why.is_some()), Delays { raise: 5.0, pause: 5.0, clear: 5.0 }, told.map(|a| a.raised_at), now)?;
+    Some(Condition::of_cluster(cluster, kind, why.or(told.map(|a| &a.condition.sentence))?.clone()))
+}
+
+/// The same alert for an engine that runs and refuses writes, as etcd does at its quota.
+pub fn writes_refused(health: &ClusterHealth, (open, pending, now): (&[Alert], &mut Pending, Time)) -> Option<Condition> {
+    let (cluster, kind) = (&health.cluster, AlertKind::WritesBlocked);
+    let answers = |n: &&NodeHealth| n.seen.state == EngineState::Ready && now.seconds_since(n.seen.at) <= status::STALE_SECONDS;
+    let mut known = health.nodes.iter().filter(answers).peekable();
+    let is_known = known.peek().is_some();
+    let why =
+        known.find_map(|n| Some(format!("node {} of cluster {} refuses writes: {}", n.node.name, cluster.name, n.seen.write_refusal()?)));
+    let bad = if cluster.wanted == Wanted::Running { is_known.then_some(why.is_some()) } else { Some(false) };
+    let told = open.iter().find(|a| a.condition.is(kind, cluster.id.as_str()));
+    let delays = Delays { raise: if health.is_worked_on { WORKED_ON_SECONDS } else { DOWN_SECONDS }, pause: 10.0, clear: 10.0 };
+    pending.lasts((kind, cluster.id.as_str()), bad, delays, told.map(|a| a.raised_at), now)?;
+    told.map(|a| a.condition.clone()).or_else(|| Some(Condition::of_cluster(cluster, kind, why?)))
+}
+
+/// Whether the node is down (`None` if unknown), for how many seconds that is normal, and the reason.
+fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>, f64, String) {
+    let cluster = &health.cluster;
+    if cluster.wanted != Wanted::Running {
+        return (Some(false), 0.0, String::new());
+    }
+    let is_made = cluster.phase.is_some() || node.node.phase.is_some_and(|phase| phase != NodeStatus::Fenced);
+    let is_old = now.seconds_since(node.seen.at) > status::STALE_SECONDS && !node.node.is_fenced();
+    if is_made || is_old {
+        return (None, 0.0, String::new());
+    }
+    let (status, why) = status::node_status(&node.node, node.role, cluster.wanted, &node.seen, now);
+    let delay = match status {
+        NodeStatus::Running | NodeStatus::Lagging | NodeStatus::Ahead if node.seen.trouble.is_none() => {
+            return (Some(false), 0.0, String::new());
+        }
+        _ if health.is_worked_on => WORKED_ON_SECONDS,
+        NodeStatus::Unknown | NodeStatus::Seeding | NodeStatus::Running => STARTING_SECONDS,
+        _ => DOWN_SECONDS,
+    };
+    (Some(true), delay, why.or(node.seen.trouble.clone()).unwrap_or_else(|| "it does not answer".into()))
+}
+
+fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, (since, now): (Time, Time)) -> Condition {
+    let (cluster, name) = (&health.cluster.name, &node.node.name);
+    let follows =
+        |n: &&NodeHealth| n.role == NodeRole::Replica && health.cluster.shard_of(&n.node.id) == health.cluster.shard_of(&node.node.id);
+    let replicas: Vec<_> = health.nodes.iter().filter(follows).filter(|n| !n.node.is_fenced()).map(|n| (&n.node, &n.seen)).collect();
+    let is_silent_primary = node.role == NodeRole::Primary && node.seen.state == EngineState::Unknown && !health.cluster.is_multi_primary();
+    let is_fed = |seen: &Observed| seen.link_up == Some(true) && now.seconds_since(seen.at) <= status::STALE_SECONDS;
+    let fed = replicas.iter().find(|(_, seen)| is_silent_primary && is_fed(seen));
+    let what = match node.role {
+        _ if node.node.is_fenced() => "a former primary",
+        _ if health.cluster.is_multi_primary() && health.nodes.len() > 1 => "one of several primaries",
+        NodeRole::Replica if node.seen.is_ahead => "a replica with writes that the primary lacks",
+        NodeRole::Replica => "a replica",
+        NodeRole::Primary if !replicas.is_empty() => "the primary",
+        NodeRole::Primary if health.cluster.is_sharded() => "the only node of a shard",
+        NodeRole::Primary => "the only node",
+    };
+    let details = match better_copy::is_writable_replica(node.role, &node.node, &node.seen) {
+        true => better_copy::how_to_save_writes(name),
+        false => format!("for details, run `mainstay node logs {cluster} {name}`"),
+    };
+    let sentence = if health.cluster.setup.attached {
+        format!("the attached cluster {cluster} has been unhealthy since {since}: {why}. Check it on the machines where it runs")
+    } else if let Some((replica, _)) = fed {
+        format!(
+            "Mainstay has had no answer from node {name}, the primary of cluster {cluster}, since {since}: {why}. It still feeds {}, so it \
+             is running and may take writes. Check the load of its host, and the network between that and the first host",
+            replica.name
+        )
+    } else {
+        format!(
+            "node {name}, {what} of cluster {cluster}, has been down since {since}: {why}; {details}. {}",
+            remedy::hint(cluster.as_str())
+        )
+    };
+    Condition {
+        object_kind: "node".into(),
+        object: node.node.id.to_string(),
+        object_name: name.clone(),
+        ..Condition::of_cluster(&health.cluster, AlertKind::NodeDown, sentence)
+    }
+}
+
+/// One alert for each operation that needs a decision. If a child operation is stuck, the alert is about its parent.
+pub fn stuck(operations: &[View]) -> Vec<Condition> {
+    let is_part = |o: &View| operations.iter().any(|whole| o.parent.as_ref() == Some(&whole.id));
+    operations.iter().filter(|o| !is_part(o)).filter_map(undecided).collect()
+}
+
+fn undecided(o: &View) -> Option<Condition> {
+    let of = o.cluster.as_ref().filter(|name| !name.is_empty()).map(|name| format!(" of {name}")).unwrap_or_default();
+    let kind = mainstay_model::text::operation_title(&o.kind);
+    let cluster = o.cluster_key.as_deref().and_then(ClusterId::parse);
+    Some(Condition {
+        project: ProjectId::parse(o.project.as_deref()?)?,
+        kind: AlertKind::OperationStuck,
+        object_kind: "operation".into(),
+        object: o.id.to_string(),
+        object_name: format!("{kind}{of}"),
+        cluster_name: o.cluster.clone().filter(|_| cluster.is_some()),
+        cluster,
+        clusters: vec![],
+        sentence: format!("{}; {}", o.failure()?, mainstay_operations::ways_out(&o.id)),
+    })
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use mainstay_operations::Status;
+    use serde_json::json;
+    use {mainstay_model::NodeId, mainstay_model::OperationId};
+
+    pub fn at(seconds: i64) -> Time {
+        Time::from_micros(0).plus_seconds(seconds)
+    }
+
+    pub fn cluster(wanted: &str, phase: Option<&str>) -> Cluster {
+        let text = json!({
+            "id": ClusterId::new(), "project": ProjectId::new(), "name": "shop", "engine": "memo", "version": "1", "mode": "single",
+            "wanted": wanted, "phase": phase, "phase_reason": null, "primary": null, "protected": false, "auto_failover": false,
+            "settings": {}, "allow_list": [], "read_write": {"host": "127.70.1.2", "port": 1}, "read_only": null, "next_node": 2,
+            "generation": 1, "created_at": at(0), "deleted_at": null,
+        });
+        serde_json::from_value(text).unwrap()
+    }
+
+    pub fn node(role: NodeRole, phase: Option<NodeStatus>, state: EngineState) -> NodeHealth {
+        let text = json!({
+            "id": NodeId::new(), "cluster": ClusterId::new(), "name": format!("shop-{role:?}").to_lowercase(), "number": 1,
+            "address": {"host": "127.70.1.2", "port": 1}, "phase": phase, "created_at": at(0),
+        });
+        let seen = Observed { state, role: Some(role), link_up: Some(true), ..Observed::unknown(at(0), "exit code 1") };
+        NodeHealth { node: serde_json::from_value(text).unwrap(), role, seen }
+    }
+
+    pub fn raised_at(condition: Condition, raised_at: Time) -> Alert {
+        Alert { id: mainstay_model::AlertId::new(), condition, raised_at, acknowledged_at: None, acknowledged_by: None, cleared_at: None }
+    }
+
+    /// The alert, and after how many seconds it is raised.
+    fn raised(mut health: ClusterHealth) -> Option<(i64, String)> {
+        let mut pending = Pending::default();
+        for seconds in (0..600).step_by(5) {
+            health.nodes[0].seen.at = at(seconds);
+            if let Some(c) = nodes_down(std::slice::from_ref(&health), &[], &mut pending, at(seconds)).pop() {
+                return Some((seconds, c.sentence));
+            }
+        }
+        None
+    }
+
+    #[test]
+    fn a_node_that_should_serve_and_does_not_is_told_of() {
+        use EngineState::{Crashed, Ready, Starting, Stopped, Unknown};
+        let primary = |state| node(NodeRole::Primary, None, state);
+        let health =
+            |wanted: &str, phase, node, is_worked_on| ClusterHealth { cluster: cluster(wanted, phase), nodes: vec![node], is_worked_on };
+        let fenced = node(NodeRole::Replica, Some(NodeStatus::Fenced), Stopped);
+        let mut half = primary(Ready);
+        half.seen.trouble = Some("its second process does not answer".into());
+        for (what, health, after) in [
+            ("without its companion", health("running", None, half, false), Some(120)),
+            ("crashed", health("running", None, primary(Crashed), false), Some(30)),
+            ("stopped", health("running", None, primary(Stopped), false), Some(30)),
+            ("starting", health("running", None, primary(Starting), false), Some(120)),
+            ("not known", health("running", None, primary(Unknown), false), Some(120)),
+            ("under an operation", health("running", None, primary(Stopped), true), Some(300)),
+            ("fenced", health("running", None, fenced, false), Some(30)),
+            ("serves", health("running", None, primary(Ready), false), None),
+            ("stopped on request", health("stopped", None, primary(Stopped), false), None),
+            ("being created", health("running", Some("creating"), primary(Stopped), true), None),
+            ("being seeded", health("running", None, node(NodeRole::Replica, Some(NodeStatus::Seeding), Stopped), false), None),
+        ] {
+            assert_eq!(raised(health).map(|(seconds, _)| seconds), after, "{what}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_refuses_writes_raises_an_alert() {
+        for (wanted, blocked, is_probed, after) in [
+            ("running", Some("it is full"), true, Some(30)),
+            ("running", Some("it is full"), false, None),
+            ("running", None, true, None),
+            ("stopped", Some("it is full"), true, None),
+        ] {
+            let nodes = vec![node(NodeRole::Primary, None, EngineState::Ready)];
+            let (mut health, mut pending) =
+                (ClusterHealth { cluster: cluster(wanted, None), nodes, is_worked_on: false }, Pending::default());
+            health.nodes[0].seen.blocked = blocked.map(Into::into);
+            let raised = (0..600).step_by(5).find_map(|seconds| {
+                health.nodes[0].seen.at = at(if is_probed { seconds } else { 0 });
+                Some((seconds, writes_refused(&health, (&[], &mut pending, at(seconds)))?.sentence))
+            });
+            let sentence = "node shop-primary of cluster shop refuses writes: it is full";
+            assert_eq!(raised, after.map(|seconds| (seconds, sentence.into())), "{wanted} {blocked:?} {is_probed}");
+        }
+    }
+
+    #[test]
+    fn a_slow_primary_is_not_down_and_no_promotion_is_advised() {
+        let mut nodes = vec![node(NodeRole::Primary, None, EngineState::Unknown), node(NodeRole::Replica, None, EngineState::Ready)];
+        nodes[0].seen.slow = true;
+        let (health, mut pending) = ([ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false }], Pending::default());
+        let slow = (0..600).step_by(5).find_map(|seconds| Some((seconds, nodes_slow(&health, &[], &mut pending, at(seconds)).pop()?)));
+        let (after, alert) = slow.unwrap();
+        assert!(after == 120 && alert.sentence.contains("responds slowly") && !alert.sentence.contains("promot"), "{alert:?}");
+        let [health] = health;
+        assert_eq!(raised(health), None);
+    }
+
+    #[test]
+    fn what_nobody_looked_at_is_not_down() {
+        let health = ClusterHealth {
+            cluster: cluster("running", None),
+            nodes: vec![node(NodeRole::Primary, None, EngineState::Crashed)],
+            is_worked_on: false,
+        };
+        let mut pending = Pending::default();
+        for seconds in (20..600).step_by(5) {
+            assert_eq!(nodes_down(std::slice::from_ref(&health), &[], &mut pending, at(seconds)), []);
+        }
+    }
+
+    #[test]
+    fn it_says_what_is_down_since_when_and_what_to_type() {
+        let health = |role, others: Vec<NodeHealth>| ClusterHealth {
+            cluster: cluster("running", None),
+            nodes: std::iter::once(node(role, None, EngineState::Crashed)).chain(others).collect(),
+            is_worked_on: false,
+        };
+        let said = |health| raised(health).unwrap().1;
+        let alone = said(health(NodeRole::Primary, vec![]));
+        assert!(alone.starts_with("node shop-primary, the only node of cluster shop, has been down since 1970-01-01T00:00:00"), "{alone}");
+        assert!(alone.contains("exit code 1") && alone.contains("`mainstay node logs shop shop-primary`"), "{alone}");
+        let replica = node(NodeRole::Replica, None, EngineState::Ready);
+        assert!(said(health(NodeRole::Primary, vec![replica])).ends_with("`mainstay cluster repair shop` shows what to do"));
+        let mut attached = health(NodeRole::Primary, vec![]);
+        attached.cluster.setup.attached = true;
+        assert!(said(attached).ends_with("exit code 1. Check it on the machines where it runs"));
+    }
+
+    #[test]
+    fn no_promotion_is_advised_while_the_primary_feeds_a_replica() {
+        let replica = |name: &str, link_up, bytes| {
+            let mut replica = node(NodeRole::Replica, None, EngineState::Ready);
+            replica.seen.position = Some(mainstay_model::node::Position::in_bytes("h", String::new(), bytes));
+            (replica.node.name, replica.seen.link_up, replica.seen.at) = (name.into(), Some(link_up), at(120));
+            replica
+        };
+        let said = |link_up| {
+            let nodes =
+                vec![node(NodeRole::Primary, None, EngineState::Unknown), replica("shop-2", false, 1), replica("shop-3", link_up, 9)];
+            let health = ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false };
+            down(&health, &health.nodes[0], "its host does not answer", (at(0), at(120))).sentence
+        };
+        assert!(said(true).contains("still feeds shop-3") && !said(true).contains("promote"), "{}", said(true));
+        assert!(said(false).contains("has been down since"), "{}", said(false));
+    }
+
+    fn operation(parent: Option<&View>) -> View {
+        View {
+            facts: Default::default(),
+            id: OperationId::new(),
+            kind: "restart_cluster".into(),
+            project: Some(ProjectId::new().to_string()),
+            cluster: Some("shop".into()),
+            cluster_key: Some(ClusterId::new().to_string()),
+            parent: parent.map(|p| p.id.clone()),
+            status: Status::Stuck,
+            step: None,
+            percent: 0,
+            sentence: "stuck at Start the node: exit code 1; `mainstay operation retry op_1` tries again".into(),
+            requested_by: String::new(),
+            created_at: at(0),
+            finished_at: None,
+            error: None,
+            output: json!(null),
+            steps: vec![],
+            point_of_no_return_passed: false,
+        }
+    }
+
+    #[test]
+    fn a_stuck_operation_is_told_of_as_a_whole() {
+        let whole = operation(None);
+        let found = stuck(&[operation(Some(&whole)), whole.clone(), operation(None)]);
+        assert_eq!(found.len(), 2);
+        assert!(found[0].is(AlertKind::OperationStuck, whole.id.as_str()) && found[0].cluster_name.as_deref() == Some("shop"));
+        let said = &found[0].sentence;
+        assert!(said.starts_with("could not restart shop: ") && said.contains(&format!("retry {}", whole.id)), "{said}");
+    }
+}

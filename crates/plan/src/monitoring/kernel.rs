@@ -1,0 +1,131 @@
+//! Alerts about a node's missing firewall rules or resource limits, and about out-of-memory kills.
+
+use crate::monitoring::{
+    alert_delays::{Delays, Pending},
+    health::{ClusterHealth, NodeHealth},
+};
+use mainstay_model::{
+    Time,
+    alert::{Alert, AlertKind, Condition},
+    cluster::Cluster,
+    kernel::{KernelReport, MemoryKill},
+    node::Crash,
+};
+
+pub const KINDS: [AlertKind; 3] = [AlertKind::FirewallRulesMissing, AlertKind::LimitsMissing, AlertKind::OutOfMemory];
+
+/// The agent tries again every few seconds.
+const MISSING: Delays = Delays { raise: 15.0, pause: 10.0, clear: 10.0 };
+const AT_ONCE: Delays = Delays { raise: 0.0, pause: 0.0, clear: 0.0 };
+
+/// An alert stays as it is while the node's host has not reported.
+pub fn conditions(health: &ClusterHealth, open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
+    let mut all = vec![];
+    for node in &health.nodes {
+        for kind in KINDS {
+            let key = (kind, node.node.id.as_str());
+            let told = open.iter().find(|alert| alert.condition.is(kind, key.1));
+            let report = node.seen.kernel.as_deref();
+            let sentence = report.and_then(|report| problem(kind, &health.cluster, node, report, now));
+            let is_bad = report.map(|_| sentence.is_some());
+            let delays = if kind == AlertKind::OutOfMemory { AT_ONCE } else { MISSING };
+            if pending.lasts(key, is_bad, delays, told.map(|alert| alert.raised_at), now).is_some() {
+                let condition = sentence.map(|sentence| Condition::of_node(&health.cluster, &node.node, kind, sentence));
+                all.extend(condition.or_else(|| told.map(|alert| alert.condition.clone())));
+            }
+        }
+    }
+    all
+}
+
+fn problem(kind: AlertKind, cluster: &Cluster, node: &NodeHealth, report: &KernelReport, now: Time) -> Option<String> {
+    let name = &node.node.name;
+    match kind {
+        AlertKind::FirewallRulesMissing => report.firewall_problem.as_ref().map(|why| {
+            format!(
+                "the firewall rules for the ports of node {name} could not be set, so all programs on its host may be able to connect to \
+                 these ports: {why}. Check that `nft list tables` works as root on that host; Mainstay keeps trying"
+            )
+        }),
+        AlertKind::LimitsMissing => report.limits_problem.as_ref().map(|why| {
+            format!(
+                "the limits of node {name} could not be set, so the node may use more processors and memory than its plan has: {why}. \
+                 Check that root can write to /sys/fs/cgroup on its host; Mainstay keeps trying"
+            )
+        }),
+        _ => {
+            let limit = cluster.setup.size_of(&node.node.id).map(|size| size.memory_bytes);
+            // A resize ends the alert.
+            let counts = |kill: &&MemoryKill| kill.at > now.plus_days(-1) && (kill.limit_bytes.is_none() || kill.limit_bytes == limit);
+            let kills: Vec<&MemoryKill> = report.memory_kills.iter().filter(counts).collect();
+            let [.., _, last] = kills.as_slice() else { return None };
+            Some(format!(
+                "the kernel has killed processes of node {name} more than once within 24 hours, because {}; {}",
+                last.cause(),
+                advice(cluster, last)
+            ))
+        }
+    }
+}
+
+/// The node's last kill as an event, whose sentence begins with the node's name.
+pub fn last_kill(cluster: &Cluster, node: &NodeHealth) -> Option<Crash> {
+    let kill = node.seen.kernel.as_ref()?.memory_kills.last()?;
+    let detail = format!("had a process killed by the kernel because {}; {}", kill.cause(), advice(cluster, kill));
+    Some(Crash { at: kill.at, detail, is_noticed_late: false })
+}
+
+fn advice(cluster: &Cluster, kill: &MemoryKill) -> String {
+    match kill.limit_bytes {
+        Some(_) => format!("give it more memory with `mainstay cluster resize {}`, or lower its load", cluster.name),
+        None => "free memory on that host, or move a node away with `mainstay node move`".into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::monitoring::health::tests::{at, cluster, node, raised_at};
+    use mainstay_model::node::{EngineState, NodeRole};
+
+    fn reporting(report: Option<KernelReport>) -> ClusterHealth {
+        let mut node = node(NodeRole::Primary, None, EngineState::Ready);
+        node.seen.kernel = report.map(Box::new);
+        ClusterHealth { cluster: cluster("running", None), nodes: vec![node], is_worked_on: false }
+    }
+
+    fn killed(seconds: &[i64], limit_bytes: Option<u64>) -> ClusterHealth {
+        let memory_kills = seconds.iter().map(|seconds| MemoryKill { at: at(*seconds), limit_bytes }).collect();
+        reporting(Some(KernelReport { memory_kills, ..KernelReport::default() }))
+    }
+
+    #[test]
+    fn a_kill_is_an_event_and_a_second_one_within_a_day_an_alert() {
+        let health = killed(&[1], Some(512 << 20));
+        let event = last_kill(&health.cluster, &health.nodes[0]).unwrap().detail;
+        assert!(event.contains("memory limit of 512MB") && event.contains("mainstay cluster resize shop"), "{event}");
+        for (seconds, limit_bytes, alerts) in [
+            (vec![90_000], None, 0),
+            (vec![80_000, 90_000], None, 1),
+            (vec![1, 90_000], None, 0),
+            // The cluster has another size by now.
+            (vec![80_000, 90_000], Some(512 << 20), 0),
+        ] {
+            let found = conditions(&killed(&seconds, limit_bytes), &[], &mut Pending::default(), at(90_001));
+            assert_eq!(found.len(), alerts, "{seconds:?} {limit_bytes:?}");
+        }
+    }
+
+    #[test]
+    fn rules_that_stay_missing_are_an_alert_until_the_host_has_them() {
+        let mut health = reporting(Some(KernelReport { firewall_problem: Some("nft: no".into()), ..KernelReport::default() }));
+        let mut pending = Pending::default();
+        assert_eq!(conditions(&health, &[], &mut pending, at(0)), []);
+        let open = [raised_at(conditions(&health, &[], &mut pending, at(15)).remove(0), at(15))];
+        assert_eq!(open[0].condition.kind, AlertKind::FirewallRulesMissing);
+        health.nodes[0].seen.kernel = None;
+        assert_eq!(conditions(&health, &open, &mut pending, at(100)).len(), 1);
+        health.nodes[0].seen.kernel = Some(Box::default());
+        assert_eq!(conditions(&health, &open, &mut pending, at(105)), []);
+    }
+}

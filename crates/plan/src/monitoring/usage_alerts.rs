@@ -1,0 +1,239 @@
+//! Alerts about high resource use of a machine, and about replicas that stay behind.
+
+use crate::{
+    monitoring::{
+        alert_delays::{Delays, Pending},
+        health::{ClusterHealth, NodeHealth},
+    },
+    nodes::stopped_replicas,
+};
+use mainstay_model::{
+    ProjectId, Time,
+    alert::{Alert, AlertKind, Condition},
+    amount,
+    cluster::{Cluster, Wanted},
+    node::{EngineState, NodeRole},
+    threshold::{Threshold, Thresholds},
+};
+
+/// The alerts that [`machine`] and [`lagging`] decide about.
+pub const KINDS: [AlertKind; 3] = [AlertKind::CpuHigh, AlertKind::MemoryHigh, AlertKind::ReplicationLag];
+
+/// Resource use of a machine in percent; `None` is unknown.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct Use {
+    pub processors: Option<f64>,
+    pub memory: Option<f64>,
+}
+
+const MINUTE: f64 = 60.0;
+const CLEAR_SECONDS: f64 = 300.0;
+/// A replica that has stopped for an error will not catch up, so its alert does not wait for `lag_minutes`.
+const STOPPED_SECONDS: f64 = 10.0;
+
+/// A cluster with its thresholds.
+pub type Held<'a> = (&'a ClusterHealth, Thresholds);
+
+fn delays(minutes: u64) -> Delays {
+    Delays { raise: minutes as f64 * MINUTE, pause: 0.0, clear: CLEAR_SECONDS }
+}
+
+fn open_alert<'a>(open: &'a [Alert], kind: AlertKind, object: &str) -> Option<&'a Alert> {
+    open.iter().find(|a| a.condition.is(kind, object))
+}
+
+/// One alert for each project, with the lowest thresholds of its clusters. `name` is the machine's.
+pub fn machine(clusters: &[Held<'_>], name: &str, used: Use, open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
+    let mut projects: Vec<&ProjectId> = clusters.iter().map(|(health, _)| &health.cluster.project).collect();
+    projects.sort();
+    projects.dedup();
+    let mut all = vec![];
+    for project in projects {
+        let own: Vec<&Held<'_>> = clusters.iter().filter(|(health, _)| &health.cluster.project == project).collect();
+        let lowest = |threshold| own.iter().map(|(_, held)| held.value(threshold)).min().unwrap_or(100);
+        for (kind, threshold, used, what) in [
+            (AlertKind::CpuHigh, Threshold::CpuPercent, used.processors, "CPU"),
+            (AlertKind::MemoryHigh, Threshold::MemoryPercent, used.memory, "memory (without caches)"),
+        ] {
+            let (percent, object) = (lowest(threshold), format!("{project}:{name}"));
+            let told = open_alert(open, kind, &object);
+            let bad = used.map(|used| used > percent as f64);
+            let delays = delays(lowest(Threshold::UsageMinutes));
+            let Some(since) = pending.lasts((kind, &object), bad, delays, told.map(|a| a.raised_at), now) else { continue };
+            let sentence = format!(
+                "{what} above {percent} % on host {name} since {since}; `mainstay node metrics` shows the use of \
+                 each node. Move load to another host, or add resources"
+            );
+            all.push(told.map_or_else(|| of_machine(project, kind, name, object, &own, sentence), |a| a.condition.clone()));
+        }
+    }
+    all
+}
+
+fn of_machine(project: &ProjectId, kind: AlertKind, name: &str, object: String, clusters: &[&Held<'_>], sentence: String) -> Condition {
+    Condition {
+        project: project.clone(),
+        kind,
+        object_kind: "machine".into(),
+        object,
+        object_name: name.into(),
+        cluster: None,
+        cluster_name: None,
+        clusters: clusters.iter().map(|(health, _)| health.cluster.id.clone()).collect(),
+        sentence,
+    }
+}
+
+/// One alert for each replica that stays behind.
+pub fn lagging(clusters: &[Held<'_>], open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
+    let replicas = clusters.iter().flat_map(|(health, held)| {
+        let replicas = health.nodes.iter().filter(|n| n.role == NodeRole::Replica);
+        replicas.map(move |node| (*health, node, held))
+    });
+    let mut all = vec![];
+    for (health, node, held) in replicas {
+        let cluster = &health.cluster;
+        let error = stopped_replicas::reason(&node.node, &node.seen, health.nodes.iter().map(|other| &other.seen));
+        let (kind, id) = (AlertKind::ReplicationLag, node.node.id.as_str());
+        let told = open_alert(open, kind, id);
+        let usual = delays(held.value(Threshold::LagMinutes));
+        let delays = if error.is_some() || node.seen.is_ahead { Delays { raise: STOPPED_SECONDS, ..usual } } else { usual };
+        let Some(since) = pending.lasts((kind, id), is_behind(cluster, node, held), delays, told.map(|a| a.raised_at), now) else {
+            continue;
+        };
+        all.push(match error {
+            _ if node.seen.is_ahead => ahead(cluster, node),
+            Some(error) => stopped(cluster, node, &error),
+            None => told.map_or_else(|| behind(cluster, node, held, since), |a| a.condition.clone()),
+        });
+    }
+    all
+}
+
+/// `None` if unknown. A node that is down has an alert of its own.
+fn is_behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds) -> Option<bool> {
+    let seen = &node.seen;
+    if cluster.wanted != Wanted::Running {
+        return Some(false);
+    }
+    if seen.state != EngineState::Ready || node.node.phase.is_some() {
+        return None;
+    }
+    let bytes = seen.lag_bytes.map(|bytes| bytes > held.value(Threshold::LagBytes));
+    let seconds = seen.lag_seconds.map(|seconds| seconds > held.value(Threshold::LagSeconds) as f64);
+    match (seen.link_up, bytes, seconds) {
+        (Some(false), ..) => Some(true),
+        (_, None, None) => None,
+        (_, bytes, seconds) => Some(bytes == Some(true) || seconds == Some(true)),
+    }
+}
+
+fn ahead(cluster: &Cluster, node: &NodeHealth) -> Condition {
+    let (cluster_name, name) = (cluster.name.as_str(), &node.node.name);
+    let hint = mainstay_model::remedy::hint(cluster_name);
+    let sentence = format!("the replica {name} of cluster {cluster_name} has writes that the primary lacks; {hint}");
+    Condition::of_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
+}
+
+fn stopped(cluster: &Cluster, node: &NodeHealth, error: &str) -> Condition {
+    let (cluster_name, name) = (&cluster.name, &node.node.name);
+    let sentence = format!(
+        "the replica {name} of cluster {cluster_name} has stopped and will not catch up: {error}. Its data is old, so the read-only \
+         endpoint sends it no clients; {}",
+        mainstay_model::remedy::hint(cluster_name.as_str())
+    );
+    Condition::of_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
+}
+
+fn behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds, since: Time) -> Condition {
+    let (bytes, seconds) = (amount::about(held.value(Threshold::LagBytes)), held.value(Threshold::LagSeconds));
+    let how = match node.seen.link_up {
+        Some(false) => "has not been connected to the primary".into(),
+        _ => format!("has been more than {bytes} or {seconds} s behind the primary"),
+    };
+    let (name, node) = (&cluster.name, &node.node);
+    let sentence = format!(
+        "the replica {} of cluster {name} {how} since {since}: promoting it now would lose data. `mainstay node list {name}` shows how \
+         far it is behind, and {}",
+        node.name,
+        mainstay_model::remedy::hint(name.as_str())
+    );
+    Condition {
+        object_kind: "node".into(),
+        object: node.id.to_string(),
+        object_name: node.name.clone(),
+        ..Condition::of_cluster(cluster, AlertKind::ReplicationLag, sentence)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::monitoring::health::tests::{at, cluster, node};
+    use mainstay_model::node::Observed;
+
+    fn health(nodes: Vec<NodeHealth>) -> ClusterHealth {
+        ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false }
+    }
+
+    /// After how many minutes of constant use there is an alert.
+    fn minutes(used: Use, thresholds: &[(&str, u64)]) -> Option<i64> {
+        let mut held = Thresholds::default();
+        thresholds.iter().for_each(|(name, value)| held.set(name, Some(*value)).unwrap());
+        let (health, mut pending) = (health(vec![]), Pending::default());
+        let one = [(&health, held)];
+        (0..40).find(|minute| !machine(&one, "vm", used, &[], &mut pending, at(minute * 60)).is_empty())
+    }
+
+    #[test]
+    fn a_machine_at_its_limits_for_a_quarter_of_an_hour() {
+        let used = |processors, memory| Use { processors, memory };
+        assert_eq!(minutes(used(Some(91.0), None), &[]), Some(15));
+        assert_eq!(minutes(used(None, Some(91.0)), &[]), Some(15));
+        assert_eq!(minutes(used(Some(90.0), Some(89.0)), &[]), None);
+        assert_eq!(minutes(used(None, None), &[]), None, "what cannot be measured is no trouble");
+        assert_eq!(minutes(used(Some(60.0), None), &[("cpu_percent", 50), ("usage_minutes", 5)]), Some(5));
+    }
+
+    #[test]
+    fn the_alert_of_a_stopped_replica_comes_soon_and_has_the_error() {
+        let mut replica = node(NodeRole::Replica, None, EngineState::Ready);
+        replica.seen.link_up = Some(false);
+        replica.seen.apply_error = Some("Duplicate entry".into());
+        let (health, mut pending) = (health(vec![replica]), Pending::default());
+        let clusters = [(&health, Thresholds::default())];
+        let raised = (0..60).find_map(|seconds| Some((seconds, lagging(&clusters, &[], &mut pending, at(seconds)).pop()?)));
+        let (seconds, alert) = raised.unwrap();
+        assert!(seconds == 10 && alert.sentence.contains("Duplicate entry"), "{seconds} {alert:?}");
+    }
+
+    #[test]
+    fn a_replica_that_stays_behind() {
+        const MIB: u64 = 1 << 20;
+        for (link_up, lag_bytes, lag_seconds, behind) in [
+            (Some(true), Some(16 * MIB), Some(60.0), Some(false)),
+            (Some(true), Some(16 * MIB + 1), Some(0.0), Some(true)),
+            (Some(true), Some(0), Some(61.0), Some(true)),
+            (Some(true), None, Some(61.0), Some(true)),
+            (Some(true), Some(0), None, Some(false)),
+            (Some(false), None, None, Some(true)),
+            (Some(true), None, None, None),
+            (None, None, None, None),
+        ] {
+            let replica = node(NodeRole::Replica, None, EngineState::Ready);
+            let seen = Observed { link_up, lag_bytes, lag_seconds, ..replica.seen.clone() };
+            let health = health(vec![NodeHealth { seen, ..replica }]);
+            assert_eq!(
+                is_behind(&health.cluster, &health.nodes[0], &Thresholds::default()),
+                behind,
+                "{link_up:?} {lag_bytes:?} {lag_seconds:?}"
+            );
+            let mut pending = Pending::default();
+            let clusters = [(&health, Thresholds::default())];
+            let after = (0..20).find(|minute| !lagging(&clusters, &[], &mut pending, at(minute * 60)).is_empty());
+            assert_eq!(after, behind.filter(|b| *b).map(|_| 5));
+        }
+        let down = health(vec![node(NodeRole::Replica, None, EngineState::Crashed)]);
+        assert_eq!(is_behind(&down.cluster, &down.nodes[0], &Thresholds::default()), None, "that is another alert");
+    }
+}

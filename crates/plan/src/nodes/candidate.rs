@@ -1,0 +1,272 @@
+//! Decides whether a node can be promoted, and whether a backup can read from it.
+
+pub use mainstay_model::output::{Loss, stopped_applying};
+
+use crate::clusters::status::STALE_SECONDS;
+use mainstay_model::{
+    Error, ErrorCode, NodeId, Result, Time,
+    cluster::Cluster,
+    node::{EngineState, Node, NodeRole, Observed, Position},
+};
+use std::cmp::Reverse;
+
+/// What to do if data may be lost.
+const ANYWAY: &str = "; use --allow-data-loss to promote it anyway (you see the possible data loss first)";
+
+/// Whether the error of [`may_promote`] is only about data loss, so that [`may_force`] may ignore it.
+pub fn is_about_loss(refused: &Error) -> bool {
+    matches!(
+        refused.code,
+        ErrorCode::PrimaryUnreachable | ErrorCode::CandidateDisconnected | ErrorCode::PositionUnknown | ErrorCode::CandidateBehind
+    )
+}
+
+/// An error with numbers if the node is unhealthy, too far behind, or has another history.
+pub fn may_promote(name: &str, candidate: &Observed, primary: &Observed, max_lag: u64) -> Result<u64> {
+    let refuse = |code: ErrorCode, why: String| Err(Error::conflict(code, format!("{name} cannot be promoted: {why}")));
+    if candidate.state != EngineState::Ready {
+        return refuse(ErrorCode::CandidateUnhealthy, format!("it is {:?}{}", candidate.state, detail(candidate)).to_lowercase());
+    }
+    if candidate.role == Some(NodeRole::Primary) {
+        return refuse(ErrorCode::CandidateDiverged, "the database on it accepts writes, so its data may differ from the primary's".into());
+    }
+    if let Some(error) = &candidate.apply_error {
+        return refuse(ErrorCode::CandidateDisconnected, format!("{}{ANYWAY}", stopped_applying(error)));
+    }
+    if primary.state != EngineState::Ready {
+        let why = format!(
+            "the primary does not answer{}, so it is unknown how many recent writes this replica is missing{ANYWAY}",
+            detail(primary)
+        );
+        return refuse(ErrorCode::PrimaryUnreachable, why);
+    }
+    if candidate.link_up != Some(true) {
+        return refuse(ErrorCode::CandidateDisconnected, format!("it is not connected to the primary{ANYWAY}"));
+    }
+    let (Some(theirs), Some(ours)) = (&candidate.position, &primary.position) else {
+        return refuse(ErrorCode::PositionUnknown, format!("its replication position is unknown{ANYWAY}"));
+    };
+    match theirs.behind(ours) {
+        None => refuse(
+            ErrorCode::CandidateDiverged,
+            format!("its history (timeline) is {}, but the primary's is {}", theirs.history, ours.history),
+        ),
+        Some(lag) if lag > max_lag => {
+            refuse(ErrorCode::CandidateBehind, format!("it is {lag} bytes behind the primary; {max_lag} are allowed{ANYWAY}"))
+        }
+        Some(lag) => Ok(lag),
+    }
+}
+
+/// The primary's position when it was last known, and when that was.
+pub type LastKnown = (Position, Time);
+
+/// What may be lost if the node is promoted; an error if it cannot be promoted at all.
+pub fn may_force(node: &Node, candidate: &Observed, primary: Option<&LastKnown>, now: Time) -> Result<Loss> {
+    let refuse = |code: ErrorCode, why: String| Err(Error::conflict(code, format!("{} cannot be promoted: {why}", node.name)));
+    if node.is_fenced() {
+        return refuse(ErrorCode::Fenced, "it is fenced and may have writes that no other node has".into());
+    }
+    if candidate.state != EngineState::Ready {
+        return refuse(ErrorCode::CandidateUnhealthy, format!("it is {:?}{}", candidate.state, detail(candidate)).to_lowercase());
+    }
+    if candidate.role == Some(NodeRole::Primary) {
+        return refuse(ErrorCode::CandidateDiverged, "the database on it accepts writes, so its data may differ from the primary's".into());
+    }
+    let here = candidate.position.as_ref();
+    Ok(Loss {
+        bytes: here.zip(primary).and_then(|(here, (there, _))| here.behind(there)).filter(|_| candidate.apply_error.is_none()),
+        seconds: primary.map(|(_, at)| now.seconds_since(*at).max(0.0)),
+        primary: primary.map(|(p, _)| p.text.clone()),
+        node: here.map(|p| p.text.clone()),
+        log_taken: false,
+        unit: here.map(|here| here.unit).unwrap_or_default(),
+        apply_error: candidate.apply_error.clone(),
+    })
+}
+
+/// Whether the node may be started and promoted whatever its role is: it has data, and either the records do not say which node has
+/// the right data, or neither the primary nor a replica can serve. `looks` are all nodes with their probes.
+pub fn may_reinstate(cluster: &Cluster, node: &Node, looks: &[(&Node, Observed)]) -> bool {
+    let seen_of = |id: &NodeId| looks.iter().find(|(other, _)| other.id == *id).map(|(_, seen)| seen);
+    let (Some(seen), Some(primary)) = (seen_of(&node.id), cluster.primary.as_ref().and_then(seen_of)) else { return false };
+    if cluster.has_own_failover() || seen.lacks_data() || !matches!(seen.state, EngineState::Ready | EngineState::Stopped) {
+        return false;
+    }
+    let is_read_only = primary.state == EngineState::Ready && primary.role == Some(NodeRole::Replica);
+    let is_down = !primary.serves() && cluster.primary.as_ref() != Some(&node.id);
+    let all: Vec<_> = looks.iter().map(|(node, seen)| (*node, seen)).collect();
+    cluster.setup.interrupted_by.is_some() || is_read_only || is_down && best(&all).is_none()
+}
+
+/// Of the replicas that answer, the one with the most of the primary's data. One that has stopped applying comes last.
+pub fn best<'n, 'o>(replicas: &[(&'n Node, &'o Observed)]) -> Option<(&'n Node, &'o Observed)> {
+    let is_able = |(node, seen): &(&Node, &Observed)| {
+        node.phase.is_none() && seen.state == EngineState::Ready && seen.role == Some(NodeRole::Replica)
+    };
+    let rank = |(node, seen): &(&Node, &Observed)| {
+        (seen.apply_error.is_none(), seen.position.as_ref().map(|position| position.bytes), Reverse(node.number))
+    };
+    replicas.iter().copied().filter(is_able).max_by_key(rank)
+}
+
+/// An error that names the better replica, if a promotion of `node` would lose what that one has. Replicas that are connected
+/// are not probed at the same moment, so one of them may be `max_lag` behind.
+pub fn no_better(cluster: &str, (node, seen): (&Node, &Observed), replicas: &[(&Node, &Observed)], max_lag: u64) -> Result<()> {
+    let comparable: Vec<_> =
+        replicas.iter().copied().filter(|(_, other)| seen.apply_error.is_some() || behind(seen, other).is_some()).collect();
+    let Some((better, theirs)) = best(&comparable).filter(|(other, theirs)| other.id != node.id && theirs.apply_error.is_none()) else {
+        return Ok(());
+    };
+    let tolerated = if seen.link_up == Some(true) { max_lag } else { 0 };
+    let why = match (&seen.apply_error, behind(seen, theirs)) {
+        (Some(error), _) => stopped_applying(error),
+        (None, Some(bytes)) if bytes > tolerated => format!("{} has writes that it lacks", better.name),
+        _ => return Ok(()),
+    };
+    let (name, better) = (&node.name, &better.name);
+    let sentence = format!("{name} cannot be promoted: {why}. The better choice in {cluster} is {better}");
+    Err(Error::conflict(ErrorCode::BetterCandidate, sentence))
+}
+
+fn behind(node: &Observed, other: &Observed) -> Option<u64> {
+    node.position.as_ref()?.behind(other.position.as_ref()?)
+}
+
+fn detail(o: &Observed) -> String {
+    o.detail.as_ref().map(|d| format!(" ({d})")).unwrap_or_default()
+}
+
+/// Replicas that get no reads: those that are known to be disconnected, while another one is known to be connected.
+pub fn outdated(replicas: &[(&Node, Observed)], now: Time) -> Vec<NodeId> {
+    let link = |seen: &Observed| seen.link_up.filter(|_| seen.state == EngineState::Ready && now.seconds_since(seen.at) <= STALE_SECONDS);
+    let has_current = replicas.iter().any(|(node, seen)| node.phase.is_none() && link(seen) == Some(true));
+    replicas.iter().filter(|(_, seen)| has_current && link(seen) == Some(false)).map(|(node, _)| node.id.clone()).collect()
+}
+
+/// Whether the replica is connected and has the primary's history, so that a backup can read from it.
+pub fn may_capture(replica: &Observed, primary: &Observed) -> bool {
+    replica.state == EngineState::Ready
+        && replica.role == Some(NodeRole::Replica)
+        && replica.link_up == Some(true)
+        && matches!((&replica.position, &primary.position), (Some(r), Some(p)) if r.behind(p).is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::node::PositionUnit;
+
+    fn look(state: EngineState, role: NodeRole, link: bool, history: &str, bytes: u64) -> Observed {
+        let position = Some(Position::in_bytes(history, bytes.to_string(), bytes));
+        Observed { state, role: Some(role), link_up: Some(link), position, detail: None, ..Observed::unknown(Time(0), "") }
+    }
+
+    #[test]
+    fn promotion_is_refused_with_the_reason() {
+        use EngineState::*;
+        use NodeRole::*;
+        let primary = look(Ready, Primary, false, "h", 1000);
+        let cases = [
+            (look(Ready, Replica, true, "h", 990), &primary, None),
+            (look(Stopped, Replica, true, "h", 990), &primary, Some("candidate_unhealthy")),
+            (look(Ready, Primary, true, "h", 990), &primary, Some("candidate_diverged")),
+            (look(Ready, Replica, false, "h", 990), &primary, Some("candidate_disconnected")),
+            (look(Ready, Replica, true, "other", 990), &primary, Some("candidate_diverged")),
+            (look(Ready, Replica, true, "h", 100), &primary, Some("candidate_behind")),
+            (look(Ready, Replica, true, "h", 990), &look(Unknown, Primary, false, "h", 0), Some("primary_unreachable")),
+        ];
+        for (candidate, primary, code) in cases {
+            let got = may_promote("abc-2", &candidate, primary, 500);
+            assert_eq!(got.as_ref().err().map(|e| e.code.as_str()), code, "{candidate:?}: {got:?}");
+        }
+    }
+
+    #[test]
+    fn what_is_lost_is_said_as_far_as_it_is_known() {
+        use EngineState::*;
+        use NodeRole::*;
+        let node = |phase| Node {
+            host: None,
+            id: mainstay_model::NodeId::new(),
+            cluster: mainstay_model::ClusterId::new(),
+            name: "abc-2".into(),
+            number: 2,
+            address: mainstay_model::cluster::SocketAddress { host: "127.0.0.1".into(), port: 1 },
+            phase,
+            created_at: Time(0),
+        };
+        let known = |history: &str, bytes: u64| (Position::in_bytes(history, bytes.to_string(), bytes), Time(0));
+        let here = look(Ready, Replica, false, "h", 900);
+        let now = Time(0).plus_seconds(40);
+        let said = |primary: Option<&LastKnown>| may_force(&node(None), &here, primary, now).unwrap();
+        let some = said(Some(&known("h", 1000)));
+        assert_eq!((some.bytes, some.seconds), (Some(100), Some(40.0)));
+        assert_eq!(
+            some.sentence("abc-2"),
+            "100 bytes will be lost: abc-2 is at 900, the primary was at 1000 when it was last seen, 40 seconds ago; later writes may be \
+             lost"
+        );
+        let counted = Loss { unit: PositionUnit::Transactions, bytes: Some(4 * 1024), ..some };
+        assert!(counted.sentence("abc-2").starts_with("4 transactions will be lost") && counted.outcome().starts_with("4 transactions"));
+        assert!(said(Some(&known("h", 900))).sentence("abc-2").starts_with("the data loss is unknown: abc-2 has everything"));
+        for unknown in [said(Some(&known("other", 1000))), said(None)] {
+            assert!(unknown.bytes.is_none() && unknown.sentence("abc-2").starts_with("the data loss is unknown"));
+        }
+        for (node, seen, code) in [
+            (node(Some(mainstay_model::node::NodeStatus::Fenced)), here.clone(), "fenced"),
+            (node(None), look(Stopped, Replica, false, "h", 900), "candidate_unhealthy"),
+            (node(None), look(Ready, Primary, false, "h", 900), "candidate_diverged"),
+        ] {
+            assert_eq!(may_force(&node, &seen, None, now).unwrap_err().code, code);
+        }
+    }
+
+    #[test]
+    fn a_forced_promotion_gives_up_nothing_that_another_replica_has() {
+        use {EngineState::*, NodeRole::Replica};
+        let node = |number: i64| -> Node {
+            let value = serde_json::json!({
+                "id": mainstay_model::NodeId::new(), "cluster": mainstay_model::ClusterId::new(), "name": format!("shop-{number}"),
+                "number": number, "address": { "host": "127.0.0.1", "port": 1 }, "phase": null, "created_at": Time(0),
+            });
+            serde_json::from_value(value).unwrap()
+        };
+        let at = |link, bytes| look(Ready, Replica, link, "h", bytes);
+        let broken = |bytes| Observed { apply_error: Some("Duplicate entry".into()), ..at(false, bytes) };
+        let (chosen, other) = (node(2), node(3));
+        for (what, seen, theirs, refusal) in [
+            ("equal", at(false, 900), at(false, 900), None),
+            ("behind", at(false, 899), at(true, 900), Some("shop-3 has writes")),
+            ("both are connected", at(true, 899), at(true, 900), None),
+            ("connected, but far behind", at(true, 100), at(true, 900), Some("shop-3 has writes")),
+            ("the other does not answer", at(false, 1), look(Unknown, Replica, false, "h", 900), None),
+            ("the other has another history", at(false, 1), look(Ready, Replica, false, "x", 900), None),
+            ("the other has stopped applying", at(false, 1), broken(900), None),
+            ("it has stopped applying", broken(900), at(false, 1), Some("Duplicate entry")),
+            ("both have", broken(1), broken(900), None),
+        ] {
+            let refused = no_better("shop", (&chosen, &seen), &[(&chosen, &seen), (&other, &theirs)], 500).err();
+            assert_eq!(refused.is_some(), refusal.is_some(), "{what}: {refused:?}");
+            for (refused, why) in refused.iter().zip(refusal) {
+                assert!(refused.message.contains(why) && refused.message.contains("in shop is shop-3"), "{what}: {refused}");
+            }
+        }
+        let without_reads = |seen, theirs| outdated(&[(&chosen, seen), (&other, theirs)], Time(0));
+        assert_eq!(without_reads(at(false, 1), at(true, 9)), std::slice::from_ref(&chosen.id));
+        assert_eq!(without_reads(at(false, 1), at(false, 9)), [], "old data is better than none");
+        let loss = may_force(&chosen, &broken(900), Some(&(at(false, 900).position.unwrap(), Time(0))), Time(0)).unwrap();
+        assert!(loss.bytes.is_none() && loss.sentence("shop-2").contains("Duplicate entry"), "{loss:?}");
+    }
+
+    #[test]
+    fn a_diverged_or_cut_off_replica_is_no_source() {
+        use EngineState::*;
+        use NodeRole::*;
+        let primary = look(Ready, Primary, false, "h", 1000);
+        assert!(may_capture(&look(Ready, Replica, true, "h", 10), &primary));
+        assert!(!may_capture(&look(Ready, Replica, true, "x", 10), &primary));
+        assert!(!may_capture(&look(Ready, Replica, false, "h", 10), &primary));
+        assert!(!may_capture(&look(Starting, Replica, true, "h", 10), &primary));
+    }
+}

@@ -1,0 +1,315 @@
+//! Decides what happens after a primary crashed. It is started again, several times if necessary. If that does not
+//! help, a replica takes its place, unless it would fail in the same way. Without enough information, nothing happens.
+//!
+//! A primary that is held back for a replica with more data is not waited for, and only such a replica takes over.
+//!
+//! Refused settings cause no failover: the node starts with its previous settings instead.
+
+use crate::nodes::candidate::{LastKnown, best, may_force, stopped_applying};
+use mainstay_model::{
+    NodeId, Time,
+    node::{Node, Observed},
+    remedy,
+};
+
+/// After this many failed starts, or this long without an answer, a replica takes over.
+const FAILED_STARTS: u32 = 3;
+const SILENT_SECONDS: f64 = 10.0;
+/// If the new primary fails too, another failover would not help.
+const AT_MOST_EVERY_SECONDS: f64 = 600.0;
+/// A new primary needs at least this much free disk space.
+const ROOM_BYTES: u64 = 64 << 20;
+
+/// How long a primary has been down, from its crashes.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Outage {
+    /// The number of crashes until it last answered.
+    before: u32,
+    failed_starts: u32,
+    since: Option<Time>,
+    held_back_for: Vec<NodeId>,
+}
+
+impl Outage {
+    /// Starts with the first probe of a primary.
+    pub fn new(seen: &Observed) -> Outage {
+        Outage { before: seen.crashes.unwrap_or_default(), ..Outage::default() }
+    }
+
+    /// Adds the result of another probe.
+    pub fn note(&mut self, seen: &Observed, now: Time) {
+        let Some(crashes) = seen.crashes else { return };
+        if seen.serves() || crashes < self.before {
+            *self = Outage::new(seen);
+        } else if crashes > self.before {
+            self.failed_starts = crashes - self.before - 1;
+            self.since.get_or_insert(now);
+        }
+        if seen.is_held_back() {
+            self.since.get_or_insert(now);
+        } else if !self.held_back_for.is_empty() {
+            // It is being started after all.
+            *self = Outage::new(seen);
+        }
+        self.held_back_for.clone_from(&seen.held_back_for);
+    }
+
+    fn has_better_than(&self, replica: &Node) -> bool {
+        !self.held_back_for.is_empty() && !self.held_back_for.contains(&replica.id)
+    }
+
+    fn is_final(&self, now: Time) -> bool {
+        self.since.is_some_and(|since| self.failed_starts >= FAILED_STARTS || now.seconds_since(since) >= SILENT_SECONDS)
+    }
+}
+
+pub struct Candidate<'a> {
+    pub node: &'a Node,
+    pub seen: Observed,
+    /// On the disk of its data.
+    pub free_bytes: Option<u64>,
+}
+
+pub struct Facts<'a> {
+    pub cluster: &'a str,
+    /// Whether automatic failover is enabled.
+    pub is_on: bool,
+    /// The time of the last failover.
+    pub last: Option<Time>,
+    pub primary: &'a Node,
+    pub outage: Outage,
+    /// The last known position of the primary.
+    pub position: Option<LastKnown>,
+    pub candidates: Vec<Candidate<'a>>,
+    /// The most data that an automatic failover may lose.
+    pub max_loss_bytes: u64,
+    pub now: Time,
+}
+
+#[derive(Debug, PartialEq)]
+pub enum Decision<'a> {
+    /// The primary works, is being started again, or its state is unknown.
+    Wait,
+    Promote(&'a Node),
+    /// The primary does not come back, and a user has to decide.
+    Tell(String),
+}
+
+pub fn decide<'a>(f: &Facts<'a>) -> Decision<'a> {
+    let is_final = f.outage.is_final(f.now);
+    if !is_final && f.outage.held_back_for.is_empty() {
+        return Decision::Wait;
+    }
+    let able = f.candidates.iter().map(|c| may_take_over(f, c).map(|()| (c.node, &c.seen)));
+    let (able, unable): (Vec<_>, Vec<_>) = able.partition(Result::is_ok);
+    let chosen = best(&able.into_iter().flatten().collect::<Vec<_>>()).map(|(node, _)| node);
+    let lately = f.last.is_some_and(|last| f.now.seconds_since(last) < AT_MOST_EVERY_SECONDS);
+    let why = match chosen {
+        _ if !f.is_on => "automatic failover is turned off".into(),
+        _ if lately => "the last automatic failover was less than 10 minutes ago".into(),
+        Some(node) => return Decision::Promote(node),
+        // The replica may be starting too.
+        None if !is_final => return Decision::Wait,
+        None if unable.is_empty() => "no replica is connected to it".into(),
+        None => unable.into_iter().filter_map(Result::err).collect::<Vec<_>>().join("; "),
+    };
+    Decision::Tell(without_failover(f, &why))
+}
+
+/// The error says why the replica cannot take over automatically.
+fn may_take_over(f: &Facts, c: &Candidate) -> Result<(), String> {
+    let name = &c.node.name;
+    if let Some(error) = &c.seen.apply_error {
+        return Err(format!("{name} cannot take over, as {}", stopped_applying(error)));
+    }
+    if f.outage.has_better_than(c.node) {
+        return Err(format!("another replica has more than {name}"));
+    }
+    let loss = may_force(c.node, &c.seen, f.position.as_ref(), f.now).map_err(|e| e.message)?;
+    match (loss.bytes, c.free_bytes) {
+        (None, _) if f.outage.held_back_for.is_empty() => Err(format!("it is unknown how much data {name} is missing")),
+        (Some(bytes), _) if bytes > f.max_loss_bytes => Err(format!("{name} is missing more than {} bytes", f.max_loss_bytes)),
+        (_, None) => Err(format!("the free disk space of {name} is unknown")),
+        (_, Some(free)) if free < ROOM_BYTES => Err(format!("the disk of {name} is full")),
+        _ => Ok(()),
+    }
+}
+
+fn without_failover(f: &Facts, why: &str) -> String {
+    let (cluster, primary) = (f.cluster, &f.primary.name);
+    let what = if f.outage.held_back_for.is_empty() {
+        "crashed and does not start again"
+    } else {
+        "has less data than a replica and is held back"
+    };
+    format!("{primary}, the primary of {cluster}, {what}. No automatic failover: {why}. {}", remedy::hint(cluster))
+}
+
+/// The sentence after a failover.
+pub fn outcome(cluster: &str, (old, cause): (&str, &str), new: &str, lost: &str) -> String {
+    format!(
+        "{old} {cause}; {new} is now the primary of {cluster}. {lost}. {old} is fenced, and its files are left as they are; {}",
+        remedy::hint(cluster)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::node::{EngineState, NodeRole, Position};
+
+    const MAX: u64 = 1000;
+
+    fn at(seconds: i64) -> Time {
+        Time(0).plus_seconds(seconds)
+    }
+
+    fn node(number: i64) -> Node {
+        let value = serde_json::json!({
+            "id": mainstay_model::NodeId::new(), "cluster": mainstay_model::ClusterId::new(), "name": format!("shop-{number}"),
+            "number": number, "address": { "host": "127.0.0.1", "port": 1 }, "phase": null, "created_at": Time(0),
+        });
+        serde_json::from_value(value).unwrap()
+    }
+
+    fn seen(state: EngineState, crashes: Option<u32>, second: i64) -> Observed {
+        Observed { state, crashes, ..Observed::unknown(at(second), "") }
+    }
+
+    fn position(history: &str, bytes: u64) -> Position {
+        Position::in_bytes(history, bytes.to_string(), bytes)
+    }
+
+    fn replica(history: &str, bytes: u64) -> Observed {
+        let position = Some(position(history, bytes));
+        Observed { role: Some(NodeRole::Replica), position, ..seen(EngineState::Ready, Some(0), 0) }
+    }
+
+    fn outage(looks: &[Observed]) -> Outage {
+        let mut outage = Outage::new(&looks[0]);
+        looks.iter().for_each(|look| outage.note(look, look.at));
+        outage
+    }
+
+    #[test]
+    fn a_primary_is_given_up_after_three_failed_starts_or_ten_silent_seconds() {
+        use EngineState::*;
+        let cases = [
+            ("it serves", vec![seen(Ready, Some(7), 0)], 100, false),
+            ("it was stopped, or is started for the first time", vec![seen(Ready, Some(7), 0), seen(Stopped, Some(7), 1)], 100, false),
+            ("it recovers after a power cut", vec![seen(Crashed, Some(7), 0), seen(Starting, Some(7), 1)], 100, false),
+            ("it hangs", vec![seen(Ready, Some(0), 0), seen(Unknown, Some(0), 1)], 100, false),
+            ("unknown", vec![seen(Ready, Some(0), 0), seen(Unknown, None, 1)], 100, false),
+            ("it crashed and starts", vec![seen(Ready, Some(7), 0), seen(Starting, Some(8), 1)], 10, false),
+            ("it crashed and has not answered since", vec![seen(Ready, Some(7), 0), seen(Starting, Some(8), 1)], 11, true),
+            ("new settings were refused once, and old ones are tried", vec![seen(Ready, Some(7), 0), seen(Starting, Some(9), 1)], 2, false),
+            ("the third start runs", vec![seen(Ready, Some(7), 0), seen(Starting, Some(10), 1)], 2, false),
+            ("the third start failed", vec![seen(Ready, Some(7), 0), seen(Starting, Some(11), 1)], 2, true),
+            ("it was given up", vec![seen(Ready, Some(7), 0), seen(Crashed, Some(13), 1)], 2, true),
+            ("it came back", vec![seen(Ready, Some(7), 0), seen(Starting, Some(11), 1), seen(Ready, Some(11), 2)], 100, false),
+            ("its record began anew", vec![seen(Ready, Some(7), 0), seen(Starting, Some(0), 1)], 100, false),
+        ];
+        for (what, looks, now, is_final) in cases {
+            assert_eq!(outage(&looks).is_final(at(now)), is_final, "{what}");
+        }
+    }
+
+    #[test]
+    fn only_the_replica_that_a_primary_is_held_back_for_takes_over() {
+        let (primary, nodes) = (node(1), [node(2), node(3)]);
+        let held = Observed { held_back_for: vec![nodes[1].id.clone()], ..seen(EngineState::Crashed, Some(0), 0) };
+        let decision = |best: Observed, is_on, second| {
+            let candidates =
+                nodes.iter().zip([replica("h", 700), best]).map(|(node, seen)| Candidate { node, seen, free_bytes: Some(1 << 40) });
+            let (outage, candidates) = (outage(std::slice::from_ref(&held)), candidates.collect());
+            decide(&Facts {
+                cluster: "shop",
+                is_on,
+                last: None,
+                primary: &primary,
+                outage,
+                position: None,
+                candidates,
+                max_loss_bytes: MAX,
+                now: at(second),
+            })
+        };
+        let starting = || seen(EngineState::Starting, Some(0), 0);
+        assert_eq!(decision(replica("h", 800), true, 0), Decision::Promote(&nodes[1]));
+        assert_eq!(decision(starting(), true, 5), Decision::Wait);
+        assert!(
+            matches!(decision(starting(), true, 11), Decision::Tell(text) if text.contains("held back") && !text.contains("promote shop"))
+        );
+        assert!(matches!(decision(replica("h", 800), false, 0), Decision::Tell(text) if text.contains("turned off")));
+    }
+
+    #[test]
+    fn a_replica_takes_over_where_it_is_able_and_does_not_share_the_cause() {
+        let gone = outage(&[seen(EngineState::Ready, Some(0), 0), seen(EngineState::Crashed, Some(6), 1)]);
+        let (primary, nodes) = (node(1), [node(2), node(3)]);
+        let room = Some(1 << 40);
+        let (on, off, lately, once) = ((true, None), (false, None), (true, Some(at(-500))), (true, Some(at(-700))));
+        let known = Some((position("h", 900), at(0)));
+        let stopped = seen(EngineState::Stopped, Some(0), 0);
+        let one = |seen: Observed, free_bytes| vec![(&nodes[0], seen, free_bytes)];
+        let both = vec![(&nodes[0], replica("h", 700), room), (&nodes[1], replica("h", 800), room)];
+        let cases = [
+            (on, &known, one(replica("h", 900), room), Ok("shop-2")),
+            (once, &known, one(replica("h", 900), room), Ok("shop-2")),
+            (on, &known, both.clone(), Ok("shop-3")),
+            (on, &Some((position("h", 600), at(0))), both, Ok("shop-3")),
+            (on, &known, one(Observed { apply_error: Some("Duplicate entry".into()), ..replica("h", 900) }, room), Err("Duplicate entry")),
+            (off, &known, one(replica("h", 900), room), Err("turned off")),
+            (lately, &known, one(replica("h", 900), room), Err("less than 10 minutes ago")),
+            (on, &known, one(replica("h", 900), Some(1 << 20)), Err("the disk of shop-2 is full")),
+            (on, &known, one(replica("h", 900), None), Err("unknown")),
+            (on, &known, one(replica("other", 900), room), Err("it is unknown how much data shop-2 is missing")),
+            (on, &None, one(replica("h", 900), room), Err("it is unknown how much data shop-2 is missing")),
+            (on, &Some((position("h", 9000), at(0))), one(replica("h", 900), room), Err("is missing more than 1000 bytes")),
+            (on, &known, one(stopped, room), Err("it is stopped")),
+            (on, &known, vec![], Err("no replica is connected")),
+        ];
+        for ((is_on, last), position, candidates, expected) in cases {
+            let candidates = candidates.into_iter().map(|(node, seen, free_bytes)| Candidate { node, seen, free_bytes }).collect();
+            let facts = Facts {
+                cluster: "shop",
+                is_on,
+                last,
+                primary: &primary,
+                outage: gone.clone(),
+                position: position.clone(),
+                candidates,
+                max_loss_bytes: MAX,
+                now: at(2),
+            };
+            match (decide(&facts), expected) {
+                (Decision::Promote(node), Ok(name)) => assert_eq!(node.name, name),
+                (Decision::Tell(said), Err(why)) => assert!(said.contains(why), "{said}"),
+                (other, _) => panic!("{other:?} instead of {expected:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn who_is_told_to_decide_is_told_what_to_type() {
+        let (primary, other) = (node(1), node(2));
+        let candidates = vec![Candidate { node: &other, seen: replica("h", 1), free_bytes: Some(0) }];
+        let facts = Facts {
+            cluster: "shop",
+            is_on: true,
+            last: None,
+            primary: &primary,
+            outage: outage(&[seen(EngineState::Ready, Some(0), 0), seen(EngineState::Crashed, Some(6), 1)]),
+            position: Some((position("h", 1), at(0))),
+            candidates,
+            max_loss_bytes: MAX,
+            now: at(2),
+        };
+        let Decision::Tell(said) = decide(&facts) else { panic!("it was decided") };
+        assert_eq!(
+            said,
+            "shop-1, the primary of shop, crashed and does not start again. No automatic failover: the disk of shop-2 is full. \
+             `mainstay cluster repair shop` shows what to do"
+        );
+    }
+}

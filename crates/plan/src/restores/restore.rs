@@ -1,0 +1,143 @@
+//! The plan of a restore. Its hash covers the decisions, not numbers that change by themselves, so that the user
+//! confirms exactly this restore.
+
+use crate::backups::pitr::Span;
+use mainstay_model::{
+    BackupId, StorageId, Time,
+    build::is_pinned,
+    cluster::{Cluster, Mode},
+    node::Position,
+};
+use serde::Serialize;
+use sha2::{Digest, Sha256};
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct RestorePlan {
+    pub backup: BackupId,
+    pub storage: StorageId,
+    pub storage_name: String,
+    pub snapshot: String,
+    pub engine: String,
+    pub engine_version: String,
+    pub target: String,
+    pub action: Action,
+    /// What is lost, one sentence each; empty for a new cluster.
+    pub loses: Vec<String>,
+    pub steps: Vec<String>,
+    pub recovery_point: Time,
+    pub position: Option<Position>,
+    /// The point in time, the recovery window that it is in, and the WAL that is replayed.
+    pub until: Option<Time>,
+    pub window: Option<Span>,
+    pub gaps: Vec<Span>,
+    pub log_parts: Vec<String>,
+    /// The space that the restored data needs in addition to the current data.
+    pub space_needed_bytes: u64,
+    pub warnings: Vec<String>,
+    /// Facts that are not risks.
+    pub notes: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    NewCluster,
+    InPlace,
+    /// Into another existing cluster; its data is replaced.
+    OtherCluster,
+}
+
+impl RestorePlan {
+    /// `basis` identifies the state of the target: its nodes and its primary.
+    pub fn hash(&self, basis: &str) -> String {
+        let mut h = Sha256::new();
+        let until = self.until.map(|t| t.to_string()).unwrap_or_default();
+        for part in
+            [self.backup.as_str(), self.storage.as_str(), &self.snapshot, &self.target, &format!("{:?}", self.action), basis, &until]
+        {
+            h.update((part.len() as u64).to_be_bytes());
+            h.update(part.as_bytes());
+        }
+        hex::encode(h.finalize())
+    }
+}
+
+/// A warning if a build and a package of the machine take each other's place.
+pub fn other_build(made_by: &str, read_by: &str) -> Option<String> {
+    let kind = |version: &str| if is_pinned(version) { format!("the build {version}") } else { format!("a package of version {version}") };
+    let sentence =
+        || format!("the backup was made by {}, and is restored with {}, which may have other extensions", kind(made_by), kind(read_by));
+    (is_pinned(made_by) != is_pinned(read_by)).then(sentence)
+}
+
+/// The warning for an engine whose log has only whole seconds.
+pub fn whole_second(until: Time) -> Option<String> {
+    let sentence = "this engine logs only whole seconds, so all writes of the chosen second are restored, even those after the point in \
+                    time; to leave that second out, give the time without a fraction";
+    (until.micros() % 1_000_000 != 0).then(|| sentence.into())
+}
+
+/// Adds what a new cluster inherits from the cluster that was backed up, if that is known.
+pub fn add_heritage(plan: &mut RestorePlan, of: &str, origin: Option<&Cluster>) {
+    let Some(origin) = origin else {
+        plan.warnings.push(format!(
+            "only the data of {of} is available here: the new cluster gets default settings, and any IP address can connect until you \
+             set an allow-list"
+        ));
+        return;
+    };
+    let tls = if origin.setup.require_tls { "; it requires TLS" } else { "" };
+    let replicas = if origin.mode == Mode::Single { "" } else { "; it has no replicas until you add them" };
+    plan.notes.push(format!("the new cluster gets the settings and the allow-list of {of}{tls}{replicas}"));
+    if origin.is_open_to_all() {
+        plan.warnings.push("any IP address can connect to the new cluster".into());
+    }
+    if origin.deleted_at.is_none() {
+        plan.warnings.push("the backup schedules are copied, but paused until you resume them".into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plan() -> RestorePlan {
+        RestorePlan {
+            backup: BackupId::new(),
+            storage: StorageId::new(),
+            storage_name: "local".into(),
+            snapshot: "s".into(),
+            engine: "e".into(),
+            engine_version: "1".into(),
+            target: "abc".into(),
+            action: Action::InPlace,
+            loses: vec![],
+            steps: vec![],
+            recovery_point: Time(0),
+            position: None,
+            until: None,
+            window: None,
+            gaps: vec![],
+            log_parts: vec![],
+            space_needed_bytes: 1,
+            warnings: vec![],
+            notes: vec![],
+        }
+    }
+
+    #[test]
+    fn only_a_fraction_of_a_second_is_warned_of() {
+        assert!(whole_second(Time(5_000_000)).is_none() && whole_second(Time(5_000_001)).is_some());
+    }
+
+    #[test]
+    fn the_hash_covers_decisions_and_not_moving_numbers() {
+        let a = plan();
+        let moved = RestorePlan { space_needed_bytes: 2, ..a.clone() };
+        assert_eq!(a.hash("n1"), moved.hash("n1"));
+        assert_ne!(a.hash("n1"), a.hash("n2"));
+        assert_ne!(a.hash("n1"), RestorePlan { action: Action::OtherCluster, ..a.clone() }.hash("n1"));
+        assert_ne!(a.hash("n1"), RestorePlan { until: Some(Time(1)), ..a.clone() }.hash("n1"));
+        assert_ne!(a.hash("n1"), RestorePlan { target: "abd".into(), ..a.clone() }.hash("n1"));
+    }
+}
