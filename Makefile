@@ -16,11 +16,12 @@ PACKAGE_INPUTS := $(if $(MAINSTAY_BINARY),web/node_modules/.package-lock.json,bu
 package: $(PACKAGE_INPUTS)
 	scripts/package.sh
 
+# It uses the profile of the tests, which then need not compile the dependencies again.
 demo:
 	@scripts/setup.sh demo
 	@$(MAKE) --no-print-directory web
-	$(CARGO) build --profile demo --locked -p mainstay
-	target/demo/mainstay demo
+	CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false $(CARGO) build --locked -p mainstay
+	target/debug/mainstay demo
 
 # It needs Go, and neither Rust nor Node.
 terraform-provider:
