@@ -53,7 +53,8 @@ pub(crate) enum Database {
 
 impl Database {
     pub(crate) async fn connect(login: &Login, to: SocketAddr) -> Result<Database, Trouble> {
-        let (host, Login { user, password, database, .. }) = (to.ip().to_string(), login);
+        let host = to.ip().to_string();
+        let Login { user, password, database, .. } = login;
         Ok(match login.engine {
             Engine::Postgres => {
                 let mut config = tokio_postgres::Config::new();
@@ -146,7 +147,8 @@ impl Database {
     pub(crate) async fn read(&mut self, run: u64) -> Result<Contents, Trouble> {
         let (log, accounts): (Vec<String>, Vec<String>) = match self {
             Database::Redis(connection) => {
-                let ([log, accounts], mut both) = (keys(run), redis::pipe());
+                let [log, accounts] = keys(run);
+                let mut both = redis::pipe();
                 let (log, accounts): (_, Vec<(String, String)>) =
                     both.lrange(log, 0, -1).hgetall(accounts).query_async(connection).await.map_err(trouble)?;
                 (log, accounts.iter().map(|(id, balance)| format!("{id} {balance}")).collect())

@@ -82,7 +82,8 @@ pub fn judge(history: &History, promise: Promise, primary: &Contents, replicas: 
     let mut violations = BTreeMap::<_, (usize, String)>::new();
     found.into_iter().for_each(|(violation, case)| violations.entry(violation).or_insert((0, case)).0 += 1);
     let count = |is: fn(&Outcome) -> bool| history.writes.iter().filter(|write| !write.is_direct && is(&write.outcome)).count();
-    let (acked, unknown) = (acknowledged(history).count(), count(|outcome| matches!(outcome, Outcome::Unknown(_))));
+    let acked = acknowledged(history).count();
+    let unknown = count(|outcome| matches!(outcome, Outcome::Unknown(_)));
     Report {
         verdict: match violations.is_empty() {
             false => Verdict::Fail,
@@ -118,7 +119,8 @@ fn losses(history: &History, promise: Promise, present: &HashSet<(u64, u64)>) ->
 
 fn surplus(history: &History, primary: &Contents) -> Found {
     let outcomes: HashMap<_, _> = history.writes.iter().map(|write| (id(write), &write.outcome)).collect();
-    let (mut seen, mut last) = (HashSet::new(), HashMap::new());
+    let mut seen = HashSet::new();
+    let mut last = HashMap::new();
     let mut one = |&(client, number): &(u64, u64)| match outcomes.get(&(client, number)) {
         _ if !seen.insert((client, number)) => Some(Violation::Duplicate),
         None => Some(Violation::Phantom),
@@ -133,7 +135,8 @@ fn surplus(history: &History, primary: &Contents) -> Found {
 /// A server must not acknowledge a write that was sent after its successor had acknowledged one. It may return only after a
 /// further fault.
 fn two_primaries(history: &History) -> Found {
-    let (mut found, mut faults) = (vec![], history.faults.iter().peekable());
+    let mut found = vec![];
+    let mut faults = history.faults.iter().peekable();
     // In the order of their first acknowledgement, with its time.
     let mut primaries: Vec<(&str, u64)> = vec![];
     for (write, node) in acknowledged(history) {
@@ -165,7 +168,8 @@ fn gaps(history: &History, present: &HashSet<(u64, u64)>) -> Vec<(String, f64)> 
     let longest = |period: std::ops::Range<u64>| {
         let times =
             acknowledged(history).filter(|(write, _)| !write.is_direct && present.contains(&id(write))).map(|(write, _)| write.completed);
-        let (mut last, mut longest) = (period.start, 0);
+        let mut last = period.start;
+        let mut longest = 0;
         for time in times.chain([history.ended]).filter(|time| *time >= period.start) {
             if last < period.end {
                 (longest, last) = (longest.max(time.saturating_sub(last)), time);

@@ -42,7 +42,8 @@ impl Load {
     /// One client for each endpoint, and one for each node: a second primary can hide behind a correct endpoint.
     pub fn start(login: &Login, endpoints: &[Place], nodes: &[Place], pause: Duration) -> Result<Load, String> {
         let run = SystemTime::UNIX_EPOCH.elapsed().map_err(|e| e.to_string())?.as_micros() as u64;
-        let (first, count) = (endpoints.first().ok_or("there is no endpoint")?, (endpoints.len() + nodes.len()) as u64);
+        let first = endpoints.first().ok_or("there is no endpoint")?;
+        let count = (endpoints.len() + nodes.len()) as u64;
         once(login, first, async |database| database.prepare(run, count).await.map_err(|e| e.text))?;
         let shared = Arc::new(Shared { history: Mutex::new(History { run, ..History::default() }), ..Shared::default() });
         let start = |(id, place): (usize, &Place)| {
@@ -61,7 +62,8 @@ impl Load {
 
     /// The server that acknowledges the next write through an endpoint.
     pub fn next_primary(&self, within: Duration) -> Option<String> {
-        let (began, known) = (now(), self.shared.history().writes.len());
+        let began = now();
+        let known = self.shared.history().writes.len();
         while now() < began + within.as_micros() as u64 {
             for write in self.shared.history().writes[known..].iter().filter(|write| write.invoked > began && !write.is_direct) {
                 if let Outcome::Acknowledged(node) = &write.outcome {

@@ -314,7 +314,8 @@ mod tests {
 
     #[test]
     fn every_verb_of_the_contract_is_performed() {
-        let (mut performed, mut all) = (PERFORMED.to_vec(), verbs::all());
+        let mut performed = PERFORMED.to_vec();
+        let mut all = verbs::all();
         performed.sort_unstable();
         all.sort_unstable();
         assert_eq!(performed, all);

@@ -102,6 +102,7 @@ mod tests {
                 .to_string();
         let said = "user-secret admin-secret link-secret own-secret recovery-secret storage-secret";
         let shown = fit(Error::failed("x".into(), said).with_inside(said), &arguments);
-        assert!(!shown.message.contains("secret") && !shown.inside.unwrap().contains("secret"), "{}", shown.message);
+        assert!(!shown.message.contains("secret"), "{}", shown.message);
+        assert!(!shown.inside.unwrap().contains("secret"), "{}", shown.message);
     }
 }

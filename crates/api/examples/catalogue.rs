@@ -195,12 +195,14 @@ fn schedule(app: &App, cluster: &Cluster, storage: &StorageRow, timing: &Timing)
 
 fn told(what: &str, mut took: Vec<Duration>) {
     took.sort();
-    let (median, worst) = (took[took.len() / 2], took[took.len() - 1]);
+    let median = took[took.len() / 2];
+    let worst = took[took.len() - 1];
     println!("{what:<58} {:>9.1} ms   (slowest {:.1})", median.as_secs_f64() * 1e3, worst.as_secs_f64() * 1e3);
 }
 
 async fn timed<T>(what: &str, rounds: usize, mut work: impl AsyncFnMut() -> T) -> T {
-    let (mut took, mut last) = (Vec::new(), None);
+    let mut took = Vec::new();
+    let mut last = None;
     for _ in 0..rounds {
         let begun = Instant::now();
         last = Some(work().await);
@@ -286,7 +288,8 @@ async fn three_o_clock(app: &App, clock: &Hand, scale: &Scale) {
         store::schedules::next_at(&mut conn).await.expect("a time").expect("one is due")
     };
     let slot = Time::from_micros(first.micros() / 60_000_000 * 60_000_000);
-    let (mut seconds, mut slowest) = (Duration::ZERO, Duration::ZERO);
+    let mut seconds = Duration::ZERO;
+    let mut slowest = Duration::ZERO;
     for second in 0..=30 {
         clock.set(slot.plus_seconds(second));
         let begun = Instant::now();

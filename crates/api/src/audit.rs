@@ -51,7 +51,8 @@ pub struct Act<'a> {
 impl<'a> Act<'a> {
     pub fn new(endpoint: &'a Endpoint, path: &str, peer: IpAddr) -> Self {
         let (kind, named) = named(endpoint.path, path);
-        let (object, became) = (Arc::default(), Arc::default());
+        let object = Arc::default();
+        let became = Arc::default();
         Act { endpoint, peer, actor: None, project: None, object, became, is_dry_run: false, asked: Value::Null, kind, named }
     }
 
@@ -134,7 +135,8 @@ async fn known(app: &App, act: &Act<'_>) -> Option<Object> {
     if let Some(object) = act.object.get() {
         return Some(object.clone());
     }
-    let (project, name) = (act.project.as_ref()?, act.named.first()?);
+    let project = act.project.as_ref()?;
+    let name = act.named.first()?;
     if act.kind != "cluster" {
         return None;
     }

@@ -196,7 +196,8 @@ mod tests {
         assert!(kept("assets/index-3f2a.js").contains("immutable"));
         assert_eq!([kept("index.html"), kept("theme.js")], ["no-cache"; 2]);
         assert_eq!(kind("assets/a.b.js"), "text/javascript; charset=utf-8");
-        assert!(POLICY.contains("script-src 'self';") && POLICY.matches("unsafe").count() == 1);
+        assert!(POLICY.contains("script-src 'self';"));
+        assert!(POLICY.matches("unsafe").count() == 1);
     }
 
     #[test]
@@ -205,6 +206,7 @@ mod tests {
         let zipped = zipped_of("\"x\"", &data);
         let mut out = Vec::new();
         std::io::Read::read_to_end(&mut flate2::read::GzDecoder::new(zipped.as_slice()), &mut out).unwrap();
-        assert!(zipped.len() < 200 && out == data);
+        assert!(zipped.len() < 200);
+        assert!(out == data);
     }
 }

@@ -196,7 +196,8 @@ mod tests {
 
     #[test]
     fn whoever_comes_back_hears_what_was_missed_or_to_look_anew() {
-        let (feed, project) = (Feed::default(), ProjectId::new());
+        let feed = Feed::default();
+        let project = ProjectId::new();
         let mut live = feed.subscribe(&project, None).live;
         for n in 0..3 {
             feed.put("backup", "bk_1", &project, &json!({ "n": n }));
@@ -220,7 +221,9 @@ mod tests {
 
     #[test]
     fn another_projects_events_are_not_heard() {
-        let (feed, ours, theirs) = (Feed::default(), ProjectId::new(), ProjectId::new());
+        let feed = Feed::default();
+        let ours = ProjectId::new();
+        let theirs = ProjectId::new();
         let mut live = feed.subscribe(&ours, None).live;
         feed.put("backup", "bk_1", &theirs, &json!({}));
         assert!(live.try_recv().is_err());

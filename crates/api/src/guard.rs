@@ -269,7 +269,8 @@ mod tests {
     #[test]
     fn what_has_no_row_is_nobodys() {
         let table = Table(routes::all().into_iter().flat_map(|n| n.endpoints).map(|e| ((e.http_method(), e.path.into()), e)).collect());
-        assert!(table.row(&Method::GET, "/clusters").is_ok() && table.row(&Method::HEAD, "/clusters").is_ok());
+        assert!(table.row(&Method::GET, "/clusters").is_ok());
+        assert!(table.row(&Method::HEAD, "/clusters").is_ok());
         for (method, path) in [(Method::GET, "/nothing"), (Method::PUT, "/clusters"), (Method::GET, "/clusters/abc")] {
             assert_eq!(table.row(&method, path).err().map(|e| e.kind), Some(Kind::Forbidden));
         }

@@ -109,7 +109,8 @@ fn borg_key(k: recovery_kit::BorgKey) -> dto::KitBorgKey {
 
 fn by_hand(h: recovery_kit::ByHand) -> dto::KitCommands {
     let copies = h.copies.into_iter().map(commands).collect();
-    let (engine, engine_version) = (Some(h.engine), Some(h.engine_version));
+    let engine = Some(h.engine);
+    let engine_version = Some(h.engine_version);
     dto::KitCommands { cluster: h.cluster.to_string(), backup: h.backup.to_string(), engine, engine_version, made_at: h.made_at, copies }
 }
 

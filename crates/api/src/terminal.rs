@@ -142,9 +142,11 @@ async fn serve(held: &mut Held, socket: &mut WebSocket, counted: &mut Counted) -
     if let Err(ended) = send(socket, &first).await {
         return ended;
     }
-    let (mut looks, mut pings) = (every(LOOK), every(PING));
+    let mut looks = every(LOOK);
+    let mut pings = every(PING);
     let (troubles, mut trouble) = mpsc::channel(4);
-    let (mut heard, mut pace) = (Instant::now(), Pace { since: Instant::now(), lines: 0 });
+    let mut heard = Instant::now();
+    let mut pace = Pace { since: Instant::now(), lines: 0 };
     let patience = if held.full { LONG_PATIENCE } else { PATIENCE };
     loop {
         let step = tokio::select! {
@@ -229,7 +231,8 @@ async fn told(
     };
     match asked {
         ConsoleAsked::Cancel => {
-            let (line, troubles) = (held.terminal.line.clone(), troubles.clone());
+            let line = held.terminal.line.clone();
+            let troubles = troubles.clone();
             // In the background, as the output of the interrupted statement must still be read.
             tokio::spawn(async move {
                 if let Err(e) = line.interrupt().await {

@@ -46,7 +46,8 @@ async fn accept(mut listener: TcpListener, acceptor: TlsAcceptor, ready: mpsc::S
         let Ok(turn) = turns.clone().acquire_owned().await else { return };
         // The listener's own `accept`: it continues when file descriptors run out for a moment.
         let (stream, peer) = Listener::accept(&mut listener).await;
-        let (acceptor, ready) = (acceptor.clone(), ready.clone());
+        let acceptor = acceptor.clone();
+        let ready = ready.clone();
         tokio::spawn(async move {
             match tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
                 Ok(Ok(stream)) if stream.get_ref().1.alpn_protocol() == Some(ACME_CHALLENGE) => {}

@@ -22,7 +22,8 @@ impl Touched {
             return;
         }
         self.0.lock().insert(key.clone(), now);
-        let (app, actor) = (app.clone(), actor.clone());
+        let app = app.clone();
+        let actor = actor.clone();
         tokio::spawn(async move {
             if let Err(e) = write_touch(&app, &actor, now).await {
                 tracing::debug!("the use of {key} could not be noted: {e}");

@@ -23,7 +23,8 @@ pub(crate) fn missing(home: &Path) -> Result<Vec<(&'static str, String)>> {
 
 /// A server may read the file at any moment, so it is replaced at once.
 pub(crate) fn replace(home: &Path, path: &str, content: &[u8]) -> Result<()> {
-    let (file, new) = (home.join(path), home.join(".amended"));
+    let file = home.join(path);
+    let new = home.join(".amended");
     let write = || {
         fs::write(&new, content)?;
         fs::set_permissions(&new, fs::metadata(&file)?.permissions())?;

@@ -70,7 +70,8 @@ fn import_packages(mut builds: Vec<Build>, entries: tar::Entries<'_, impl Read>,
     if builds.is_empty() {
         return Err(Error::invalid("from", format!("the bundle is for {other} processors; make one with `--arch {ARCH}`")));
     }
-    let (mut wanted, mut received) = (packages(&builds), vec![]);
+    let mut wanted = packages(&builds);
+    let mut received = vec![];
     for entry in entries {
         let entry = entry.map_err(unreadable)?;
         if let Some(package) = wanted.remove(&*String::from_utf8_lossy(&entry.path_bytes())) {

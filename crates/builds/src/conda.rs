@@ -18,7 +18,8 @@ pub(crate) fn unpack(package: File, tree: &mut Tree<'_>, home: &Path) -> Result<
     let prefix = home.join(PREFIX);
     for entry in paths.paths {
         let Some(found) = entry.prefix_placeholder.filter(|found| !found.placeholder.is_empty()) else { continue };
-        let (old, new) = (found.placeholder.as_bytes(), prefix.as_os_str().as_bytes());
+        let old = found.placeholder.as_bytes();
+        let new = prefix.as_os_str().as_bytes();
         tree.rewrite(&Path::new(PREFIX).join(inside(&entry.relative_path)?), |content| match found.file_mode {
             FileMode::Text => Ok(replace(&content, old, new)),
             FileMode::Binary if new.len() <= old.len() => Ok(replace_in_c_strings(content, old, new)),
@@ -62,7 +63,8 @@ fn paths(info: impl Read) -> Result<PathsJson> {
 }
 
 fn replace(content: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
-    let (mut replaced, mut copied) = (Vec::with_capacity(content.len()), 0);
+    let mut replaced = Vec::with_capacity(content.len());
+    let mut copied = 0;
     for at in memmem::find_iter(content, old) {
         replaced.extend_from_slice(&content[copied..at]);
         replaced.extend_from_slice(new);

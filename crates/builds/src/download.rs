@@ -76,7 +76,8 @@ impl<'a> Source<'a> {
 
     /// A download that is cut goes on where it was. The checksum is not compared yet.
     pub async fn receive(&self, package: &Package, cache: &Cache) -> Result<Incoming> {
-        let (mut file, mut attempts) = (cache.begin()?, 0);
+        let mut file = cache.begin()?;
+        let mut attempts = 0;
         loop {
             let before = file.size();
             match self.rest(package, &mut file).await {

@@ -75,11 +75,13 @@ impl Installs {
     /// An error unless so many more bytes fit into the directory, which must exist.
     pub fn require_space(&self, what: &str, bytes: u64) -> Result<()> {
         let disk = statvfs(&self.dir).map_err(std::io::Error::from)?;
-        let (free, needed) = (disk.f_bavail * disk.f_frsize, bytes.saturating_add(KEPT_FREE));
+        let free = disk.f_bavail * disk.f_frsize;
+        let needed = bytes.saturating_add(KEPT_FREE);
         if free >= needed {
             return Ok(());
         }
-        let (dir, mib) = (self.dir.display(), |bytes: u64| bytes.div_ceil(1 << 20));
+        let dir = self.dir.display();
+        let mib = |bytes: u64| bytes.div_ceil(1 << 20);
         let sentence = format!("{what} needs {} MiB in {dir}, but only {} MiB are free; free some space", mib(needed), mib(free));
         Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, sentence))
     }

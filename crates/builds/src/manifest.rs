@@ -54,7 +54,8 @@ pub(crate) fn amend(dir: &Path) -> Result<()> {
 
 /// Names with a dot at the top are Mainstay's own.
 fn scan(dir: &Path) -> Result<Manifest> {
-    let (mut manifest, mut folders) = (Manifest::new(), vec![dir.to_path_buf()]);
+    let mut manifest = Manifest::new();
+    let mut folders = vec![dir.to_path_buf()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).map_err(|e| at(&folder, e))? {
             let path = entry?.path();
@@ -81,7 +82,8 @@ fn describe(path: &Path, found: &fs::Metadata) -> std::io::Result<String> {
 /// Lets everybody read what a build's own program has written, whatever the umask was.
 pub(crate) fn make_readable(path: &Path) -> std::io::Result<()> {
     let found = path.symlink_metadata()?;
-    let (mode, wanted) = (found.permissions().mode() & 0o7777, if found.permissions().mode() & 0o100 == 0 { 0o644 } else { 0o755 });
+    let mode = found.permissions().mode() & 0o7777;
+    let wanted = if found.permissions().mode() & 0o100 == 0 { 0o644 } else { 0o755 };
     if !found.is_symlink() && mode != wanted {
         fs::set_permissions(path, fs::Permissions::from_mode(wanted))?;
     }

@@ -183,7 +183,8 @@ mod tests {
         let record = r#""a-1-0.conda" : {"license": "b-1-0.conda"}"#;
         for border in [CHUNK - MAX_RECORD, CHUNK] {
             for before in [0, 8, 14, 16, 20, 40] {
-                let (first, second) = (" ".repeat(border - before), " ".repeat(MAX_RECORD * 2));
+                let first = " ".repeat(border - before);
+                let second = " ".repeat(MAX_RECORD * 2);
                 let json = format!(r#"{{{first}{record}, "b-1-0.conda": {{}}, {second}"removed": ["a-2-0.conda"]}}"#);
                 assert_eq!(names(&json).unwrap(), ["a-1-0.conda"], "{before} before {border}");
             }

@@ -51,7 +51,8 @@ impl<'a> Tree<'a> {
     }
 
     fn entry(&mut self, entry: &mut tar::Entry<'_, impl Read>, name: &Path, path: &Path, place: Place<'_>) -> Result<()> {
-        let (kind, mode) = (entry.header().entry_type(), entry.header().mode().map_err(unreadable)?);
+        let kind = entry.header().entry_type();
+        let mode = entry.header().mode().map_err(unreadable)?;
         if kind == EntryType::Directory {
             return self.make_dirs(path, name);
         }

@@ -42,7 +42,9 @@ impl<'a> Channel<'a> {
         for old in builds {
             self.source.refuse_cancelled()?;
             self.source.progress.say(&format!("searching for updates of {}", old.label()));
-            let (recipes, same, repodata) = (self.catalogue.recipes.clone(), old.clone(), repodata.clone());
+            let recipes = self.catalogue.recipes.clone();
+            let same = old.clone();
+            let repodata = repodata.clone();
             let solving = blocking(move || match (recipes.base(&same), repodata) {
                 (Some(base), Some(repodata)) => solve::newest(&base, &repodata),
                 _ => Ok((SearchOutcome::NotFromChannel, None)),

@@ -131,8 +131,10 @@ fn an_entry_cannot_name_another_directory() {
 }
 
 async fn downloaded(fault: Fault) -> (Result<()>, Vec<String>) {
-    let ((_dir, installs), package) = (open(), tool());
-    let (mirror, build) = (Mirror::serve([("noarch/tool.conda".into(), package.clone())].into()), build(&package));
+    let (_dir, installs) = open();
+    let package = tool();
+    let mirror = Mirror::serve([("noarch/tool.conda".into(), package.clone())].into());
+    let build = build(&package);
     mirror.set(fault);
     let url = mirror.url.replace("//", "//ann:secret@").parse().unwrap();
     let done = download(&build, &installs.cache, Some(&url), &Progress::default()).await;
@@ -143,7 +145,8 @@ async fn downloaded(fault: Fault) -> (Result<()>, Vec<String>) {
 #[tokio::test]
 async fn a_cut_download_goes_on() {
     let (done, requests) = downloaded(Fault::Cut).await;
-    assert!(done.is_ok() && requests.len() >= 2, "{done:?} {requests:?}");
+    assert!(done.is_ok(), "{done:?} {requests:?}");
+    assert!(requests.len() >= 2, "{done:?} {requests:?}");
 }
 
 #[tokio::test]
@@ -157,14 +160,17 @@ async fn a_failed_download_says_why_and_leaves_nothing() {
     let outcomes = futures::future::join_all(cases.iter().map(|(fault, ..)| downloaded(*fault))).await;
     for ((fault, code, text), (done, _)) in cases.into_iter().zip(outcomes) {
         let e = done.unwrap_err();
-        assert!(e.code == code && e.message.contains(text) && e.message.contains("--engine-mirror"), "{fault:?}: {e}");
+        assert!(e.code == code, "{fault:?}: {e}");
+        assert!(e.message.contains(text), "{fault:?}: {e}");
+        assert!(e.message.contains("--engine-mirror"), "{fault:?}: {e}");
         assert!(!e.message.contains("secret"), "{e}");
     }
 }
 
 #[test]
 fn a_bundle_is_taken_whole_or_not_at_all() {
-    let (bundle, package) = (bundle(&tool()), tool());
+    let bundle = bundle(&tool());
+    let package = tool();
     let end = bundle.windows(package.len()).position(|window| window == package).unwrap() + package.len();
     let mut flipped = bundle.clone();
     flipped[end - 1] ^= 1;

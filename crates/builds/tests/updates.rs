@@ -33,7 +33,8 @@ fn tool() -> Vec<u8> {
 
 async fn search(catalogue: &Catalogue) -> mainstay_model::Result<BuildSearch> {
     let dir = tempfile::tempdir().unwrap();
-    let (installs, progress) = (Installs::open(dir.path().into()), Progress::default());
+    let installs = Installs::open(dir.path().into());
+    let progress = Progress::default();
     let searches = Channel::new(catalogue, &installs, &progress).unwrap().search(&catalogue.builds, true).await;
     assert_eq!(std::fs::read_dir(installs.cache.dir()).unwrap().count(), 0);
     searches.map(|mut searches| searches.remove(0))
@@ -49,7 +50,8 @@ async fn a_found_build_replaces_the_old_one_and_is_resolved_for_a_backup() {
     assert_eq!((new_entry.replaced_by, new_entry.advisories.len()), (None, 0));
 
     let dir = tempfile::tempdir().unwrap();
-    let (installs, progress) = (Installs::open(dir.path().into()), Progress::default());
+    let installs = Installs::open(dir.path().into());
+    let progress = Progress::default();
     let channel = Channel::new(&catalogue, &installs, &progress).unwrap();
     assert_eq!(channel.resolve(&new.id, &[NEW.into()]).await.unwrap(), new);
     assert!(channel.resolve("0123456789ab", &[NEW.into()]).await.unwrap_err().message.contains("other checksums"));
@@ -66,7 +68,8 @@ async fn wrong_checksums_and_install_scripts_are_refused() {
     {
         let (_mirror, catalogue) = channel(&listed, &served);
         let search = search(&catalogue).await.unwrap();
-        assert!(search.is_failed() && search.sentence().contains(why), "{search:?}");
+        assert!(search.is_failed(), "{search:?}");
+        assert!(search.sentence().contains(why), "{search:?}");
     }
 }
 
@@ -75,5 +78,6 @@ async fn a_channel_that_is_down_is_a_final_error() {
     let (mirror, catalogue) = channel(&tool(), &tool());
     mirror.set(Fault::Status(503));
     let error = search(&catalogue).await.unwrap_err();
-    assert!(!error.is_transient() && error.message.contains("answered 503"), "{error:?}");
+    assert!(!error.is_transient(), "{error:?}");
+    assert!(error.message.contains("answered 503"), "{error:?}");
 }

@@ -33,7 +33,8 @@ impl Chunker {
 
     /// The length of the first chunk of `bytes`, if that is known without more of them. The first `searched` have no cut.
     pub fn cut(&self, bytes: &[u8], searched: usize) -> Option<usize> {
-        let (from, bytes) = (searched.max(self.min) - WINDOW, &bytes[..bytes.len().min(self.max)]);
+        let from = searched.max(self.min) - WINDOW;
+        let bytes = &bytes[..bytes.len().min(self.max)];
         let found = self.rabin.as_ref().and_then(|rabin| Some(from + rabin.find(bytes.get(from..)?)?));
         found.or((bytes.len() == self.max).then_some(self.max))
     }

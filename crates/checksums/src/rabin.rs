@@ -87,7 +87,8 @@ mod tests {
             (state >> 56) as u8
         };
         let bytes: Vec<u8> = (0..300_000).map(|_| next()).collect();
-        let (average, rabin) = (1 << 15, Rabin::new(POLYNOMIAL, 1 << 15).unwrap());
+        let average = 1 << 15;
+        let rabin = Rabin::new(POLYNOMIAL, 1 << 15).unwrap();
         let is_cut =
             |end: &usize| bytes[end - WINDOW..*end].iter().fold(0, |sum, b| remainder(sum << 8 | u64::from(*b), POLYNOMIAL)) % average == 0;
         let cuts: Vec<usize> = (WINDOW..=bytes.len()).filter(is_cut).collect();
@@ -99,6 +100,7 @@ mod tests {
             assert_eq!(rabin.find(&bytes[from..]), wanted, "from {from}");
         }
         assert_eq!((rabin.find(&bytes[..cuts[0]]), rabin.find(&bytes[..cuts[0] - 1])), (Some(cuts[0]), None));
-        assert!(Rabin::new(0, 1024).is_none() && Rabin::new(POLYNOMIAL, 1000).is_none());
+        assert!(Rabin::new(0, 1024).is_none());
+        assert!(Rabin::new(POLYNOMIAL, 1000).is_none());
     }
 }

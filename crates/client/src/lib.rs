@@ -261,6 +261,7 @@ mod tests {
         let client = Client::new(&format!("http://{}", silent.local_addr().unwrap()), None).unwrap();
         let request = client.request(&routes::list_engines()).timeout(Duration::from_millis(50));
         let e = unreachable(request.send().await.unwrap_err());
-        assert!(e.message.contains("overloaded") && !e.message.contains("mainstay up"), "{e}");
+        assert!(e.message.contains("overloaded"), "{e}");
+        assert!(!e.message.contains("mainstay up"), "{e}");
     }
 }

@@ -42,7 +42,8 @@ fn main() {
     let storage = StorageId::new();
     let clusters: Vec<_> = (0..CLUSTERS).map(|_| cluster(now, &storage)).collect();
     let begun = Instant::now();
-    let (mut kept, mut gone) = (0, 0);
+    let mut kept = 0;
+    let mut gone = 0;
     for (policy, items) in &clusters {
         let plan = plan(policy, items, &Pins::default(), Clock { now, last: Some(now) });
         (kept, gone) = (kept + plan.keep.len(), gone + plan.delete.len());

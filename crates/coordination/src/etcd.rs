@@ -66,7 +66,8 @@ impl Etcd {
 
     /// An error unless this member answers, is part of a majority, and was not set back.
     pub async fn health(&self, member: usize) -> Result<()> {
-        let (had, range) = (self.highest.load(Ordering::Relaxed), Range { key: self.folder.clone().into(), ..Range::default() });
+        let had = self.highest.load(Ordering::Relaxed);
+        let range = Range { key: self.folder.clone().into(), ..Range::default() };
         let found: Found = self.ask(member, "/etcdserverpb.KV/Range", range).await?;
         if found.header.is_some_and(|header| header.revision >= had) { Ok(()) } else { Err(set_back()) }
     }
@@ -248,7 +249,8 @@ mod tests {
         let rows = [("3.4.23", 3, ""), ("3.6.0-rc.1", 5, ""), ("3.5.2", 3, "corrupt"), ("3.4.9", 3, "too old"), ("3.5.3", 2, "only 2")];
         for (version, members, part) in rows {
             let doubt = super::doubt(version, members).unwrap_or_default();
-            assert!(doubt.contains(part) && doubt.is_empty() == part.is_empty(), "{version}: {doubt}");
+            assert!(doubt.contains(part), "{version}: {doubt}");
+            assert!(doubt.is_empty() == part.is_empty(), "{version}: {doubt}");
         }
     }
 }

@@ -360,7 +360,9 @@ mod tests {
             (&[(Unknown, 3_000); 200], Sign::Alive, Unknown),
         ];
         for (looks, sign, judged) in rows {
-            let (mut silence, mut now, mut last) = (Silence::default(), 0, Unknown);
+            let mut silence = Silence::default();
+            let mut now = 0;
+            let mut last = Unknown;
             for (engine, took) in looks {
                 last = silence.judge(Look { engine: *engine, ..Look::default() }, sign, Timing::default(), (now, now + took)).engine;
                 now += took;

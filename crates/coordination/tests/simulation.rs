@@ -76,7 +76,8 @@ struct World {
 
 impl World {
     fn new(seed: u64, flaw: Flaw) -> World {
-        let (mut random, ids) = (StdRng::seed_from_u64(seed), vec![NodeId::new(), NodeId::new(), NodeId::new()]);
+        let mut random = StdRng::seed_from_u64(seed);
+        let ids = vec![NodeId::new(), NodeId::new(), NodeId::new()];
         let member = |id: &NodeId| {
             (id.clone(), MemberNode { name: id.to_string(), host: HostId::new(), region: None, address: ([127, 0, 0, 1], 1).into() })
         };
@@ -96,7 +97,8 @@ impl World {
             waits_for: BTreeSet::new(),
             log: vec![],
         };
-        let (nodes, value) = ((0..3).map(node).collect(), Versioned { revision: 1, key: Key::led_by(&ids[0], 1, replication) });
+        let nodes = (0..3).map(node).collect();
+        let value = Versioned { revision: 1, key: Key::led_by(&ids[0], 1, replication) };
         let (under_way, acknowledged) = Default::default();
         World {
             random,
@@ -132,7 +134,8 @@ impl World {
     }
 
     fn disturb(&mut self) {
-        let (n, other) = (self.number(&self.value.key.by), self.random.random_range(0..4));
+        let n = self.number(&self.value.key.by);
+        let other = self.random.random_range(0..4);
         let n = if self.random.random_bool(0.5) { n } else { self.random.random_range(0..3) };
         match self.random.random_range(0..250) {
             0 => (0..4).for_each(|other| (self.links[n][other], self.links[other][n]) = (false, false)),
@@ -144,7 +147,8 @@ impl World {
             7 => self.nodes[n].stopped_until = self.now + self.random.random_range(0..9000),
             8 => {
                 let kept = if self.flaw == Flaw::ForgetsAtRestart { Kept::default() } else { self.nodes[n].lead.kept.clone() };
-                let (lead, node) = (Lead::new(self.ids[n].clone(), kept, timing(self.flaw), self.clock(n)), &mut self.nodes[n]);
+                let lead = Lead::new(self.ids[n].clone(), kept, timing(self.flaw), self.clock(n));
+                let node = &mut self.nodes[n];
                 (node.lead, node.life, node.write) = (lead, node.life + 1, (node.write.0 + 1, None));
                 node.restarted_at = self.now;
             }
@@ -162,7 +166,8 @@ impl World {
     }
 
     fn streams(&self, replica: usize, primary: usize) -> bool {
-        let (node, log) = (&self.nodes[replica], &self.nodes[primary].log);
+        let node = &self.nodes[replica];
+        let log = &self.nodes[primary].log;
         let is_linked =
             self.links[replica][primary] && self.links[primary][replica] && !node.lead.kept.cut_off_from.contains(&self.ids[primary]);
         let is_prefix = node.log.last() == node.log.len().checked_sub(1).and_then(|last| log.get(last));
@@ -193,7 +198,8 @@ impl World {
     }
 
     fn run_agent(&mut self, n: usize) {
-        let (now, look) = (self.clock(n), self.look(n));
+        let now = self.clock(n);
+        let look = self.look(n);
         if self.links[n][ETCD] {
             self.send(ETCD, n, Message::Value(self.value.clone()));
         }
@@ -219,9 +225,10 @@ impl World {
     }
 
     fn work(&mut self, n: usize, work: Work) -> Result<Option<u64>, String> {
-        let (upstream, is_sync) =
-            (if let Work::Follow(id) = &work { Some(self.number(id)) } else { None }, self.value.key.replication != Replication::Async);
-        let (may_run, node) = (self.nodes[n].lead.may_run(self.clock(n)), &mut self.nodes[n]);
+        let upstream = if let Work::Follow(id) = &work { Some(self.number(id)) } else { None };
+        let is_sync = self.value.key.replication != Replication::Async;
+        let may_run = self.nodes[n].lead.may_run(self.clock(n));
+        let node = &mut self.nodes[n];
         match work {
             Work::Start => node.is_up |= may_run && !node.is_fenced && (self.is_healed || self.random.random_bool(0.15)),
             Work::Fence => (node.is_up, node.is_fenced) = (false, true),
@@ -247,7 +254,10 @@ impl World {
             self.send(ETCD, from, Message::Wrote((numbers % 1_000_000) as u64, is_current.then_some(self.value.revision)));
             return Ok(());
         }
-        let (now, id, position, node) = (self.clock(to), self.ids.get(from).cloned(), self.position(to), &mut self.nodes[to]);
+        let now = self.clock(to);
+        let id = self.ids.get(from).cloned();
+        let position = self.position(to);
+        let node = &mut self.nodes[to];
         match message {
             Message::Value(value) => {
                 node.lead.saw(&value, now);
@@ -312,7 +322,8 @@ impl World {
 
     fn tick(&mut self) -> Result<bool, String> {
         self.now += TICK;
-        let (now, stopped) = (self.now, [0, 1, 2, 3].map(|n| self.nodes.get(n).is_some_and(|node| self.now < node.stopped_until)));
+        let now = self.now;
+        let stopped = [0, 1, 2, 3].map(|n| self.nodes.get(n).is_some_and(|node| self.now < node.stopped_until));
         let due: Vec<_> = self.under_way.extract_if(.., |(at, _, to, _)| *at <= now && !stopped[*to]).collect();
         due.into_iter().try_for_each(|(_, from, to, message)| self.receive(from, to, message))?;
         (0..3).filter(|n| !stopped[*n]).for_each(|n| self.run_agent(n));

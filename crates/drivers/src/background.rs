@@ -33,7 +33,8 @@ pub struct SpareProcessor(CpuSet);
 impl SpareProcessor {
     /// `None` if the calling thread may use all processors of its process.
     pub fn find() -> Option<SpareProcessor> {
-        let (mine, mut spare) = (sched_getaffinity(None).ok()?, sched_getaffinity(Some(rustix::process::getpid())).ok()?);
+        let mine = sched_getaffinity(None).ok()?;
+        let mut spare = sched_getaffinity(Some(rustix::process::getpid())).ok()?;
         (0..CpuSet::MAX_CPU).filter(|n| mine.is_set(*n)).for_each(|n| spare.unset(n));
         (spare.count() > 0).then_some(SpareProcessor(spare))
     }

@@ -153,6 +153,7 @@ mod tests {
     #[test]
     fn a_disk_without_a_size_is_not_full() {
         let unknown = Space { total_bytes: 0, free_bytes: 0 };
-        assert!(!unknown.is_full() && !unknown.is_almost_full());
+        assert!(!unknown.is_full());
+        assert!(!unknown.is_almost_full());
     }
 }

@@ -39,7 +39,8 @@ fn locate(path: &Path) -> Result<(Dir, &OsStr)> {
 
 /// Opens only regular files and directories: opening or reading a pipe could block forever.
 fn open_with(path: &Path, flags: OFlags) -> Result<File> {
-    let ((dir, name), always) = (locate(path)?, OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC);
+    let (dir, name) = locate(path)?;
+    let always = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let file = File::from(openat(&dir, name, flags | always, Mode::from_raw_mode(0o644))?);
     let found = file.metadata()?;
     if !found.is_file() && !found.is_dir() {
@@ -121,7 +122,8 @@ pub fn read_dir<P: AsRef<Path>>(path: P) -> Result<std::vec::IntoIter<Result<Dir
 }
 
 pub fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
-    let ((from_dir, from), (to_dir, to)) = (locate(from.as_ref())?, locate(to.as_ref())?);
+    let (from_dir, from) = locate(from.as_ref())?;
+    let (to_dir, to) = locate(to.as_ref())?;
     from_dir.rename(from, &to_dir, to)
 }
 
@@ -184,7 +186,8 @@ mod tests {
     #[test]
     fn no_planted_link_is_followed() {
         let top = tempfile::tempdir().unwrap();
-        let (outside, real) = (top.path().join("outside"), top.path().join("disk"));
+        let outside = top.path().join("outside");
+        let real = top.path().join("disk");
         let node = top.path().join("mount").join(NodeId::new().as_str());
         [&outside, &real].into_iter().for_each(|dir| std::fs::create_dir(dir).unwrap());
         plant(&real, top.path().join("mount")).unwrap();
@@ -197,10 +200,15 @@ mod tests {
 
         for name in ["dir/secret", "file", "pipe", "../../outside/secret"] {
             let path = node.join(name);
-            assert!(read(&path).is_err() && edit(&path).is_err() && edit_or_create(&path).is_err() && !is_file(&path), "{name}");
+            assert!(read(&path).is_err(), "{name}");
+            assert!(edit(&path).is_err(), "{name}");
+            assert!(edit_or_create(&path).is_err(), "{name}");
+            assert!(!is_file(&path), "{name}");
         }
-        assert!(read_dir(node.join("dir")).is_err() && remove_file(node.join("dir/secret")).is_err());
-        assert!(write(node.join("dir/secret"), "").is_err() && rename(node.join("dir/secret"), node.join("mine")).is_err());
+        assert!(read_dir(node.join("dir")).is_err());
+        assert!(remove_file(node.join("dir/secret")).is_err());
+        assert!(write(node.join("dir/secret"), "").is_err());
+        assert!(rename(node.join("dir/secret"), node.join("mine")).is_err());
         for name in ["file", "twin"] {
             write(node.join(name), "own").unwrap();
             assert_eq!(read_to_string(node.join(name)).unwrap(), "own", "a link above the node's directory is followed");

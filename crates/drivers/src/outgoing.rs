@@ -187,7 +187,8 @@ mod tests {
             assert!(route(scheme, proxy, judged("169.254.169.254:80").map(|()| vec![])).is_err_and(|e| e.code == "address_blocked"));
             assert!(matches!(route(scheme, proxy, Ok(vec![])), Ok(Route::Proxy(_))));
         }
-        assert!(route("https", proxy, unknown()).is_ok() && route("http", proxy, unknown()).is_err());
+        assert!(route("https", proxy, unknown()).is_ok());
+        assert!(route("http", proxy, unknown()).is_err());
         assert!(route("https", None, unknown()).is_err());
     }
 

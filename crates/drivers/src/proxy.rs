@@ -73,6 +73,7 @@ mod tests {
         for far in ["s3.example.com", "notcorp.example", "192.0.2.7", "minio.example.com"] {
             assert_eq!(proxy(far), Some("http://proxy:3128"), "{far}");
         }
-        assert!(proxies.choose("https", "minio", 443).is_some() && proxies.choose("http", "s3.example.com", 80).is_none());
+        assert!(proxies.choose("https", "minio", 443).is_some());
+        assert!(proxies.choose("http", "s3.example.com", 80).is_none());
     }
 }

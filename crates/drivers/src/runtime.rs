@@ -175,7 +175,8 @@ pub struct Exec {
 impl Exec {
     /// A short run as Mainstay's own user, with an empty environment.
     pub fn new(program: PathBuf, args: impl IntoIterator<Item: ToString>) -> Exec {
-        let (args, timeout) = (args.into_iter().map(|arg| arg.to_string()).collect(), Duration::from_secs(10));
+        let args = args.into_iter().map(|arg| arg.to_string()).collect();
+        let timeout = Duration::from_secs(10);
         Exec {
             program,
             args,

@@ -75,10 +75,12 @@ mod tests {
 
     #[test]
     fn a_record_reads_back_without_what_is_none() {
-        let (good, bad) = (BackupId::new(), BackupId::new());
+        let good = BackupId::new();
+        let bad = BackupId::new();
         let tests = Tests::from([(good, Tested::Passed), (bad, Tested::Damaged("no \"table\"".into()))]);
         let mut record = Record::new(&tests, "e", "1", Time(1)).unwrap();
-        assert!(record.next().unwrap().is_ok() && record.next().is_none());
+        assert!(record.next().unwrap().is_ok());
+        assert!(record.next().is_none());
         let mut facts = record.finish().unwrap();
         facts.names.insert("../x".into(), "\"passed\"".into());
         facts.names.insert(BackupId::new().to_string(), "of a later version".into());

@@ -57,9 +57,13 @@ mod tests {
 
     #[test]
     fn a_series_goes_forward_only() {
-        assert!(same_series("15.9", "15.18", 1) && same_series("15.18", "15.18", 1));
-        assert!(!same_series("15.18", "15.9", 1) && !same_series("15.18", "17.2", 1));
-        assert!(same_series("7.0.15", "8.0.2", 0) && !same_series("8.0.2", "7.0.15", 0));
-        assert!(same_series("10.11.5", "10.11.18", 2) && !same_series("10.11.5", "10.12.1", 2));
+        assert!(same_series("15.9", "15.18", 1));
+        assert!(same_series("15.18", "15.18", 1));
+        assert!(!same_series("15.18", "15.9", 1));
+        assert!(!same_series("15.18", "17.2", 1));
+        assert!(same_series("7.0.15", "8.0.2", 0));
+        assert!(!same_series("8.0.2", "7.0.15", 0));
+        assert!(same_series("10.11.5", "10.11.18", 2));
+        assert!(!same_series("10.11.5", "10.12.1", 2));
     }
 }

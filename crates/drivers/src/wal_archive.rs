@@ -169,7 +169,8 @@ mod tests {
 
     #[test]
     fn a_part_is_believed_when_it_says_all_of_itself_and_nothing_else() {
-        let (cluster, line) = (ClusterId::new(), BackupId::new());
+        let cluster = ClusterId::new();
+        let line = BackupId::new();
         let label = SnapshotLabel {
             backup: BackupId::new(),
             cluster: cluster.clone(),

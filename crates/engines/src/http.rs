@@ -75,7 +75,8 @@ impl Api {
                 (client, url.trim_end_matches('/').into())
             }
             At::Enclosed(Enclosed { address, ca, identity, .. }) => {
-                let (ca, identity) = (Certificate::from_pem(ca.as_bytes()), Identity::from_pem(identity.as_bytes()));
+                let ca = Certificate::from_pem(ca.as_bytes());
+                let identity = Identity::from_pem(identity.as_bytes());
                 let client = client.tls_certs_only([ca.map_err(Error::internal)?]).identity(identity.map_err(Error::internal)?);
                 (client, format!("https://{address}"))
             }
@@ -94,7 +95,9 @@ impl Api {
     /// Whatever its status is.
     pub async fn answer(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Answer> {
         let (At::Enclosed(Enclosed { pid, .. }) | At::Within(_, pid)) = self.at else { return self.answer_here(method, path, body).await };
-        let (api, path, body) = (self.clone(), path.to_string(), body.cloned());
+        let api = self.clone();
+        let path = path.to_string();
+        let body = body.cloned();
         in_network_of(pid, move || {
             tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(api.answer_here(method, &path, body.as_ref()))
         })

@@ -62,9 +62,13 @@ mod tests {
     #[test]
     fn every_engine_has_a_purpose_and_advice_that_fits_anywhere() {
         for info in super::all().iter().map(|engine| engine.info()) {
-            let (purpose, hint) = (info.purpose, info.advice(None, false).hint);
-            assert!(purpose.ends_with('.') && (20..=100).contains(&purpose.len()), "{}: {purpose}", info.name);
-            assert!(!hint.is_empty() && !hint.contains("apt install") && !hint.contains("your distribution"), "{}: {hint}", info.name);
+            let purpose = info.purpose;
+            let hint = info.advice(None, false).hint;
+            assert!(purpose.ends_with('.'), "{}: {purpose}", info.name);
+            assert!((20..=100).contains(&purpose.len()), "{}: {purpose}", info.name);
+            assert!(!hint.is_empty(), "{}: {hint}", info.name);
+            assert!(!hint.contains("apt install"), "{}: {hint}", info.name);
+            assert!(!hint.contains("your distribution"), "{}: {hint}", info.name);
         }
     }
 }

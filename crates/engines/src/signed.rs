@@ -27,7 +27,8 @@ pub(crate) fn token(node: &Node, mut claims: Value) -> String {
 /// The CA of the cluster, and the certificate and key of `name` at the node, in PEM.
 pub(crate) fn certificates(node: &Node, name: &str, kind: &[u8]) -> Result<[String; 3], rcgen::Error> {
     let key = |kind: &[u8], purpose: &str| KeyPair::try_from([kind, &derived(node, purpose)].concat());
-    let (ca_key, own_key) = (key(ED25519, "ca")?, key(kind, name)?);
+    let ca_key = key(ED25519, "ca")?;
+    let own_key = key(kind, name)?;
     let mut ca = CertificateParams::default();
     ca.distinguished_name.push(DnType::CommonName, "nodes");
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -149,7 +149,8 @@ impl Bed {
 
     /// Reads a source as a storage does and lays the entries out as an agent does.
     async fn store(&self, source: Box<dyn Source>, into: &Path) -> mainstay_model::Result<Facts> {
-        let (into, engine) = (into.to_owned(), self.engine.clone());
+        let into = into.to_owned();
+        let engine = self.engine.clone();
         tokio::task::spawn_blocking(move || store(source, &into, engine.as_ref())).await.unwrap()
     }
 }
@@ -208,7 +209,8 @@ async fn count(node: &Node, table: &str) -> i64 {
 }
 
 fn all_good(checks: &[Check]) {
-    assert!(!checks.is_empty() && checks.iter().all(|c| c.ok), "{checks:?}");
+    assert!(!checks.is_empty(), "{checks:?}");
+    assert!(checks.iter().all(|c| c.ok), "{checks:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -235,7 +237,8 @@ async fn a_new_primary_serves_its_user_and_nobody_else() {
 
     let seen = bed.probe(&node).await;
     assert_eq!((seen.state, seen.role, seen.connections), (EngineState::Ready, Some(NodeRole::Primary), Some(1)));
-    assert!(seen.position.unwrap().bytes > 0 && seen.detail.is_none());
+    assert!(seen.position.unwrap().bytes > 0);
+    assert!(seen.detail.is_none());
     for file in ["run/postgresql.conf", "run/replication.pgpass"] {
         assert_eq!(std::fs::metadata(node.paths.root.join(file)).unwrap().permissions().mode() & 0o777, 0o600);
     }
@@ -281,7 +284,8 @@ async fn settings_are_taken_over_or_wait_for_a_restart() {
 async fn a_planned_hand_over_loses_nothing_and_everybody_follows() {
     let bed = Bed::new().await;
     let begun = Instant::now();
-    let (old, failover) = (bed.primary("hand-over").await, bed.engine.abilities().failover.unwrap());
+    let old = bed.primary("hand-over").await;
+    let failover = bed.engine.abilities().failover.unwrap();
     let new = bed.replica(&old, 2).await;
     eprintln!("primary and replica in {:?}", begun.elapsed());
     let other = bed.replica(&old, 3).await;
@@ -291,7 +295,8 @@ async fn a_planned_hand_over_loses_nothing_and_everybody_follows() {
         seen.link_up == Some(true) && seen.lag_bytes == Some(0) && count(&new, "t").await == 1000 && count(&other, "t").await == 1000
     })
     .await;
-    let (p, r) = (bed.probe(&old).await, bed.probe(&new).await);
+    let p = bed.probe(&old).await;
+    let r = bed.probe(&new).await;
     assert_eq!(p.replicas, ["hand-over-2", "hand-over-3"]);
     assert_eq!(
         (r.role, r.lag_seconds, r.position.as_ref().unwrap().behind(p.position.as_ref().unwrap())),
@@ -319,7 +324,8 @@ async fn a_planned_hand_over_loses_nothing_and_everybody_follows() {
     eventually("all follow the new primary", || async { count(&old, "t").await == 1001 && count(&other, "t").await == 1001 }).await;
     eprintln!("caught up in {:?}", begun.elapsed());
     eventually("all are seen", || async { bed.probe(&new).await.replicas == ["hand-over-1", "hand-over-3"] }).await;
-    let (p, r) = (bed.probe(&new).await, bed.probe(&old).await);
+    let p = bed.probe(&new).await;
+    let r = bed.probe(&old).await;
     assert_eq!(r.position.unwrap().behind(&p.position.unwrap()), Some(0));
     let held: i64 = admin(&old).await.query_one("SELECT count(*) FROM pg_replication_slots", &[]).await.unwrap().get(0);
     assert_eq!(held, 0, "a replica holds no slots of others");
@@ -330,7 +336,8 @@ async fn a_planned_hand_over_loses_nothing_and_everybody_follows() {
 
 async fn rotate_and_leave(bed: &Bed, primary: &Node, stays: &Node, leaves: &Node) {
     let before = client(leaves).await;
-    let (mut primary, mut stays) = (primary.clone(), stays.clone());
+    let mut primary = primary.clone();
+    let mut stays = stays.clone();
     for node in [&mut primary, &mut stays] {
         node.plan.accounts.replication = Secret::new("another");
         node.plan.accounts.user.password = Secret::new("new-one");
@@ -385,7 +392,8 @@ async fn back_up_and_restore(bed: &Bed, primary: &Node, from: &Node, target: &st
     while count(primary, "b").await == acknowledged {}
     client(primary).await.batch_execute("ANALYZE a").await.unwrap();
 
-    let (backups, begun) = (bed.engine.abilities().backups.unwrap(), Instant::now());
+    let backups = bed.engine.abilities().backups.unwrap();
+    let begun = Instant::now();
     let mut node = bed.node(target, 1).await;
     let source = backups.capture(from, &Progress::default()).await.unwrap();
     assert!(source.expected_bytes().unwrap() > 1 << 20);
@@ -417,8 +425,11 @@ async fn back_up_and_restore(bed: &Bed, primary: &Node, from: &Node, target: &st
     node.exposure = Exposure::Served;
     bed.start(&node).await;
     assert_eq!(bed.probe(&node).await.role, Some(NodeRole::Primary));
-    let (a, b) = (count(&node, "a").await, count(&node, "b").await);
-    assert!(a == b && a > acknowledged && a <= written, "{a} {b} of {written}");
+    let a = count(&node, "a").await;
+    let b = count(&node, "b").await;
+    assert!(a == b, "{a} {b} of {written}");
+    assert!(a > acknowledged, "{a} {b} of {written}");
+    assert!(a <= written, "{a} {b} of {written}");
     assert_eq!(count(&node, "u").await, 0, "an unlogged table comes back empty");
     assert_eq!(
         admin(&node).await.query_one("SELECT count(*) FROM pg_database WHERE datname = 'source'", &[]).await.unwrap().get::<_, i64>(0),
@@ -470,7 +481,8 @@ async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
     let create = format!("CREATE TABLESPACE aside LOCATION '{}'", elsewhere.display());
     admin(&node).await.batch_execute(&create).await.unwrap();
     let e = backups.capture(&node, &Progress::default()).await.err().unwrap();
-    assert!(e.code == "tablespaces" && e.message.contains("aside"), "{e:?}");
+    assert!(e.code == "tablespaces", "{e:?}");
+    assert!(e.message.contains("aside"), "{e:?}");
     admin(&node).await.batch_execute("DROP TABLESPACE aside").await.unwrap();
 
     // A file that was handed out and not read fails the whole.
@@ -485,7 +497,9 @@ async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
         }
     });
     let (e, again, at_the_end) = skipped.await.unwrap();
-    assert!(e.code == "capture_incomplete" && again && at_the_end, "{e:?}");
+    assert!(e.code == "capture_incomplete", "{e:?}");
+    assert!(again, "{e:?}");
+    assert!(at_the_end, "{e:?}");
 
     let source = backups.capture(&node, &Progress::default()).await.unwrap();
     bed.runtime.kill(&instance(&node)).await;
@@ -513,7 +527,8 @@ async fn damage_is_found_before_a_restored_server_serves() {
     bad[9000] ^= 1;
     std::fs::write(&file, &bad).unwrap();
     let checks = backups.prepare(&target, &facts).await.unwrap();
-    assert!(!checks[0].ok && checks[0].detail.contains("checksum mismatch"), "{checks:?}");
+    assert!(!checks[0].ok, "{checks:?}");
+    assert!(checks[0].detail.contains("checksum mismatch"), "{checks:?}");
 
     // Damage that came in with the source shows in the pages' own checksums.
     std::fs::write(&file, &good).unwrap();

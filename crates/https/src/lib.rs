@@ -28,7 +28,8 @@ mod tests {
     #[expect(clippy::disallowed_methods, reason = "the environment can be changed only for another process")]
     fn a_system_without_certificates_gets_those_of_browsers() {
         if std::env::var_os("SSL_CERT_FILE").is_some_and(|file| file == "/dev/null") {
-            assert!(Client::builder().build().is_err() && fallback_roots().count() > 50);
+            assert!(Client::builder().build().is_err());
+            assert!(fallback_roots().count() > 50);
             trust(Client::builder(), []).build().unwrap();
             return;
         }

@@ -68,7 +68,8 @@ mod tests {
     #[test]
     fn any_name_fits_into_the_address() {
         let address = uri(&Secret::new(SECRET), "::1", "a:b&c@db.example").unwrap();
-        assert!(address.reveal().starts_with("otpauth://totp/Mainstay") && address.reveal().contains(&format!("?secret={SECRET}&")));
+        assert!(address.reveal().starts_with("otpauth://totp/Mainstay"));
+        assert!(address.reveal().contains(&format!("?secret={SECRET}&")));
         assert!(qr_svg(&address).unwrap().reveal().contains("<svg"));
     }
 }

@@ -30,7 +30,8 @@ pub async fn connect(
     first: Option<Algorithm>,
     keepalive_interval: Option<Duration>,
 ) -> Result<(Connection, PublicKey), NotConnected> {
-    let (mut kinds, mut others) = (Config::default().preferred.key.to_vec(), vec![]);
+    let mut kinds = Config::default().preferred.key.to_vec();
+    let mut others = vec![];
     kinds.sort_by_key(|kind| !first.as_ref().is_some_and(|first| is_kind(kind, first)));
     while !kinds.is_empty() && (wanted.is_some() || others.is_empty()) {
         let mut config = Config::default();

@@ -175,6 +175,7 @@ mod tests {
         let f = Failure::from(Error::invalid("replicas", "0 to 7"));
         assert_eq!((f.exit, f.field.as_deref()), (Exit::Usage, Some("replicas")));
         let f = Failure::from(Error::conflict("busy".into(), "another operation runs").with_operation("op_1"));
-        assert!(f.exit == Exit::Conflict && f.message.ends_with("watch op_1"), "{}", f.message);
+        assert!(f.exit == Exit::Conflict, "{}", f.message);
+        assert!(f.message.ends_with("watch op_1"), "{}", f.message);
     }
 }

@@ -135,7 +135,8 @@ mod tests {
     use super::*;
 
     async fn lines(bytes: &[u8]) -> Result<Vec<String>, Error> {
-        let (mut lines, mut all) = (Lines::new(bytes), vec![]);
+        let mut lines = Lines::new(bytes);
+        let mut all = vec![];
         while let Some(line) = lines.next().await? {
             all.push(line);
         }
@@ -165,6 +166,7 @@ mod tests {
             secret(Some(&file)).map(|s| s.unwrap().reveal().to_string())
         };
         assert_eq!(saved(b"\xef\xbb\xbf\r\np a ss \r\n\r\n").as_deref(), Ok("p a ss "));
-        assert!(saved(b"one\ntwo\n").unwrap_err().message.contains("2 lines") && saved(b"\n").unwrap_err().message.contains("empty"));
+        assert!(saved(b"one\ntwo\n").unwrap_err().message.contains("2 lines"));
+        assert!(saved(b"\n").unwrap_err().message.contains("empty"));
     }
 }

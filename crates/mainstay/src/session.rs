@@ -155,7 +155,8 @@ impl Session {
             self.show(&plan)?;
             return Err(Failure::new(Exit::Done, ""));
         }
-        let (label, size) = (output::clean(&offer.label()), mainstay_model::amount::about(offer.download_bytes()));
+        let label = output::clean(&offer.label());
+        let size = mainstay_model::amount::about(offer.download_bytes());
         // The user is asked with the warnings in sight. Otherwise they come with the server's answer.
         if offer.download_bytes() > 0 && !self.common.yes {
             offer.builds.iter().filter_map(|build| build.warning()).for_each(|text| note(format!("warning: {}", output::clean(&text))));

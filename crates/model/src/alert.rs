@@ -267,7 +267,9 @@ impl Condition {
 
     /// A condition about an object that belongs to no single cluster.
     pub fn of_object(project: &ProjectId, kind: AlertKind, (object_kind, object, name): (&str, &str, &str), sentence: String) -> Condition {
-        let (object_kind, object, object_name) = (object_kind.into(), object.into(), name.into());
+        let object_kind = object_kind.into();
+        let object = object.into();
+        let object_name = name.into();
         Condition {
             project: project.clone(),
             kind,

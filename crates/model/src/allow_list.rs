@@ -143,7 +143,8 @@ mod tests {
             assert_eq!((is_open(&list), notes(&list).len()), (is_open_to_ipv4, 1), "{items:?}");
             assert!(notes(&list)[0].contains(part), "{items:?}");
         }
-        assert!(notes(&list(&["10.0.0.0/8"])).is_empty() && notes(&list(&["::/0", "10.0.0.0/8"])).is_empty());
+        assert!(notes(&list(&["10.0.0.0/8"])).is_empty());
+        assert!(notes(&list(&["::/0", "10.0.0.0/8"])).is_empty());
     }
 
     #[test]

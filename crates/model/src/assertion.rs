@@ -160,11 +160,21 @@ mod tests {
 
     #[test]
     fn each_form_holds_and_does_not() {
-        assert!(holds("equals 3", "3") && holds("equals 3", "3.0") && holds("equals a b", "a b\n") && !holds("equals 3", "33"));
-        assert!(holds("at least 2", "2") && !holds("at least 2", "1.9") && !holds("at least 2", "many") && !holds("at least 2", ""));
-        assert!(holds("at most -1", "-1") && !holds("at most -1", "0"));
-        assert!(holds("matches ^v\\d+$", "v12") && !holds("matches ^v\\d+$", "w12"));
-        assert!(holds("not empty", "0") && !holds("not empty", " \n") && holds("equals", ""));
+        assert!(holds("equals 3", "3"));
+        assert!(holds("equals 3", "3.0"));
+        assert!(holds("equals a b", "a b\n"));
+        assert!(!holds("equals 3", "33"));
+        assert!(holds("at least 2", "2"));
+        assert!(!holds("at least 2", "1.9"));
+        assert!(!holds("at least 2", "many"));
+        assert!(!holds("at least 2", ""));
+        assert!(holds("at most -1", "-1"));
+        assert!(!holds("at most -1", "0"));
+        assert!(holds("matches ^v\\d+$", "v12"));
+        assert!(!holds("matches ^v\\d+$", "w12"));
+        assert!(holds("not empty", "0"));
+        assert!(!holds("not empty", " \n"));
+        assert!(holds("equals", ""));
     }
 
     #[test]
@@ -190,6 +200,8 @@ mod tests {
     #[test]
     fn an_answer_is_shown_on_one_line() {
         let (_, said) = Expect::NotEmpty.judge(&format!("a\tb\n{}", "x".repeat(500)));
-        assert!(said.contains("a b xxx") && said.ends_with(" …") && said.len() < 300, "{said}");
+        assert!(said.contains("a b xxx"), "{said}");
+        assert!(said.ends_with(" …"), "{said}");
+        assert!(said.len() < 300, "{said}");
     }
 }

@@ -81,7 +81,8 @@ mod tests {
         for machine in ["db-1.example.com", "", "a_b/../ü", &"x".repeat(300)] {
             let claim = Claim::new(7, Time(-5), machine);
             assert_eq!(Claim::decode(&claim.encode()).as_ref(), Some(&claim));
-            assert!(!claim.machine.contains(['/', '_']) && claim.machine.len() <= LONGEST_MACHINE, "{claim:?}");
+            assert!(!claim.machine.contains(['/', '_']), "{claim:?}");
+            assert!(claim.machine.len() <= LONGEST_MACHINE, "{claim:?}");
         }
         for text in ["", "7", "7_1", "x_1_a", "7_x_a"] {
             assert_eq!(Claim::decode(text), None, "{text}");

@@ -38,9 +38,11 @@ mod tests {
     fn the_key_and_its_repositories_differ_from_those_of_projects() {
         let of_project = Secret::new("abc23");
         let key = crate::secret::recovery_key(&format!("{}\n", new_key(&of_project).reveal())).unwrap();
-        assert!(is_key(&key) && !is_key(&of_project));
+        assert!(is_key(&key));
+        assert!(!is_key(&of_project));
         let repository = new_repository().unwrap();
-        assert!(is_repository(&repository) && !is_repository(&ClusterId::new()));
+        assert!(is_repository(&repository));
+        assert!(!is_repository(&ClusterId::new()));
         assert_ne!(repository, new_repository().unwrap());
     }
 }

@@ -236,7 +236,9 @@ mod tests {
     #[test]
     fn shown_text_carries_no_control_bytes_and_is_short() {
         let s = shown(&format!("a\n\x1b[31m\u{202e}{}", "x".repeat(200)));
-        assert!(!s.contains('\n') && !s.contains('\x1b') && !s.contains('\u{202e}'), "{s}");
+        assert!(!s.contains('\n'), "{s}");
+        assert!(!s.contains('\x1b'), "{s}");
+        assert!(!s.contains('\u{202e}'), "{s}");
         assert!(s.chars().count() < 120);
     }
 

@@ -74,7 +74,8 @@ impl GroupBackup {
         if self.status == GroupBackupStatus::Running || !met {
             return (self.status, self.error.clone());
         }
-        let (mut status, mut lacking) = (GroupBackupStatus::Completed, vec![]);
+        let mut status = GroupBackupStatus::Completed;
+        let mut lacking = vec![];
         for (part, backup) in self.parts.iter().zip(parts) {
             if let Some((worse, why)) = lack(backup) {
                 lacking.push(format!("{}: {why}", part.cluster_name));

@@ -169,7 +169,8 @@ impl Typed {
             Some(rest) => words.extend(rest.split_whitespace()),
             None => words.extend(text.split_whitespace()),
         }
-        let (mut time, mut offset) = (None, None);
+        let mut time = None;
+        let mut offset = None;
         if let Some(at) = time_position(&words) {
             let word = words.remove(at);
             let (shown, rest) = word.split_at(word.find(['+', '-', 'Z', 'z']).unwrap_or(word.len()));
@@ -291,7 +292,8 @@ mod tests {
             ("2026-03-29 02:30", "does not exist"),
         ] {
             let e = read(text).unwrap_err();
-            assert!(e.message.contains(cause) && e.code == "invalid_time", "{text}: {}", e.message);
+            assert!(e.message.contains(cause), "{text}: {}", e.message);
+            assert!(e.code == "invalid_time", "{text}: {}", e.message);
         }
         assert_eq!(read("2026-10-25 02:30:00 +02:00").as_deref(), Ok("2026-10-25 02:30:00 +02:00"));
     }
@@ -299,7 +301,8 @@ mod tests {
     #[test]
     fn a_zone_is_named_where_nobody_knows_who_asks() {
         assert!(parse("2026-12-17 14:05", now(), None).unwrap_err().message.contains("Europe/Berlin"));
-        assert!(parse("2026-12-17 14:05 UTC", now(), None).is_ok() && parse("5 min ago", now(), None).is_ok());
+        assert!(parse("2026-12-17 14:05 UTC", now(), None).is_ok());
+        assert!(parse("5 min ago", now(), None).is_ok());
     }
 
     proptest! {

@@ -167,7 +167,8 @@ mod tests {
         for kind in NoticeKind::SWITCHES {
             assert_eq!(serde_json::to_value(kind).unwrap(), kind.as_str());
             let only = Events::parse(&[kind.as_str().to_string()]).unwrap();
-            assert!(only.wants(kind) && only.wants(NoticeKind::Test), "{kind:?}");
+            assert!(only.wants(kind), "{kind:?}");
+            assert!(only.wants(NoticeKind::Test), "{kind:?}");
             assert_eq!(only.names(), [kind.as_str()]);
             assert_eq!(NoticeKind::SWITCHES.iter().filter(|k| only.wants(**k)).count(), 1);
         }
@@ -176,8 +177,10 @@ mod tests {
     #[test]
     fn heartbeats_go_only_to_channels_of_their_own() {
         let parse = |names: &[&str]| Events::parse(&names.iter().map(ToString::to_string).collect::<Vec<_>>());
-        assert!(parse(&["heartbeat"]).unwrap().wants(NoticeKind::Heartbeat) && !Events::All.wants(NoticeKind::Heartbeat));
-        assert!(parse(&["all", "heartbeat"]).is_err() && parse(&["heartbeat", "failover"]).is_err());
+        assert!(parse(&["heartbeat"]).unwrap().wants(NoticeKind::Heartbeat));
+        assert!(!Events::All.wants(NoticeKind::Heartbeat));
+        assert!(parse(&["all", "heartbeat"]).is_err());
+        assert!(parse(&["heartbeat", "failover"]).is_err());
     }
 
     #[test]

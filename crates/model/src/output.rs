@@ -255,7 +255,8 @@ impl Loss {
     /// The warning before the promotion.
     pub fn sentence(&self, node: &str) -> String {
         let position = |p: &Option<String>| p.as_deref().unwrap_or("unknown").to_string();
-        let (there, here) = (position(&self.primary), position(&self.node));
+        let there = position(&self.primary);
+        let here = position(&self.node);
         let since = |s: f64| format!("when it was last seen, {s:.0} seconds ago; later writes may be lost");
         if let Some(error) = &self.apply_error {
             return format!("the data loss is unknown: {node} is at {here}, the primary was at {there}; {}", stopped_applying(error));

@@ -53,7 +53,9 @@ impl Price {
     /// Formats the total price of `machines` machines. `None` means that the provider gives no price.
     pub fn in_words(price: Option<&Price>, machines: usize) -> String {
         let Some(Price { per_hour, per_month, currency, includes_vat }) = price else { return "an unknown amount".into() };
-        let (hour, month, vat) = (per_hour * machines as f64, per_month * machines as f64, if *includes_vat { "with" } else { "without" });
+        let hour = per_hour * machines as f64;
+        let month = per_month * machines as f64;
+        let vat = if *includes_vat { "with" } else { "without" };
         format!("{month:.2} {currency} per month ({hour:.4} per hour, {vat} VAT)")
     }
 }
@@ -81,7 +83,9 @@ impl MachinePlan {
     /// The size plan of a node that has the whole machine for itself.
     pub fn node_size(&self) -> SizePlan {
         let MachinePlan { name, cpus, memory_bytes, storage_bytes, .. } = self.clone();
-        let (price_per_hour, price_per_month, unavailable) = (None, None, None);
+        let price_per_hour = None;
+        let price_per_month = None;
+        let unavailable = None;
         SizePlan {
             title: name.clone(),
             name,

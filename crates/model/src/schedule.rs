@@ -163,7 +163,8 @@ mod tests {
         fields.retain(|name, _| !name.starts_with("cluster"));
         fields.extend([("group".into(), serde_json::json!(GroupId::new())), ("group_name".into(), serde_json::json!("store"))]);
         let of_group: Schedule = serde_json::from_value(doc.clone()).unwrap();
-        assert!(of_group.owner.to_string() == "group store" && of_group.owner.cluster().is_none());
+        assert!(of_group.owner.to_string() == "group store");
+        assert!(of_group.owner.cluster().is_none());
         assert_eq!(serde_json::to_value(&of_group).unwrap()["group"], doc["group"]);
     }
 }

@@ -91,7 +91,8 @@ impl FromStr for HashSlots {
     fn from_str(text: &str) -> Result<HashSlots> {
         let range = |part: &str| {
             let (first, last) = part.split_once('-').unwrap_or((part, part));
-            let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+            let first = first.parse().ok()?;
+            let last = last.parse().ok()?;
             (first <= last && last < SLOT_COUNT).then_some(first..=last)
         };
         let ranges = text.split(',').filter(|part| !part.is_empty()).map(range).collect::<Option<_>>();

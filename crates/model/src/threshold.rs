@@ -159,7 +159,8 @@ mod tests {
             pairs.iter().for_each(|(name, value)| all.set(name, Some(*value)).unwrap());
             all
         };
-        let (cluster, project) = (set(&[("disk_percent", 70)]), set(&[("disk_percent", 60), ("disk_critical_percent", 90)]));
+        let cluster = set(&[("disk_percent", 70)]);
+        let project = set(&[("disk_percent", 60), ("disk_critical_percent", 90)]);
         let all = cluster.over(&project);
         assert_eq!((all.value(Threshold::DiskPercent), all.value(Threshold::DiskCriticalPercent)), (70, 90));
         assert_eq!(Thresholds::default().over(&Thresholds::default()).value(Threshold::DiskPercent), 80);
@@ -171,6 +172,7 @@ mod tests {
         for (name, value) in [("disk_percent", 0), ("disk_percent", 101), ("Disk", 5)] {
             assert_eq!(all.set(name, Some(value)).unwrap_err().field.as_deref(), Some("thresholds"), "{name}={value}");
         }
-        assert!(all.set("disk_percent", None).is_ok() && all.is_empty());
+        assert!(all.set("disk_percent", None).is_ok());
+        assert!(all.is_empty());
     }
 }

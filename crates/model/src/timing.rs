@@ -109,7 +109,8 @@ pub fn times(text: &str) -> Result<BTreeSet<TimeOfDay>> {
     let mut times = BTreeSet::new();
     for word in text::list(text) {
         let (from, to) = word.split_once('-').unwrap_or((word, word));
-        let (from, to) = (TimeOfDay::parse(from)?, TimeOfDay::parse(to)?);
+        let from = TimeOfDay::parse(from)?;
+        let to = TimeOfDay::parse(to)?;
         if from.minute != to.minute {
             return Err(TimeOfDay::bad(word));
         }
@@ -328,7 +329,8 @@ mod tests {
         assert_eq!(odd.to_string(), "every day at 03:00, 15:45 (UTC)");
         let told = |text| times(text).unwrap().iter().map(TimeOfDay::to_string).collect::<Vec<_>>().join(" ");
         assert_eq!((told("9-11"), told("22:30 – 0:30, 7")), ("09:00 10:00 11:00".into(), "00:30 07:00 22:30 23:30".into()));
-        assert!(times("9-17:30").is_err() && times("9-").is_err());
+        assert!(times("9-17:30").is_err());
+        assert!(times("9-").is_err());
         assert_eq!((days("Weekdays").unwrap(), days("weekend").unwrap().len()), (days("mon-fri").unwrap(), 2));
     }
 
@@ -401,7 +403,8 @@ mod tests {
         assert_eq!(read("daily").unwrap(), "every day at 04:00 (UTC)");
         assert_eq!(read("weekly").unwrap(), "sun at 04:00 (UTC)");
         assert_eq!(read("mon-fri 6,12:30").unwrap(), "mon, tue, wed, thu, fri at 06:00, 12:30 (UTC)");
-        assert!(read("monthly").is_err() && read("").is_err());
+        assert!(read("monthly").is_err());
+        assert!(read("").is_err());
     }
 
     #[test]

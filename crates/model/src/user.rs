@@ -149,7 +149,8 @@ mod tests {
 
     #[test]
     fn passwords_are_long_enough_and_never_quoted() {
-        assert!(password("correct horse").is_ok() && password(&"é".repeat(12)).is_ok());
+        assert!(password("correct horse").is_ok());
+        assert!(password(&"é".repeat(12)).is_ok());
         let e = password("hunter2").unwrap_err();
         assert!(!format!("{e:?}").contains("hunter2"), "{e:?}");
         assert!(password(&"x".repeat(1025)).is_err());

@@ -69,7 +69,8 @@ fn has_dotted_host(link: &str) -> bool {
 /// A `TextRun` is the only text of an Adaptive Card that is not Markdown. A message has at most 28 kB.
 fn teams(notice: &Notice, text: &str) -> Value {
     let block = |run: Value| json!({ "type": "RichTextBlock", "inlines": [run] });
-    let (title, color) = (fit(&notice.title, 300, String::from), if notice.good { "good" } else { "attention" });
+    let title = fit(&notice.title, 300, String::from);
+    let color = if notice.good { "good" } else { "attention" };
     let card = json!({
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
         "type": "AdaptiveCard",
@@ -85,7 +86,8 @@ fn teams(notice: &Notice, text: &str) -> Value {
 
 /// A longer message would become an attachment.
 fn ntfy(notice: &Notice, text: &str, topic: &str) -> Value {
-    let (title, message) = (fit(&notice.title, 250, String::from), fit(text, 3500, String::from));
+    let title = fit(&notice.title, 250, String::from);
+    let message = fit(text, 3500, String::from);
     let mut body = json!({ "topic": topic, "title": title, "message": message, "priority": if notice.good { 3 } else { 4 } });
     if let Some(link) = &notice.link {
         body["click"] = link.as_str().into();
@@ -125,7 +127,8 @@ mod tests {
         let text = "<!channel> & @everyone [x](https://a) **b**";
         let slack = sent(Chat::Slack, text);
         assert_eq!(slack["blocks"][1]["text"]["text"], "&lt;!channel&gt; &amp; @everyone [x](https://a) **b**");
-        assert!(slack["blocks"][1]["text"]["type"] == "plain_text" && !slack["text"].to_string().contains('<'));
+        assert!(slack["blocks"][1]["text"]["type"] == "plain_text");
+        assert!(!slack["text"].to_string().contains('<'));
         let discord = sent(Chat::Discord, text);
         assert_eq!(discord["embeds"][0]["description"], r"\<!channel\> & \@everyone \[x\](https\://a) \*\*b\*\*");
         assert_eq!(discord["allowed_mentions"], json!({ "parse": [] }));
@@ -164,7 +167,9 @@ mod tests {
             let body = sent(chat, &"<*ä😀".repeat(20_000));
             let found = body.pointer(field).unwrap();
             let text = found.as_str().map_or_else(|| found.to_string(), String::from);
-            assert!(text.len() <= most && text.contains('…') && body.to_string().contains(LINK), "{chat:?} {field}");
+            assert!(text.len() <= most, "{chat:?} {field}");
+            assert!(text.contains('…'), "{chat:?} {field}");
+            assert!(body.to_string().contains(LINK), "{chat:?} {field}");
         }
     }
 }

@@ -424,9 +424,12 @@ mod tests {
         let (head, body) = text.split_once("\r\n\r\n").unwrap();
         let names: Vec<_> =
             head.lines().filter(|l| !l.starts_with(' ')).filter_map(|l| l.split_once(':')).map(|(n, _)| n.to_ascii_lowercase()).collect();
-        assert!(!names.contains(&"bcc".into()) && names.contains(&"subject".into()), "{head}");
-        assert!(head.contains("MIME-Version: 1.0") && head.contains("Content-Type: text/plain; charset=utf-8"), "{head}");
+        assert!(!names.contains(&"bcc".into()), "{head}");
+        assert!(names.contains(&"subject".into()), "{head}");
+        assert!(head.contains("MIME-Version: 1.0"), "{head}");
+        assert!(head.contains("Content-Type: text/plain; charset=utf-8"), "{head}");
         assert!(head.contains(&format!("Message-ID: <{}@mainstay>", notice.id)), "{head}");
-        assert!(body.contains("down since 2026-12-23 16:50:22 UTC") && body.contains("second"), "{body}");
+        assert!(body.contains("down since 2026-12-23 16:50:22 UTC"), "{body}");
+        assert!(body.contains("second"), "{body}");
     }
 }

@@ -57,9 +57,11 @@ impl<W: Send + Sync + 'static> Runner<W> {
 
     /// Requests a rollback, without waiting for it. Repeating the request changes nothing.
     pub async fn cancel(&self, id: &OperationId, requested_by: &str) -> Result<View> {
-        let (wanted, by) = (id.clone(), requested_by.to_string());
+        let wanted = id.clone();
+        let by = requested_by.to_string();
         self.write(move |tx| {
-            let (id, by) = (wanted.clone(), by.clone());
+            let id = wanted.clone();
+            let by = by.clone();
             async move {
                 cancellable(&read(tx, &id).await?)?;
                 journal::set_cancelled(tx, &id, &by).await.map_err(journal::store_error)
@@ -140,9 +142,12 @@ impl<W: Send + Sync + 'static> Runner<W> {
         id: &OperationId,
         choice: impl for<'a> Fn(&'a Runner<W>, &'a mut crate::Tx, Record) -> BoxFuture<'a, Result<()>> + Send + Sync + Clone + 'static,
     ) -> Result<View> {
-        let (me, wanted) = (self.clone(), id.clone());
+        let me = self.clone();
+        let wanted = id.clone();
         self.write(move |tx| {
-            let (me, id, choice) = (me.clone(), wanted.clone(), choice.clone());
+            let me = me.clone();
+            let id = wanted.clone();
+            let choice = choice.clone();
             async move {
                 let record = stuck(read(tx, &id).await?)?;
                 let parent = record.parent.clone();
@@ -208,7 +213,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
                 let cx = self.bare_cx(&record, entry.steps())?;
                 within(self.options().stall, "finished", entry.finished(End::Abandoned, &cx, tx, &mut record.state)).await?;
                 if cx.extent.has_disrupted {
-                    let (is_last, is_diverged) = (record.parent.is_none(), cx.extent.is_diverged);
+                    let is_last = record.parent.is_none();
+                    let is_diverged = cx.extent.is_diverged;
                     self.leave_unfinished(tx, &Unfinished { kind: &record.kind, key: record.cluster_key.as_deref(), is_last, is_diverged })
                         .await?;
                 }

@@ -18,10 +18,13 @@ impl<W: Send + Sync + 'static> Runner<W> {
     /// Drops the running step of the operation and of its children. It changes nothing if the operation is stuck already.
     pub async fn force_cancel(&self, id: &OperationId, requested_by: &str) -> Result<View> {
         let why = Error::failed(ErrorCode::Interrupted, format!("interrupted by {requested_by}"));
-        let (me, wanted) = (self.clone(), id.clone());
+        let me = self.clone();
+        let wanted = id.clone();
         let interrupted = self
             .write(move |tx| {
-                let (me, id, why) = (me.clone(), wanted.clone(), why.clone());
+                let me = me.clone();
+                let id = wanted.clone();
+                let why = why.clone();
                 async move { me.interrupt_in(tx, &id, &why).await }.boxed()
             })
             .await?;

@@ -86,7 +86,8 @@ pub async fn fail_each_step<S: Scenario>(scenario: &S, reference: &Reference) ->
     for (at, step) in reference.plan.iter().enumerate() {
         for when in failing_whens(step) {
             let place = format!("fail_each_step: {} fails {when:?}", step.name);
-            let (kind, name) = (reference.kind, step.name);
+            let kind = reference.kind;
+            let name = step.name;
             let script = Script::new(move |p, _| fails(p, kind, name, false, when));
             let mut play = Play::begin(scenario, script).await?;
             let view = play.finish(&place).await?;
@@ -142,7 +143,8 @@ pub async fn undo_fails<S: Scenario>(scenario: &S, reference: &Reference) -> Res
     let Some(deep) = reference.deepest() else { return Ok(reference.report("undo_fails", 0)) };
     for step in reference.plan[..=deep.at].iter().filter(|s| s.undo == Undo::With && (s.name != deep.step || s.kind == StepKind::Effect)) {
         let place = format!("undo_fails: undo of {} fails", step.name);
-        let (kind, name) = (reference.kind, step.name);
+        let kind = reference.kind;
+        let name = step.name;
         let script =
             Script::new(move |p: &Point, _| if deep.is_at(p) { deep.fail() } else { fails(p, kind, name, true, When::BeforeStep) });
         let mut play = Play::begin(scenario, script).await?;
@@ -219,7 +221,8 @@ impl Reference {
 
 /// Runs the operation without faults.
 pub async fn undisturbed<S: Scenario>(scenario: &S) -> Result<Reference> {
-    let (kind, stage) = (scenario.kind(), scenario.stage().await?);
+    let kind = scenario.kind();
+    let stage = scenario.stage().await?;
     // The initial state, before the operation is submitted.
     let before = stage.snapshot().await?;
     let mut play = Play::on(kind, stage, Script::new(|_, _| Verdict::Go)).await?;

@@ -50,7 +50,8 @@ impl Inner {
 
 impl Default for Progress {
     fn default() -> Self {
-        let (step, sentence) = (String::new(), String::new());
+        let step = String::new();
+        let sentence = String::new();
         let inner = Inner { step, done: 0, total: 0, part: 0.0, sentence, facts: Value::Null, fresh: false, said: Instant::now() };
         Progress {
             inner: Mutex::new(inner),

@@ -80,7 +80,9 @@ impl<W: Send + Sync + 'static> Runner<W> {
         if local.contains_key(&ready.id) || is_paused || is_full && !ready.is_child && !ready.is_cancelled {
             return;
         }
-        let (progress, cancel, stop) = (Arc::new(Progress::default()), CancellationToken::new(), CancellationToken::new());
+        let progress = Arc::new(Progress::default());
+        let cancel = CancellationToken::new();
+        let stop = CancellationToken::new();
         let entry = Local {
             progress: progress.clone(),
             cancel: cancel.clone(),
@@ -90,7 +92,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
             is_claimed: false,
         };
         local.insert(ready.id.clone(), entry);
-        let (runner, dead) = (self.clone(), self.inner.dead.clone());
+        let runner = self.clone();
+        let dead = self.inner.dead.clone();
         self.inner.tasks.spawn(async move {
             let ended = tokio::select! {
                 biased;
@@ -249,7 +252,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
 }
 
 fn adoption(record: &Record) -> Point {
-    let (operation, kind) = (record.id.clone(), record.kind.clone());
+    let operation = record.id.clone();
+    let kind = record.kind.clone();
     Point { operation, kind, step: Point::ADOPT.into(), undo: false, when: When::BeforeCommit }
 }
 
@@ -261,7 +265,9 @@ pub(crate) fn fitting<W>(record: &Record, entry: Option<Arc<dyn Erased<W>>>) -> 
     };
     let Some(entry) = entry else { return Err(unfit(format!("this Mainstay version does not know the operation {}", record.kind))) };
     if entry.version() != record.version {
-        let (kind, began, knows) = (&record.kind, record.version, entry.version());
+        let kind = &record.kind;
+        let began = record.version;
+        let knows = entry.version();
         return Err(unfit(format!(
             "{kind} was started with version {began} of this operation, but this Mainstay supports version {knows}"
         )));

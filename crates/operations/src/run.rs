@@ -314,7 +314,8 @@ impl<W: Send + Sync + 'static> Run<W> {
 
     /// Returns an edit that marks the step as done or undone.
     pub fn passed(&self, at: usize, undo: bool) -> impl Fn(&mut Record) + Send + Sync + use<W> {
-        let (now, step) = (self.runner.now(), self.plan()[at]);
+        let now = self.runner.now();
+        let step = self.plan()[at];
         move |r: &mut Record| {
             let seen = &mut r.steps[at];
             seen.status = if undo { StepStatus::Undone } else { StepStatus::Done };

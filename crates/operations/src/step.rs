@@ -105,7 +105,9 @@ impl<W: Send + Sync + 'static> Run<W> {
         let step = self.plan()[at];
         let may_cancel = self.may_turn_back(&step);
         let before = self.record.state.clone();
-        let (cx, entry, mut state) = (self.cx(may_cancel, true), self.entry.clone(), before.clone());
+        let cx = self.cx(may_cancel, true);
+        let entry = self.entry.clone();
+        let mut state = before.clone();
         let ended = tokio::select! {
             biased;
             result = caught(spot.step, entry.effect(spot.step, spot.undo, &cx, &mut state)) => Ok(result),
@@ -279,7 +281,8 @@ impl<W: Send + Sync + 'static> Run<W> {
                     let has_skipped =
                         next.steps.iter().any(|step| step.status == crate::view::StepStatus::Skipped && step.finished_at.is_some());
                     if has_skipped && cx.extent.has_disrupted && !matches!(end, End::Stuck(_)) {
-                        let (kind, key) = (&next.kind, next.cluster_key.as_deref());
+                        let kind = &next.kind;
+                        let key = next.cluster_key.as_deref();
                         let unfinished = crate::operation::Unfinished { kind, key, is_last: next.parent.is_none(), is_diverged: false };
                         within(stall, "finished", listener.left_unfinished(&unfinished, &self.world, tx)).await?;
                     }

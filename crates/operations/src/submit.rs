@@ -30,7 +30,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
         let me = self.clone();
         let id = self
             .write(move |tx| {
-                let (me, submit) = (me.clone(), submit.clone());
+                let me = me.clone();
+                let submit = submit.clone();
                 async move { me.submit_in(tx, submit).await }.boxed()
             })
             .await?;
@@ -59,9 +60,11 @@ impl<W: Send + Sync + 'static> Runner<W> {
     /// Takes the exclusive lock for a running operation that was submitted without one. Returns the operation that has to end first, if
     /// there is one.
     pub(crate) async fn lock_alone(&self, id: &OperationId) -> Result<Option<Record>> {
-        let (me, wanted) = (self.clone(), id.clone());
+        let me = self.clone();
+        let wanted = id.clone();
         self.write(move |tx| {
-            let (me, id) = (me.clone(), wanted.clone());
+            let me = me.clone();
+            let id = wanted.clone();
             async move {
                 let own = journal::load(tx, &id).await.map_err(store_error)?;
                 let own = own.ok_or_else(|| Error::not_found("operation", id.as_str()))?;

@@ -136,7 +136,8 @@ fn contains(list: &Option<Vec<String>>, wanted: &str) -> bool {
 impl Size {
     /// Sizes with GPUs are left out: the list of droplets does not show such machines, so `find` would miss them.
     fn plan(&self, region: &Region) -> Option<MachinePlan> {
-        let (lists_region, is_listed) = (contains(&self.regions, &region.slug), contains(&region.sizes, &self.slug));
+        let lists_region = contains(&self.regions, &region.slug);
+        let is_listed = contains(&region.sizes, &self.slug);
         (self.gpu_info.is_none() && (lists_region || is_listed)).then(|| MachinePlan {
             name: self.slug.clone(),
             cpus: self.vcpus,
@@ -192,7 +193,8 @@ impl DigitalOcean {
         };
         let outbound =
             |protocol: &str| json!({ "protocol": protocol, "ports": "0", "destinations": { "addresses": ["0.0.0.0/0", "::/0"] } });
-        let (inbound, outbound) = (rules.iter().map(inbound).collect::<Vec<_>>(), ["tcp", "udp", "icmp"].map(outbound));
+        let inbound = rules.iter().map(inbound).collect::<Vec<_>>();
+        let outbound = ["tcp", "udp", "icmp"].map(outbound);
         let name = names::firewall_name(&self.installation);
         json!({ "name": name, "tags": [self.tag], "inbound_rules": inbound, "outbound_rules": outbound })
     }
@@ -327,7 +329,8 @@ impl Provider for DigitalOcean {
     }
 
     async fn set_firewall(&self, _: &str, rules: &[FirewallRule]) -> Result<String> {
-        let (http, body) = (&self.api.http, self.firewall_body(rules));
+        let http = &self.api.http;
+        let body = self.firewall_body(rules);
         let _lock = http.lock_firewall(None).await;
         self.create_tag().await?;
         let ids = self.firewalls().await?;

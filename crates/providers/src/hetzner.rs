@@ -179,7 +179,8 @@ impl Pricing {
             let price = list.iter().find(|priced| priced.name == name)?.prices.iter().find(|price| price.location == region)?;
             Some((price.price_hourly.gross.parse::<f64>().ok()?, price.price_monthly.gross.parse::<f64>().ok()?))
         };
-        let (server, address) = (gross(&self.server_types, plan)?, gross(&self.primary_ips, "ipv4")?);
+        let server = gross(&self.server_types, plan)?;
+        let address = gross(&self.primary_ips, "ipv4")?;
         Some(Price { per_hour: server.0 + address.0, per_month: server.1 + address.1, currency: self.currency.clone(), includes_vat: true })
     }
 }
@@ -248,7 +249,8 @@ impl Hetzner {
     }
 
     async fn wait_for_rules(&self, actions: Vec<Action>) -> Result<()> {
-        let (http, deadline) = (&self.api.http, Instant::now() + ACTION_TIMEOUT);
+        let http = &self.api.http;
+        let deadline = Instant::now() + ACTION_TIMEOUT;
         for mut action in actions {
             let mut pause = Duration::ZERO;
             while action.status == "running" {
@@ -315,7 +317,8 @@ impl Provider for Hetzner {
     }
 
     async fn leftovers(&self) -> Result<Vec<String>> {
-        let (selector, mut all) = (self.selector(), vec![]);
+        let selector = self.selector();
+        let mut all = vec![];
         for (key, noun) in [("volumes", "volume"), ("primary_ips", "primary IP"), ("floating_ips", "floating IP")] {
             let items: Vec<Attachable> = self.api.list(&format!("/{key}"), key, &[("label_selector", selector.as_str())]).await?;
             all.extend(items.iter().filter(|item| item.server.is_none()).map(|item| format!("{noun} {}", item.id)));
@@ -371,7 +374,8 @@ impl Provider for Hetzner {
     }
 
     async fn set_firewall(&self, _: &str, rules: &[FirewallRule]) -> Result<String> {
-        let (http, rules) = (&self.api.http, inbound_rules(rules));
+        let http = &self.api.http;
+        let rules = inbound_rules(rules);
         let _lock = http.lock_firewall(None).await;
         let mut id = self.firewall().await?;
         if id.is_none() {
@@ -384,7 +388,8 @@ impl Provider for Hetzner {
             id = self.firewall().await?;
         }
         let id = id.ok_or_else(|| http.unreadable("the firewall exists but is not listed"))?;
-        let (path, body) = (format!("/firewalls/{id}/actions/set_rules"), json!({ "rules": rules }));
+        let path = format!("/firewalls/{id}/actions/set_rules");
+        let body = json!({ "rules": rules });
         let reply = http.accept(self.api.write(Method::POST, &path, Some(&body)).await?)?;
         self.wait_for_rules(self.api.read(&reply, "actions")?).await?;
         Ok(id.to_string())
@@ -431,7 +436,8 @@ mod tests {
             { "name": "c", "available": true, "deprecation": { "unavailable_after": "2020-01-01T00:00:00Z" } },
         ]);
         let small = json!({ "name": "small", "cores": 2, "memory": 4, "disk": 40, "architecture": "arm", "locations": locations });
-        let (small, pricing) = (ServerType::deserialize(small).unwrap(), Pricing::deserialize(pricing).unwrap());
+        let small = ServerType::deserialize(small).unwrap();
+        let pricing = Pricing::deserialize(pricing).unwrap();
         let plan = |region| small.plan(region, &pricing, Timestamp::now());
         assert_eq!(plan("a").unwrap().price.unwrap().per_month, 4.5);
         assert_eq!(plan("b").unwrap().unavailable.as_deref(), Some(SOLD_OUT));

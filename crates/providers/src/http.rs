@@ -141,7 +141,8 @@ impl Http {
     pub async fn send(&self, request: &Request) -> Result<Reply> {
         let creates = request.effect == Effect::CreateMachine;
         let client = self.client(&request.url).await.map_err(|e| if creates { not_ordered(e) } else { e })?;
-        let (mut retries, mut waited) = (0, 0u64);
+        let mut retries = 0;
+        let mut waited = 0u64;
         loop {
             let (outcome, is_repeatable) = match self.exchange(&client, request).await {
                 Ok(Response { status: 200..=299, body, .. }) => return Ok(Ok(body)),
@@ -174,7 +175,8 @@ impl Http {
 
     /// Reaches the judged addresses or the proxy, and no others.
     async fn client(&self, url: &Url) -> Result<Client> {
-        let (host, port) = (url.host_str().unwrap_or_default().trim_matches(['[', ']']), url.port_or_known_default().unwrap_or_default());
+        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        let port = url.port_or_known_default().unwrap_or_default();
         let outgoing = Outgoing::new(self.spec.own_addresses.clone());
         let route =
             outgoing.route("endpoint", url.scheme(), host, port).await.map_err(|e| e.context(format!("provider {}", self.name())))?;
@@ -233,7 +235,8 @@ impl Http {
             Ok(body) => return read_id(&body).ok_or_else(|| may_exist(self.unreadable("the ID of the machine is missing"))),
             Err(refusal) => refusal,
         };
-        let (e, name) = (self.refused(&refusal), self.name());
+        let e = self.refused(&refusal);
+        let name = self.name();
         Err(match refusal.cause {
             Cause::Server | Cause::Exists => may_exist(e),
             Cause::Busy => not_ordered(e.with_code(ErrorCode::ProviderRefused)),
@@ -276,7 +279,8 @@ impl Http {
     }
 
     pub fn no_image(&self, region: &str, architecture: &str) -> Error {
-        let (name, wanted) = (self.name(), format!("for {} in {}", shown(architecture), shown(region)));
+        let name = self.name();
+        let wanted = format!("for {} in {}", shown(architecture), shown(region));
         let e = match &self.spec.account.image {
             Some(image) => Error::invalid("image", format!("provider {name} has no image \"{}\" {wanted}", shown(image))),
             None => Error::failed(ErrorCode::ProviderRefused, format!("provider {name} has no Debian image {wanted}")),
@@ -476,7 +480,8 @@ mod tests {
 
     #[test]
     fn retry_after_counts_before_the_reset_time() {
-        let (mut headers, now) = (HeaderMap::new(), Timestamp::from_second(1000).unwrap());
+        let mut headers = HeaderMap::new();
+        let now = Timestamp::from_second(1000).unwrap();
         headers.insert("ratelimit-reset", "1007".parse().unwrap());
         assert_eq!(retry_after(&headers, now), Some(7));
         headers.insert("retry-after", "2".parse().unwrap());

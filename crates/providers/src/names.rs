@@ -91,7 +91,9 @@ mod tests {
     const INSTALLATION: &str = "abcdef012345";
 
     fn new_machine(name: &str) -> NewMachine {
-        let (architecture, price, unavailable) = (X86_64.into(), None, None);
+        let architecture = X86_64.into();
+        let price = None;
+        let unavailable = None;
         let plan = MachinePlan { name: "small".into(), cpus: 1, memory_bytes: GIB, storage_bytes: GIB, architecture, price, unavailable };
         NewMachine {
             id: MachineId::new(),
@@ -109,7 +111,8 @@ mod tests {
     fn a_name_fits_and_holds_the_id() {
         let new = new_machine(&"db_1.a".repeat(10));
         let name = machine_name(INSTALLATION, &new);
-        assert!(name.len() == 63 && name.starts_with("db-1-adb-1-a"), "{name}");
+        assert!(name.len() == 63, "{name}");
+        assert!(name.starts_with("db-1-adb-1-a"), "{name}");
         assert_eq!(machine_in_name(INSTALLATION, &name), Some(new.id));
         assert_eq!(machine_in_name("000000000000", &name), None);
     }
@@ -117,7 +120,8 @@ mod tests {
     #[test]
     fn only_both_labels_make_a_machine_labelled() {
         let new = new_machine("db");
-        let (name, id) = (machine_name(INSTALLATION, &new), Some(new.id.as_str()));
+        let name = machine_name(INSTALLATION, &new);
+        let id = Some(new.id.as_str());
         for (installation, machine, is_labelled) in [(true, id, true), (false, id, false), (true, None, false), (true, Some("x"), false)] {
             assert_eq!(identify(INSTALLATION, &name, installation, machine), (Some(new.id.clone()), is_labelled));
         }

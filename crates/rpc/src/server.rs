@@ -177,7 +177,8 @@ impl tower::Service<http::Request<Body>> for Service {
 }
 
 async fn run(performer: Arc<dyn Performer>, running: Arc<Running>, call: Call, out: Out) {
-    let (progress, tx) = (Progress::default(), out.0.clone());
+    let progress = Progress::default();
+    let tx = out.0.clone();
     let work = tokio::spawn({
         let progress = progress.clone();
         async move {

@@ -175,7 +175,8 @@ impl Runtime for ProcessRuntime {
     }
 
     async fn put_dir(&self, user: Option<&str>, path: &Path, mode: u32) -> Result<()> {
-        let (user, path) = (user.map(str::to_owned), path.to_owned());
+        let user = user.map(str::to_owned);
+        let path = path.to_owned();
         blocking(move || files::put_dir(&path, mode, owner::resolve(user.as_deref())?.as_ref())).await
     }
 
@@ -185,7 +186,8 @@ impl Runtime for ProcessRuntime {
     }
 
     async fn usage(&self, id: &InstanceId) -> Result<Usage> {
-        let (own, companion) = (self.core.known(id).await?.record(), self.core.known(&id.companion()).await.ok().and_then(|c| c.record()));
+        let own = self.core.known(id).await?.record();
+        let companion = self.core.known(&id.companion()).await.ok().and_then(|c| c.record());
         let [own, companion] = [own, companion].map(|r| r.filter(|r| matches!(r.phase, Phase::Running | Phase::Stopping)));
         let families: Vec<_> = [own.ok_or_else(|| not_running(id))?].iter().chain(&companion).map(|r| r.family()).collect();
         blocking(move || Ok(usage::of(&families))).await

@@ -69,7 +69,8 @@ mod promise {
         let spec = place.spec("/usr/bin/sleep", &["1000"]);
         let first = runtime.ensure(&id("a"), &spec).await.expect("start");
         assert_eq!(first.state, InstanceState::Running);
-        assert!(first.pid.is_some() && first.started_at.is_some());
+        assert!(first.pid.is_some());
+        assert!(first.started_at.is_some());
         assert_eq!(runtime.ensure(&id("a"), &spec).await.expect("again"), first);
         assert_eq!(runtime.inspect(&id("a")).await.expect("look"), first);
         assert_eq!(runtime.list().await.expect("list"), [first]);
@@ -107,7 +108,8 @@ mod promise {
         eventually("the message", async || place.log().contains("No such file")).await;
         assert!(place.log().starts_with(&log));
         let last = runtime.logs(&id("a"), 1).await.expect("logs");
-        assert!(last.len() == 1 && last[0].contains("No such file"), "{last:?}");
+        assert!(last.len() == 1, "{last:?}");
+        assert!(last[0].contains("No such file"), "{last:?}");
         // There is nothing to read.
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
         runtime.ensure(&id("a"), &place.spec("/usr/bin/wc", &["-c"])).await.expect("start");
@@ -283,7 +285,8 @@ mod promise {
     pub async fn what_cannot_start_is_an_error(place: &Place, driver: Open) {
         let runtime = open(place, driver);
         let absent = runtime.ensure(&id("a"), &place.spec("/no/such/program", &[])).await.expect_err("absent");
-        assert!(absent.message.contains("/no/such/program") && absent.message.contains('a'), "{absent}");
+        assert!(absent.message.contains("/no/such/program"), "{absent}");
+        assert!(absent.message.contains('a'), "{absent}");
         assert_eq!(runtime.inspect(&id("a")).await.expect("look").state, InstanceState::Stopped);
         let relative = runtime.ensure(&id("b"), &place.spec("sleep", &["1"])).await.expect_err("relative");
         assert_eq!(relative.kind, Kind::Invalid);
@@ -314,7 +317,8 @@ mod promise {
         let out = runtime.exec(cat.clone()).await.expect("cat");
         assert_eq!((out.status, out.stdout == cat.stdin, out.stderr.as_str()), (0, true, ""));
         let out = runtime.exec(exec("/usr/bin/cat", &["/no/such/file"])).await.expect("cat");
-        assert!(out.status == 1 && out.stderr.contains("No such file"), "{out:?}");
+        assert!(out.status == 1, "{out:?}");
+        assert!(out.stderr.contains("No such file"), "{out:?}");
         let mut unread = exec("/usr/bin/true", &[]);
         unread.stdin = vec![7; 3 << 20];
         assert_eq!(runtime.exec(unread).await.expect("true").status, 0);
@@ -347,7 +351,8 @@ mod promise {
         let names: Vec<String> = (0..5000).map(|i| format!("/no/such/file/at/all/{i}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let out = runtime.exec(exec("/usr/bin/cat", &names)).await.expect("cat");
-        assert!(out.stderr.len() == 64 << 10 && out.stderr.contains("/4999:"), "{}", out.stderr.len());
+        assert!(out.stderr.len() == 64 << 10, "{}", out.stderr.len());
+        assert!(out.stderr.contains("/4999:"), "{}", out.stderr.len());
     }
 
     pub async fn files_are_whole_and_have_their_mode(place: &Place, driver: Open) {
@@ -377,7 +382,8 @@ mod promise {
     }
 
     pub async fn a_companion_counts_and_stops_with_its_instance(place: &Place, driver: Open) {
-        let (runtime, spec) = (open(place, driver), place.spec("/usr/bin/sleep", &["1000"]));
+        let runtime = open(place, driver);
+        let spec = place.spec("/usr/bin/sleep", &["1000"]);
         runtime.ensure(&id("a"), &spec).await.expect("start");
         runtime.ensure(&id("a").companion(), &spec).await.expect("start");
         assert!(runtime.usage(&id("a")).await.expect("usage").open_files >= Some(6), "three of each");
@@ -392,12 +398,17 @@ mod promise {
         runtime.ensure(&id("a"), &busy).await.expect("start");
         tokio::time::sleep(Duration::from_millis(800)).await;
         let usage = runtime.usage(&id("a")).await.expect("usage");
-        assert!(usage.cpu_seconds > 0.01 && usage.memory_bytes > 100_000, "{usage:?}");
+        assert!(usage.cpu_seconds > 0.01, "{usage:?}");
+        assert!(usage.memory_bytes > 100_000, "{usage:?}");
         assert!(usage.open_files.is_some_and(|n| n >= 6), "{usage:?}");
-        assert!(usage.disk_read_bytes.is_some() && usage.disk_written_bytes.is_some(), "our own may be looked at: {usage:?}");
+        assert!(usage.disk_read_bytes.is_some(), "our own may be looked at: {usage:?}");
+        assert!(usage.disk_written_bytes.is_some(), "our own may be looked at: {usage:?}");
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
         let host = runtime.host(place.path()).await.expect("host");
-        assert!(host.cpus > 0 && host.memory_bytes > 1 << 26 && host.disk_total_bytes >= host.disk_free_bytes && host.boot_id.len() == 36);
+        assert!(host.cpus > 0);
+        assert!(host.memory_bytes > 1 << 26);
+        assert!(host.disk_total_bytes >= host.disk_free_bytes);
+        assert!(host.boot_id.len() == 36);
         assert_eq!(host.is_root, rustix::process::geteuid().is_root());
         runtime.host(std::path::Path::new("/no/such/place")).await.expect_err("absent");
     }

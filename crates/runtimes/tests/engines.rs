@@ -84,7 +84,8 @@ async fn postgresql_is_held_with_all_its_backends() {
     let backends = eventually("the backends", async || Some(children(pid)).filter(|c| c.len() >= 4)).await;
     backends.iter().for_each(|b| assert_ne!(session(*b), Some(pid), "backends leave the session"));
     let usage = runtime.usage(&id("pg")).await.expect("usage");
-    assert!(usage.memory_bytes > 8 << 20 && usage.memory_bytes < 400 << 20, "{usage:?}");
+    assert!(usage.memory_bytes > 8 << 20, "{usage:?}");
+    assert!(usage.memory_bytes < 400 << 20, "{usage:?}");
     assert!(usage.open_files.is_some_and(|n| n > 20), "{usage:?}");
     runtime.reload(&id("pg")).await.expect("reload");
     eventually("the reload", async || std::fs::read_to_string(&spec.log_file).ok().filter(|l| l.contains("received SIGHUP"))).await;
@@ -116,14 +117,16 @@ async fn postgresql_is_held_with_all_its_backends() {
 
     let backends = children(again);
     runtime.stop(&id("pg"), StopMode::Graceful).await.expect("stop");
-    assert!(!lives(again) && backends.iter().all(|b| !lives(*b)));
+    assert!(!lives(again));
+    assert!(backends.iter().all(|b| !lives(*b)));
     let log = runtime.logs(&id("pg"), 1).await.expect("logs");
     assert!(log[0].contains("database system is shut down"), "{log:?}");
     let pid = runtime.ensure(&id("pg"), &spec).await.expect("start").pid.expect("pid");
     ready(&*runtime, &place).await;
     let backends = children(pid);
     runtime.stop(&id("pg"), StopMode::Kill).await.expect("kill");
-    assert!(!lives(pid) && backends.iter().all(|b| !lives(*b)));
+    assert!(!lives(pid));
+    assert!(backends.iter().all(|b| !lives(*b)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -152,7 +155,8 @@ async fn postgresql_starts_over_stale_lock_files_but_never_twice() {
     eventually("the refusal", async || std::fs::read_to_string(&spec.log_file).ok().filter(|l| l.contains("already exists"))).await;
     eventually("its end", async || !second.is_some_and(lives)).await;
     let locks: Vec<String> = spec.lock_files.iter().map(|file| std::fs::read_to_string(file).expect("a lock")).collect();
-    assert!(lives(pid) && locks.iter().all(|lock| lock.starts_with(&format!("{pid}\n"))), "{locks:?}");
+    assert!(lives(pid), "{locks:?}");
+    assert!(locks.iter().all(|lock| lock.starts_with(&format!("{pid}\n"))), "{locks:?}");
 
     // It is killed, and its parent does not reap it.
     let backends = children(pid);

@@ -8,9 +8,11 @@ use mainstay_testkit::{eventually, saw};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_instance_is_held_to_its_limits() {
-    let (place, id) = (Place::new(), id(&format!("limited-{}", std::process::id())));
+    let place = Place::new();
+    let id = id(&format!("limited-{}", std::process::id()));
     let runtime = (mainstay_runtimes::all()[0].open)(place.state()).unwrap();
-    let (limits, group) = (Limits { cpus: 1, memory_bytes: 32 << 20 }, format!("/sys/fs/cgroup/mainstay/{id}"));
+    let limits = Limits { cpus: 1, memory_bytes: 32 << 20 };
+    let group = format!("/sys/fs/cgroup/mainstay/{id}");
     let running = runtime.ensure(&id, &place.spec("/usr/bin/sleep", &["1000"])).await.unwrap();
     if let Err(e) = runtime.limit(&id, limits).await {
         runtime.remove(&id).await.unwrap();

@@ -34,7 +34,8 @@ async fn an_instance_is_nobodys_child_in_effect() {
     let pid = runtime.ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"])).await.expect("start").pid.expect("pid");
     assert_eq!(session(pid), Some(pid), "a session, and with it a group, of its own");
     let link = |fd: u32| std::fs::read_link(format!("/proc/{pid}/fd/{fd}")).expect("fd");
-    assert!(link(1) == place.path().join("out.log") && link(2) == link(1));
+    assert!(link(1) == place.path().join("out.log"));
+    assert!(link(2) == link(1));
     let flags = std::fs::read_to_string(format!("/proc/{pid}/fdinfo/1")).expect("fdinfo");
     let flags = flags.lines().find_map(|l| l.strip_prefix("flags:")).expect("flags").trim();
     assert_ne!(u32::from_str_radix(flags, 8).expect("octal") & 0o2000, 0, "appends");
@@ -128,7 +129,8 @@ async fn a_stop_takes_along_who_left_the_session() {
         place.mind(child);
         assert!(runtime.usage(&id("a")).await.expect("usage").open_files.is_some_and(|n| n >= 6));
         runtime.stop(&id("a"), mode).await.expect("stop");
-        assert!(!lives(child) && !lives(pid), "{mode:?}");
+        assert!(!lives(child), "{mode:?}");
+        assert!(!lives(pid), "{mode:?}");
     }
 }
 
@@ -196,7 +198,8 @@ async fn a_stop_that_we_did_not_live_to_see_is_no_crash() {
     let runtime = open(&place);
     assert_eq!(runtime.inspect(&id("a")).await.expect("look").pid, Some(pid));
     let again = runtime.ensure(&id("a"), &spec).await.expect("start");
-    assert!(again.pid != Some(pid) && !lives(pid), "the stop is finished before the start");
+    assert!(again.pid != Some(pid), "the stop is finished before the start");
+    assert!(!lives(pid), "the stop is finished before the start");
     drop(runtime);
     place.forge("a", |r| r["phase"] = json!("stopping"));
     common::kill(again.pid.expect("pid"));
@@ -215,7 +218,8 @@ async fn a_damaged_record_hides_no_other_and_starts_nothing_twice() {
     let runtime = open(&place);
     assert_eq!(runtime.list().await.expect("list").len(), 1);
     let error = runtime.ensure(&id("bad"), &spec).await.expect_err("damaged");
-    assert!(error.message.contains("bad.json") && error.message.contains("delete the file"), "{error}");
+    assert!(error.message.contains("bad.json"), "{error}");
+    assert!(error.message.contains("delete the file"), "{error}");
     runtime.stop(&id("good"), StopMode::Kill).await.expect("stop");
 }
 
@@ -322,7 +326,8 @@ async fn a_life_cut_short() {
 
 #[tokio::test]
 async fn killing_us_with_all_our_group_stops_nothing() {
-    let (outer, place) = (Place::new(), Place::new());
+    let outer = Place::new();
+    let place = Place::new();
     let us = std::env::current_exe().expect("path");
     let mut life = exec(us.to_str().expect("path"), &["--exact", "a_life_cut_short"]);
     life.env.insert("TEST_PLACE".into(), place.path().to_str().expect("path").into());
@@ -331,7 +336,8 @@ async fn killing_us_with_all_our_group_stops_nothing() {
     let mut events = runtime.watch();
     let found = runtime.list().await.expect("list").remove(0);
     let pid = found.pid.expect("alive");
-    assert!(lives(pid) && found.state == InstanceState::Running);
+    assert!(lives(pid));
+    assert!(found.state == InstanceState::Running);
     // It is not our child, and its end is noticed all the same.
     let killed = Instant::now();
     common::kill(pid);
@@ -427,7 +433,8 @@ mod as_root {
         let uid = needs!();
         let place = Place::new();
         let runtime = open(&place);
-        let (node, secret) = (place.path().join("node"), place.path().join("secret"));
+        let node = place.path().join("node");
+        let secret = place.path().join("secret");
         runtime.put_dir(Some(USER), &node, 0o700).await.expect("dir");
         std::fs::create_dir(&secret).expect("dir");
         std::os::unix::fs::symlink(&secret, node.join("log")).expect("link");

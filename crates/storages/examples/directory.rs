@@ -112,7 +112,8 @@ async fn main() -> Result<()> {
         keys: RepositoryKeys { own: Secret::new("example"), recovery: Vec::new() },
     };
     let storage = OpenStorages::new().open(&reference, verb == "backup").await?;
-    let (start, progress) = (Instant::now(), Progress::default());
+    let start = Instant::now();
+    let progress = Progress::default();
     match (verb.as_str(), rest) {
         ("backup", [dir, ..]) => {
             let mut source = Directory { root: dir.into(), left: Vec::new() };

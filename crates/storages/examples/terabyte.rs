@@ -40,7 +40,9 @@ struct Database {
 
 impl Source for Database {
     fn next(&mut self) -> Option<Result<Entry>> {
-        let (file, day, is_whole) = (self.files.next()?, self.day, self.is_whole);
+        let file = self.files.next()?;
+        let day = self.day;
+        let is_whole = self.is_whole;
         let changed = (0..CHUNKS_IN_FILE).filter(|chunk| is_changed(*chunk)).map(|chunk| chunk * CHUNK..(chunk + 1) * CHUNK);
         let keep = if self.base.is_some() { Keep::Except(changed.collect()) } else { Keep::Nothing };
         let open: Opener = Box::new(move || Ok(Box::new(Cursor::new(content(file, day, is_whole)))));
@@ -115,9 +117,12 @@ async fn main() -> Result<()> {
         chunking: Chunking::Fixed(CHUNK as u32),
         keys: RepositoryKeys { own: Secret::new("example"), recovery: Vec::new() },
     };
-    let (storage, progress) = (OpenStorages::new().with_scratch(dir).open(&reference, true).await?, Progress::default());
+    let storage = OpenStorages::new().with_scratch(dir).open(&reference, true).await?;
+    let progress = Progress::default();
     let put_as = async |kind: &str, files, day, is_whole, base| {
-        let (backup, cluster, kind) = (BackupId::new(), reference.cluster.clone(), kind.into());
+        let backup = BackupId::new();
+        let cluster = reference.cluster.clone();
+        let kind = kind.into();
         let label = SnapshotLabel { backup, cluster, cluster_name: "large".into(), kind, description: String::new(), created_at: Time(0) };
         Ok(storage.put(&label, Box::new(Database { files, day, is_whole, base }), &progress).await?.snapshot)
     };

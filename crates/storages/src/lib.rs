@@ -199,7 +199,8 @@ impl OpenStorages {
         if !spec.holds_backups || is_silent || directory.is_none_or(Path::exists) && !self.discover(spec).await?.is_empty() {
             return Ok(());
         }
-        let (name, at) = (&spec.name, directory.map_or_else(|| "the directory".into(), |path| path.display().to_string()));
+        let name = &spec.name;
+        let at = directory.map_or_else(|| "the directory".into(), |path| path.display().to_string());
         let (at, advice) = match spec.place {
             Place::S3(_) => ("the bucket".into(), "If it has versioning, `mainstay storage check` shows how to get them back"),
             _ => (at, "Mount its disk again, or restore the directory"),

@@ -120,7 +120,8 @@ fn read(label: &SnapshotLabel, mut source: Box<dyn Source>, base: Option<Kept>, 
     progress.say("reading");
     progress.total(source.expected_bytes().unwrap_or(0));
     let tally = Tally::new(progress, Arc::default());
-    let (mut order, mut entries) = (Order::on_a_base(base.is_some()), Vec::new());
+    let mut order = Order::on_a_base(base.is_some());
+    let mut entries = Vec::new();
     while let Some(entry) = source.next() {
         let entry = entry?;
         order.admit(&entry)?;
@@ -153,7 +154,8 @@ fn read(label: &SnapshotLabel, mut source: Box<dyn Source>, base: Option<Kept>, 
 fn woven(base: Option<&Kept>, path: &Path, keep: &Keep, fresh: &[u8], size: u64) -> Result<Vec<u8>> {
     let lost = || Error::failed(ErrorCode::BaseLost, format!("{} is missing in the previous backup", path.display()));
     let (_, old, _) = base.and_then(|b| b.entries.iter().find(|(e, ..)| e.path == path)).ok_or_else(lost)?;
-    let (mut out, mut fresh) = (old.to_vec(), fresh);
+    let mut out = old.to_vec();
+    let mut fresh = fresh;
     let changed = if let Keep::Except(changed) = keep { &changed[..] } else { &[] };
     // Beyond the old end all is new.
     let grown = changed.last().is_some_and(|r| r.start <= old.len() as u64 && r.end == size);
@@ -175,7 +177,8 @@ fn opened(pending: Pending, tally: &Tally) -> Result<Option<Counted>> {
 }
 
 fn kept(label: &SnapshotLabel, facts: Facts, tally: &Tally, entries: Vec<(SnapshotEntry, Arc<Vec<u8>>, [u8; 32])>) -> Kept {
-    let (data_bytes, files) = (tally.bytes(), tally.files());
+    let data_bytes = tally.bytes();
+    let files = tally.files();
     let record = Record { version: 1, label: label.clone(), facts, data_bytes, files, checks: tally.checks() };
     let mut checks = record.checks.clone();
     checks.push(Check::new("read_back", true, "kept in memory"));
@@ -197,7 +200,8 @@ impl Storage for Memory {
         if let Some(stored) = self.known(label) {
             return Ok(stored);
         }
-        let (label, progress) = (label.clone(), progress.clone());
+        let label = label.clone();
+        let progress = progress.clone();
         let lost = |e: Error| Error::failed(ErrorCode::BaseLost, e.message);
         let base = source.base().map(|id| self.find(id)).transpose().map_err(lost)?;
         let kept = tokio::task::spawn_blocking(move || read(&label, source, base, &progress)).await.map_err(Error::internal)??;

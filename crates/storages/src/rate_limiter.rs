@@ -209,7 +209,8 @@ mod tests {
 
     #[test]
     fn a_pause_is_not_made_up_for() {
-        let (mut line, begun) = (at(100_000), Instant::now());
+        let mut line = at(100_000);
+        let begun = Instant::now();
         line.book(100_000, begun);
         let later = begun + Duration::from_secs(3600);
         let went = sent(&mut line, later, &[(10, 100_000)]);
@@ -221,7 +222,8 @@ mod tests {
         let pace = Arc::new(RateLimiter::default());
         pace.set(Some(1));
         pace.pass(1_000_000, || {}).await;
-        let (waiting, alive) = (pace.clone(), Arc::new(AtomicU64::new(0)));
+        let waiting = pace.clone();
+        let alive = Arc::new(AtomicU64::new(0));
         let told = alive.clone();
         let last = tokio::spawn(async move {
             waiting

@@ -324,7 +324,8 @@ mod tests {
         for good in ["a", "a/b", "a/b/c", "a-b", "b"] {
             order.admit(&dir(good)).expect(good);
         }
-        assert!(order.admit(&dir("b")).is_err() && order.admit(&dir("a/z")).is_err());
+        assert!(order.admit(&dir("b")).is_err());
+        assert!(order.admit(&dir("a/z")).is_err());
     }
 
     #[test]

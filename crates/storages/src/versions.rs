@@ -37,9 +37,11 @@ impl Versions for OpenStorages {
 
     async fn undelete(&self, spec: &StorageSpec, as_of: Time, progress: &Progress) -> Result<Undeleted> {
         let client = self.present(spec, self.limits)?.ok_or_else(|| Error::invalid("storage", "only s3 keeps old versions"))?;
-        let (lister, mut done) = (client.clone(), Undeleted::default());
+        let lister = client.clone();
+        let mut done = Undeleted::default();
         for spot in self.pool.run(Lane::Ask, move |_| S3::repositories_ever(lister)).await? {
-            let (objects, progress) = (S3::at(client.clone(), &spot), progress.clone());
+            let objects = S3::at(client.clone(), &spot);
+            let progress = progress.clone();
             let location = objects.location();
             let shared = self.shared(&location);
             let held = shared.site.alone().await;

@@ -55,7 +55,8 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
     pub fn new(threads: usize, window: usize, work: impl Fn(&I) -> Result<O> + Send + Sync + 'static) -> Result<Self> {
         let mut workers = Workers { work: Arc::new(work), queue: unbounded(), pending: VecDeque::new(), window, threads: vec![] };
         for _ in 0..threads {
-            let (jobs, work) = (workers.queue.1.clone(), workers.work.clone());
+            let jobs = workers.queue.1.clone();
+            let work = workers.work.clone();
             workers.threads.push(thread::Builder::new().spawn(move || serve(&jobs, &work, false))?);
         }
         Ok(workers)
@@ -65,7 +66,8 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
     /// may be done twice.
     pub fn with_spare_processor(self) -> Result<Self> {
         if let Some(spare) = SpareProcessor::find() {
-            let (jobs, work) = (self.queue.1.clone(), self.work.clone());
+            let jobs = self.queue.1.clone();
+            let work = self.work.clone();
             // Never joined: it may stand still for long.
             thread::Builder::new().name("backup spare".into()).spawn(move || spare.use_while_idle().then(|| serve(&jobs, &work, true)))?;
         }
@@ -75,7 +77,9 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
     /// If the window is full, waits for the oldest input and returns it with its result.
     pub fn push(&mut self, input: I) -> Result<Option<(Arc<I>, O)>> {
         let oldest = if self.pending.len() >= self.window { self.pop()? } else { None };
-        let (input, (sender, reply), is_on_spare) = (Arc::new(input), bounded(1), Arc::<AtomicBool>::default());
+        let input = Arc::new(input);
+        let (sender, reply) = bounded(1);
+        let is_on_spare = Arc::<AtomicBool>::default();
         let job = Job { input: Arc::downgrade(&input), reply: sender, is_on_spare: is_on_spare.clone() };
         self.queue.0.send(job).map_err(|_| ended_early())?;
         self.pending.push_back(Pending { input, reply, is_on_spare });
@@ -164,7 +168,8 @@ mod tests {
         for n in 0..2 {
             workers.push(n).unwrap();
         }
-        assert!(workers.pop().is_err() && workers.pop().is_err());
+        assert!(workers.pop().is_err());
+        assert!(workers.pop().is_err());
     }
 
     #[test]
@@ -179,7 +184,8 @@ mod tests {
             Ok(n + 1)
         })
         .unwrap();
-        let (jobs, work) = (workers.queue.1.clone(), workers.work.clone());
+        let jobs = workers.queue.1.clone();
+        let work = workers.work.clone();
         thread::Builder::new().name("spare".into()).spawn(move || serve(&jobs, &work, true)).unwrap();
         let mut n = 0;
         while reports.is_empty() {

@@ -76,7 +76,8 @@ async fn a_backup_leaves_a_processor_and_a_restore_does_not() {
     let threads = seen.1.lock().unwrap().clone();
     let begun: Vec<_> = threads.iter().filter(|(id, (name, _))| !before.contains(id) && !name.starts_with("tokio")).collect();
     let (spare, others): (Vec<_>, Vec<_>) = begun.into_iter().partition(|(_, (name, _))| name == "backup spare");
-    assert!(others.len() >= 3 && others.iter().all(|(_, (_, count))| *count == fewer), "{others:?}");
+    assert!(others.len() >= 3, "{others:?}");
+    assert!(others.iter().all(|(_, (_, count))| *count == fewer), "{others:?}");
     assert_eq!(spare.len(), usize::from(normal > 1));
 
     let restored = Arc::new(Mutex::new(vec![]));
@@ -94,7 +95,8 @@ async fn borg_is_the_first_to_go_when_memory_runs_out() {
     let dir = tempfile::tempdir().unwrap();
     let storage = borg::storages(dir.path()).open(&borg::in_directory(&dir.path().join("r"), PAGES), true).await.unwrap();
     let children = Arc::new(Mutex::new(vec![]));
-    let (found, at) = (children.clone(), dir.path().to_str().unwrap().to_owned());
+    let found = children.clone();
+    let at = dir.path().to_str().unwrap().to_owned();
     let open: Opener = Box::new(move || {
         for (pid, line) in borg::processes_with(&at).into_iter().filter(|(_, line)| line.contains(" create ")) {
             found.lock().unwrap().push((line, fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).unwrap()));
@@ -105,5 +107,6 @@ async fn borg_is_the_first_to_go_when_memory_runs_out() {
     let source = list([Step::Entry(Entry { path: "a".into(), mode: 0o600, mtime: mainstay_model::Time(0), kind })]);
     storage.put(&label(), source, &quiet()).await.unwrap();
     let children = children.lock().unwrap();
-    assert!(!children.is_empty() && children.iter().all(|(_, score)| score.trim() == "1000"), "{children:?}");
+    assert!(!children.is_empty(), "{children:?}");
+    assert!(children.iter().all(|(_, score)| score.trim() == "1000"), "{children:?}");
 }

@@ -25,9 +25,11 @@ fn source(seed: u64) -> Box<dyn Source> {
 /// Does `work`; how many bytes it moved, and that they took their time. The tenth is what a pause before
 /// it leaves over.
 async fn in_time<T>(storage: &Arc<dyn Storage>, work: impl Future<Output = T>) -> (T, u64) {
-    let (before, begun) = (storage.moved(), Instant::now());
+    let before = storage.moved();
+    let begun = Instant::now();
     let done = work.await;
-    let (moved, seconds) = (storage.moved() - before, begun.elapsed().as_secs_f64());
+    let moved = storage.moved() - before;
+    let seconds = begun.elapsed().as_secs_f64();
     let least = (moved as f64 - 2.0 * 65_536.0) / RATE as f64 - 0.2;
     assert!(seconds >= least, "{moved} bytes in {seconds} s, at {RATE} bytes a second {least} s at least");
     (done, moved)
@@ -44,10 +46,12 @@ async fn keeps_to_its_rate(storages: &OpenStorages, reference: RepositoryRef) {
     let sink = Collect::default();
     let (got, down) = in_time(&storage, storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet())).await;
     got.unwrap();
-    assert!(down as usize >= BYTES && sink.0.lock().unwrap().files["a"] == noise(1, BYTES), "{down}");
+    assert!(down as usize >= BYTES, "{down}");
+    assert!(sink.0.lock().unwrap().files["a"] == noise(1, BYTES), "{down}");
 
     let other = storages.open(&RepositoryRef { cluster: mainstay_model::ClusterId::new(), ..reference.clone() }, true).await.unwrap();
-    let (reading, writing) = (quiet(), quiet());
+    let reading = quiet();
+    let writing = quiet();
     let both = async {
         let put = async { other.put(&label(), source(3), &writing).await };
         let (one, two) = tokio::join!(storage.verify(&stored.snapshot, Depth::Data, &reading), put);

@@ -141,7 +141,8 @@ pub async fn list(conn: &mut AnyConnection, filter: &AuditFilter, paging: &Pagin
 /// that is not as it was written.
 pub async fn verify(conn: &mut AnyConnection) -> Result<u64> {
     let (end, end_hash) = read_head(conn).await?;
-    let (mut seq, mut hash) = (0, String::new());
+    let mut seq = 0;
+    let mut hash = String::new();
     loop {
         // Only up to the end read above: rows appended meanwhile are the next call's.
         let sql = "SELECT doc, seq, hash, id, at, actor, action, project, object_kind, object_id, result \
@@ -164,8 +165,9 @@ pub async fn verify(conn: &mut AnyConnection) -> Result<u64> {
 
 /// Checks one row against its place in the chain and gives its hash.
 fn check(row: &AnyRow, expected: i64, previous: &str) -> Result<String> {
-    let (text, seq, hash): (&str, i64, &str) =
-        (row.try_get(0).map_err(error)?, row.try_get(1).map_err(error)?, row.try_get(2).map_err(error)?);
+    let text: &str = row.try_get(0).map_err(error)?;
+    let seq: i64 = row.try_get(1).map_err(error)?;
+    let hash: &str = row.try_get(2).map_err(error)?;
     if seq != expected {
         return Err(broken(expected, "is missing"));
     }

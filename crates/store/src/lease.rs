@@ -40,7 +40,8 @@ impl Lease {
 
     /// The new term, unless the row has changed since it was `seen`. No write of an earlier term succeeds afterwards.
     pub async fn take(&self, seen: &Beat) -> Result<Option<i64>> {
-        let (pool, seen) = (self.0.clone(), seen.clone());
+        let pool = self.0.clone();
+        let seen = seen.clone();
         // In a task, as `Store::begin` explains.
         let take = async move {
             let mut tx = pool.begin().await.map_err(error)?;

@@ -289,8 +289,8 @@ mod tests {
     async fn a_store_another_process_holds_is_busy_and_not_broken() {
         let dir = tempfile::tempdir().unwrap();
         let url = sqlite::url(&dir.path().join("store.db")).unwrap();
-        let (one, two) =
-            (Store::open(&url, Sealer::from_key([1; 32])).await.unwrap(), Store::open(&url, Sealer::from_key([1; 32])).await.unwrap());
+        let one = Store::open(&url, Sealer::from_key([1; 32])).await.unwrap();
+        let two = Store::open(&url, Sealer::from_key([1; 32])).await.unwrap();
         pragma(&two, "PRAGMA busy_timeout = 20").await;
         let held = one.begin_write().await.unwrap();
         let e = put(&two, "x").await.expect_err("held");

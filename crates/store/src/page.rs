@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn limits_are_checked() {
-        assert!(Paging::new(None, None).is_ok() && Paging::new(Some(500), None).is_ok());
+        assert!(Paging::new(None, None).is_ok());
+        assert!(Paging::new(Some(500), None).is_ok());
         for bad in [0, 501, u32::MAX] {
             assert_eq!(Paging::new(Some(bad), None).expect_err("limit").field.as_deref(), Some("limit"));
         }

@@ -50,7 +50,8 @@ pub(crate) fn prepare(url: &str) -> Result<()> {
 pub(crate) async fn copy(conn: &mut AnyConnection, name: &str) -> Result<PathBuf> {
     let source = file(conn).await?;
     let beside = |suffix: &str| PathBuf::from(format!("{}.{suffix}", source.display()));
-    let (partial, target) = (beside(&format!("{name}.partial")), beside(name));
+    let partial = beside(&format!("{name}.partial"));
+    let target = beside(name);
     let failed = |e: std::io::Error| Error::from(e).context(format!("cannot copy Mainstay's database to {}", target.display()));
     if partial.exists() {
         std::fs::remove_file(&partial).map_err(failed)?;

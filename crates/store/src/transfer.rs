@@ -21,7 +21,8 @@ pub async fn transfer(from: &Store, to: &Store) -> Result<()> {
     let ours: Vec<String> = sqlx::query_scalar("SELECT name FROM sqlite_master").fetch_all(file.pool()).await.map_err(error)?;
     columns.retain(|(table, ..)| ours.contains(table));
     let begin = if from.kind() == Kind::Postgres { "BEGIN ISOLATION LEVEL REPEATABLE READ" } else { "BEGIN" };
-    let (mut source, mut target) = (from.pool().begin_with(begin).await.map_err(error)?, to.begin_write().await?);
+    let mut source = from.pool().begin_with(begin).await.map_err(error)?;
+    let mut target = to.begin_write().await?;
     let tables: Vec<_> = columns.chunk_by(|a, b| a.0 == b.0).collect();
     for table in tables.iter().rev() {
         sqlx::query(AssertSqlSafe(format!("DELETE FROM {}", table[0].0))).execute(&mut *target).await.map_err(error)?;
@@ -34,7 +35,8 @@ pub async fn transfer(from: &Store, to: &Store) -> Result<()> {
 }
 
 async fn copy_rows(columns: &[Column], source: &mut AnyConnection, target: &mut AnyConnection) -> Result<()> {
-    let (table, names) = (&columns[0].0, columns.iter().map(|(_, name, _)| format!("\"{name}\"")).collect::<Vec<_>>().join(", "));
+    let table = &columns[0].0;
+    let names = columns.iter().map(|(_, name, _)| format!("\"{name}\"")).collect::<Vec<_>>().join(", ");
     let mut rows = sqlx::query(AssertSqlSafe(format!("SELECT {names} FROM {table}"))).fetch(source);
     while let Some(row) = rows.try_next().await.map_err(error)? {
         let filled: Vec<usize> = (0..columns.len()).filter(|at| !row.try_get_raw(*at).is_ok_and(|value| value.is_null())).collect();

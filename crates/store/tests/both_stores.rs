@@ -192,7 +192,8 @@ async fn cluster_queries(p: Place) {
 
 async fn node_queries(p: Place) {
     let cluster = stored_cluster(&p.store, "shop").await;
-    let (mut one, two) = (node(&cluster, 1), node(&cluster, 2));
+    let mut one = node(&cluster, 1);
+    let two = node(&cluster, 2);
     write!(p.store, |tx| {
         nodes::insert(&mut tx, &two).await.unwrap();
         nodes::insert(&mut tx, &one).await.unwrap();
@@ -236,7 +237,8 @@ async fn address_queries(p: Place) {
 
 async fn storage_queries(p: Place) {
     let project = project(&p.store).await.id;
-    let (mut one, two) = (storage(&project, "one"), storage(&project, "two"));
+    let mut one = storage(&project, "one");
+    let two = storage(&project, "two");
     write!(p.store, |tx| {
         storages::insert(&mut tx, &one).await.unwrap();
         storages::insert(&mut tx, &two).await.unwrap();
@@ -263,7 +265,8 @@ async fn storage_queries(p: Place) {
 
 async fn backup_queries(p: Place) {
     let cluster = stored_cluster(&p.store, "shop").await;
-    let (near, far) = (storage(&cluster.project, "near"), storage(&cluster.project, "far"));
+    let near = storage(&cluster.project, "near");
+    let far = storage(&cluster.project, "far");
     let good = backup(&cluster, at(1), &[&near, &far]);
     let mut newer = backup(&cluster, at(2), &[&near]);
     (newer.status, newer.kind, newer.proof) = (BackupStatus::Failed, BackupKind::Scheduled, Proof::None);
@@ -361,7 +364,8 @@ fn backups_proof(mut backup: Backup, proof: Proof) -> Backup {
 
 async fn retention_queries(p: Place) {
     let cluster = stored_cluster(&p.store, "shop").await;
-    let (mut one, mut two) = (backup(&cluster, at(1), &[]), backup(&cluster, at(2), &[]));
+    let mut one = backup(&cluster, at(1), &[]);
+    let mut two = backup(&cluster, at(2), &[]);
     let policy = BackupPolicy { manual_keep_last: Some(3), manual_limit: true, min_keep: 4, from: ReadFrom::Primary };
     let notes = retention::Notes { at: at(5), warnings: vec!["a 'quoted' warning".into()] };
     write!(p.store, |tx| {
@@ -425,7 +429,8 @@ async fn log_queries(p: Place) {
         lock: None,
         damage: None,
     };
-    let (old, mut new) = (part(at(1)), part(at(2)));
+    let old = part(at(1));
+    let mut new = part(at(2));
     let archive = Archive { line: Some(Line { id: "l".into(), started_at: at(0) }), ..Archive::default() };
     write!(p.store, |tx| {
         assert_eq!(log::archive(&mut tx, &cluster.id).await.unwrap(), None);
@@ -458,7 +463,8 @@ async fn log_queries(p: Place) {
 
 async fn left_behind_queries(p: Place) {
     let cluster = stored_cluster(&p.store, "shop").await;
-    let (one, two) = (StorageId::new(), StorageId::new());
+    let one = StorageId::new();
+    let two = StorageId::new();
     let left = |storage: &StorageId, snapshot: Option<&str>, tried| LeftBehind {
         storage: storage.clone(),
         cluster: cluster.id.clone(),
@@ -470,7 +476,9 @@ async fn left_behind_queries(p: Place) {
         tried_at: at(tried),
         why: HOSTILE[3].into(),
     };
-    let (whole, mut part, other) = (left(&one, None, 1), left(&one, Some("it's"), 2), left(&two, Some("it's"), 3));
+    let whole = left(&one, None, 1);
+    let mut part = left(&one, Some("it's"), 2);
+    let other = left(&two, Some("it's"), 3);
     write!(p.store, |tx| {
         for all in [&part, &other, &whole] {
             left_behind::put(&mut tx, all).await.unwrap();
@@ -506,7 +514,8 @@ async fn reading_queries(p: Place) {
         error: Some(HOSTILE[3].into()),
         found_damage: false,
     };
-    let (mut one, two) = (reading("one"), reading("two"));
+    let mut one = reading("one");
+    let two = reading("two");
     write!(p.store, |tx| {
         readings::put(&mut tx, &two).await.unwrap();
         readings::put(&mut tx, &one).await.unwrap();
@@ -531,7 +540,9 @@ async fn metrics_queries(p: Place) {
         let usage = Usage { average: vec![Some(used), None], maximum: vec![Some(f64::from(u32::MAX) * 1e6), None] };
         Bucket { at, seconds, nodes: [(NodeId::new(), usage)].into() }
     };
-    let (old, new, hour) = (bucket(300, 300, 1.25), bucket(7200, 300, 3.0), bucket(0, 3600, 2.0));
+    let old = bucket(300, 300, 1.25);
+    let new = bucket(7200, 300, 3.0);
+    let hour = bucket(0, 3600, 2.0);
     write!(p.store, |tx| {
         for one in [&new, &bucket(300, 300, 9.0), &old, &hour] {
             metrics::put(&mut tx, one).await.unwrap();
@@ -580,7 +591,8 @@ async fn keys_by_prefix(p: Place) {
 async fn restore_queries(p: Place) {
     let cluster = stored_cluster(&p.store, "shop").await;
     let backup = backup(&cluster, at(0), &[]);
-    let (mut one, two) = (restore(&backup, at(1)), restore(&backup, at(2)));
+    let mut one = restore(&backup, at(1));
+    let two = restore(&backup, at(2));
     write!(p.store, |tx| {
         restores::insert(&mut tx, &one).await.unwrap();
         restores::insert(&mut tx, &two).await.unwrap();
@@ -668,7 +680,8 @@ async fn token_queries(p: Place) {
         made_by: None,
         copies: None,
     };
-    let (mut bound, free) = (row("h1", Some(project), false), row("h2", None, true));
+    let mut bound = row("h1", Some(project), false);
+    let free = row("h2", None, true);
     write!(p.store, |tx| {
         tokens::insert(&mut tx, &bound).await.unwrap();
         tokens::insert(&mut tx, &free).await.unwrap();
@@ -689,7 +702,9 @@ async fn token_queries(p: Place) {
         assert_eq!(tokens::by_hash(&mut tx, "h1").await, Ok(Some(bound.clone())));
         not_found(tokens::revoke(&mut tx, &TokenId::new(), at(1)).await);
     });
-    assert!(!bound.is_valid(at(1)) && free.is_valid(at(99)) && !free.is_valid(at(100)));
+    assert!(!bound.is_valid(at(1)));
+    assert!(free.is_valid(at(99)));
+    assert!(!free.is_valid(at(100)));
     let mut tx = p.store.begin_write().await.unwrap();
     conflict(tokens::insert(&mut tx, &row("h2", None, false)).await, "already_exists");
 }
@@ -722,7 +737,8 @@ fn session(user: &User) -> Session {
 
 async fn user_queries(p: Place) {
     let project = project(&p.store).await;
-    let (ada, bob) = (user("Ada"), user("Bob"));
+    let ada = user("Ada");
+    let bob = user("Bob");
     write!(p.store, |tx| {
         assert_eq!(users::count(&mut tx).await, Ok(0));
         users::insert(&mut tx, &ada, "hash-a").await.unwrap();
@@ -762,8 +778,11 @@ async fn user_queries(p: Place) {
 
 async fn session_queries(p: Place) {
     let project = project(&p.store).await;
-    let (ada, bob) = (user("Ada"), user("Bob"));
-    let (one, two, other) = (session(&ada), session(&ada), session(&bob));
+    let ada = user("Ada");
+    let bob = user("Bob");
+    let one = session(&ada);
+    let two = session(&ada);
+    let other = session(&bob);
     let link = Link {
         id: LinkId::new(),
         kind: LinkKind::Invitation,
@@ -964,8 +983,12 @@ async fn other_pages(p: &Place) {
         }
     });
     let mut conn = p.store.read().await.unwrap();
-    let (mut names, mut actors, mut started) = (vec![], vec![], vec![]);
-    let (mut a, mut b, mut c) = (Paging { limit: 2, cursor: None }, Paging { limit: 3, cursor: None }, Paging { limit: 3, cursor: None });
+    let mut names = vec![];
+    let mut actors = vec![];
+    let mut started = vec![];
+    let mut a = Paging { limit: 2, cursor: None };
+    let mut b = Paging { limit: 3, cursor: None };
+    let mut c = Paging { limit: 3, cursor: None };
     for _ in 0..3 {
         let page = clusters::list(&mut conn, &project, false, &a).await.unwrap();
         names.extend(page.items.iter().map(|c| c.name.to_string()));
@@ -1063,7 +1086,8 @@ async fn dropped_writes_leave_nothing(p: Place) {
 }
 
 async fn a_conflict_is_run_again(p: Place) {
-    let (mut busy, mut refused) = (0, 0);
+    let mut busy = 0;
+    let mut refused = 0;
     let done = p.store.write(|conn| {
         busy += 1;
         let attempt = busy;
@@ -1166,8 +1190,10 @@ async fn notifier_queries(p: Place) {
 }
 
 async fn outbox_queries(p: Place) {
-    let (one, two) = (stored_notifier(&p.store, "one").await, stored_notifier(&p.store, "two").await);
-    let (first, second) = (notice(&one.project), notice(&one.project));
+    let one = stored_notifier(&p.store, "one").await;
+    let two = stored_notifier(&p.store, "two").await;
+    let first = notice(&one.project);
+    let second = notice(&one.project);
     write!(p.store, |tx| {
         for n in [&second, &first, &first] {
             outbox::add(&mut tx, &one.id, n).await.unwrap();

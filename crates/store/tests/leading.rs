@@ -28,7 +28,8 @@ async fn one_leads_and_only_its_writes_succeed() {
     let url = server.url("shared").await;
     assert_eq!(inspect(&url).await, Ok(Found::Free));
     assert!(inspect(&format!("{url}-missing")).await.unwrap_err().contains("does not exist"));
-    let (store, lease) = (open(&url).await, Lease::at(&url).unwrap());
+    let store = open(&url).await;
+    let lease = Lease::at(&url).unwrap();
     let empty = lease.look().await.unwrap();
     assert_eq!([lease.take(&empty).await, lease.take(&empty).await], [Ok(Some(1)), Ok(None)]);
     assert_eq!(inspect(&url).await, Ok(Found::InUse));
@@ -49,8 +50,10 @@ async fn one_leads_and_only_its_writes_succeed() {
         (Ok(false), Err("not_leading".into()))
     );
 
-    let (dir, default) = (tempfile::tempdir().unwrap(), project(&open(&url).await).await);
-    let (file, back_url) = (open(&sqlite_url(&dir.path().join("copy.db")).unwrap()).await, server.url("back").await);
+    let dir = tempfile::tempdir().unwrap();
+    let default = project(&open(&url).await).await;
+    let file = open(&sqlite_url(&dir.path().join("copy.db")).unwrap()).await;
+    let back_url = server.url("back").await;
     let back = open(&back_url).await;
     transfer(&store, &file).await.unwrap();
     transfer(&file, &back).await.unwrap();

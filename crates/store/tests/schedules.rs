@@ -82,7 +82,8 @@ async fn insert(store: &Store, all: &[&Schedule]) {
 async fn what_they_made(store: &Store, shop: &Cluster, early: &Schedule) {
     let place = storage(&shop.project, "near");
     let made = |seconds| mainstay_model::backup::Backup { schedule: Some(early.id.clone()), ..backup(shop, at(seconds), &[&place]) };
-    let (whole, mut later) = (made(1), made(2));
+    let whole = made(1);
+    let mut later = made(2);
     later.status = mainstay_model::backup::BackupStatus::Partial;
     let mut tx = store.begin_write().await.unwrap();
     for one in [&whole, &later, &backup(shop, at(3), &[&place])] {
@@ -96,11 +97,13 @@ async fn what_they_made(store: &Store, shop: &Cluster, early: &Schedule) {
 }
 
 async fn queries(store: &Store) {
-    let (shop, other) = (stored_cluster(store, "shop").await, stored_cluster(store, "other").await);
+    let shop = stored_cluster(store, "shop").await;
+    let other = stored_cluster(store, "other").await;
     let mut early = schedule(&shop, "early", Some(at(10)));
     early.storages = vec![StorageId::new()];
-    let (late, paused, elsewhere) =
-        (schedule(&shop, "late", Some(at(20))), schedule(&shop, "paused", None), schedule(&other, "early", Some(at(15))));
+    let late = schedule(&shop, "late", Some(at(20)));
+    let paused = schedule(&shop, "paused", None);
+    let elsewhere = schedule(&other, "early", Some(at(15)));
     insert(store, &[&early, &late, &paused, &elsewhere]).await;
     let mut conn = store.read().await.unwrap();
     assert_eq!(schedules::get(&mut conn, &early.id).await.unwrap(), early);
@@ -182,7 +185,8 @@ async fn claims_of_two(a: &Store, b: &Store) {
     let one = schedule(&shop, "one", None);
     insert(a, &[&one]).await;
     let claim = |store: &Store, seconds| {
-        let (store, run) = (store.clone(), slot(&one, at(seconds), RunStatus::Started));
+        let store = store.clone();
+        let run = slot(&one, at(seconds), RunStatus::Started);
         async move {
             let mut tx = store.begin_write().await.unwrap();
             let done = schedules::claim(&mut tx, &run).await.unwrap();
@@ -197,7 +201,8 @@ async fn claims_of_two(a: &Store, b: &Store) {
 }
 
 async fn drills_of_a_cluster(store: &Store) {
-    let (shop, other) = (stored_cluster(store, "shop").await, stored_cluster(store, "other").await);
+    let shop = stored_cluster(store, "shop").await;
+    let other = stored_cluster(store, "other").await;
     let drill = |cluster: &Cluster, seconds| DrillRecord {
         storage: None,
         id: DrillId::new(),
@@ -223,11 +228,15 @@ async fn drills_of_a_cluster(store: &Store) {
     assert_eq!((rest.items.len(), rest.items.last()), (198, Some(&all[5])), "the newest two hundred are remembered");
     assert_eq!(drills::list(&mut tx, &other.id, &Paging::default()).await.unwrap().items.len(), 1);
     let tries = drills::last_tries(&mut tx).await.unwrap();
-    assert!(tries.len() == 2 && tries.contains(&(shop.id.clone(), at(204))) && tries.contains(&(other.id.clone(), at(0))), "{tries:?}");
+    assert!(tries.len() == 2, "{tries:?}");
+    assert!(tries.contains(&(shop.id.clone(), at(204))), "{tries:?}");
+    assert!(tries.contains(&(other.id.clone(), at(0))), "{tries:?}");
 
     assert_eq!(drills::failed_since(&mut tx, &shop.id).await.unwrap(), None, "what was not done says nothing");
     let ended = |seconds, result| DrillRecord { result, ..drill(&shop, seconds) };
-    let (passed, failed, later) = (ended(300, DrillResult::Passed), ended(301, DrillResult::Failed), ended(302, DrillResult::NotDone));
+    let passed = ended(300, DrillResult::Passed);
+    let failed = ended(301, DrillResult::Failed);
+    let later = ended(302, DrillResult::NotDone);
     for one in [&passed, &failed, &later] {
         drills::insert(&mut tx, one).await.unwrap();
     }

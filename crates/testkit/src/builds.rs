@@ -107,14 +107,16 @@ pub fn build(package: &[u8]) -> Build {
 
 /// Puts the package into the cache.
 pub fn cached(package: &[u8], cache: &Cache) -> Build {
-    let (build, mut file) = (build(package), cache.begin().unwrap());
+    let build = build(package);
+    let mut file = cache.begin().unwrap();
     file.write(package).unwrap();
     file.finish(&build.files[0]).unwrap();
     build
 }
 
 pub fn bundle(package: &[u8]) -> Vec<u8> {
-    let (dir, mut bundle) = (tempfile::tempdir().unwrap(), vec![]);
+    let dir = tempfile::tempdir().unwrap();
+    let mut bundle = vec![];
     let cache = Cache::at(dir.path().into());
     write_bundle(&[cached(package, &cache)], &cache, &mut bundle).unwrap();
     bundle
@@ -142,7 +144,8 @@ pub struct Mirror {
 
 impl Mirror {
     pub fn serve(files: BTreeMap<String, Vec<u8>>) -> Mirror {
-        let (listener, files) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(Mutex::new(files)));
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let files = Arc::new(Mutex::new(files));
         let mirror = Mirror {
             url: format!("http://{}", listener.local_addr().unwrap()),
             files: files.clone(),
@@ -151,7 +154,8 @@ impl Mirror {
         let state = mirror.state.clone();
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
-                let (files, state) = (files.clone(), state.clone());
+                let files = files.clone();
+                let state = state.clone();
                 std::thread::spawn(move || answer(client, &files, &state));
             }
         });

@@ -187,8 +187,10 @@ impl FakeEngine {
             let ours = failures::works(&p) && p.spec.program == program;
             let data = PathBuf::from(p.argument("--data")?);
             let isolated = p.argument("--listen").is_none();
-            let (paused, starting) = (PAUSES.iter().any(|key| p.memory.contains_key(*key)), p.since.elapsed() < startup);
-            let (is_member, shard_of) = (p.argument(GROUP).is_some(), p.argument(shards::SHARD_OF).map(String::from));
+            let paused = PAUSES.iter().any(|key| p.memory.contains_key(*key));
+            let starting = p.since.elapsed() < startup;
+            let is_member = p.argument(GROUP).is_some();
+            let shard_of = p.argument(shards::SHARD_OF).map(String::from);
             ours.then_some(Server { id, data, paused, starting, isolated, is_member, shard_of })
         };
         self.runtime.processes().into_iter().filter_map(of).collect()
@@ -215,7 +217,8 @@ impl FakeEngine {
             for server in servers.iter().filter(|s| !s.isolated) {
                 let mut db = read_db(&server.data)?;
                 let Some(source) = db.upstream.as_ref().and_then(|u| self.listening(u)) else { continue };
-                let (rows, theirs) = (read_log(&server.data), read_log(&source.data));
+                let rows = read_log(&server.data);
+                let theirs = read_log(&source.data);
                 // Rows leave a shard when their slot moves.
                 if theirs.starts_with(&rows) || server.shard_of.is_some() {
                     let upstream = read_db(&source.data)?;
@@ -237,7 +240,8 @@ impl FakeEngine {
     /// Whether the link of a replica is up: its upstream runs and its own log is no other history.
     fn linked(&self, data: &Path, upstream: &Upstream) -> Option<u64> {
         let source = self.listening(upstream)?;
-        let (rows, theirs) = (read_log(data), read_log(&source.data));
+        let rows = read_log(data);
+        let theirs = read_log(&source.data);
         theirs.starts_with(&rows).then(|| (theirs.len() - rows.len()) as u64)
     }
 

@@ -274,7 +274,9 @@ impl FakeStorage {
 
     /// What the storage does before it takes the next entry.
     fn pace(&self, progress: &Progress) -> impl Fn() -> Result<()> + Send + 'static {
-        let (faults, name, progress) = (self.faults.clone(), self.name.clone(), progress.clone());
+        let faults = self.faults.clone();
+        let name = self.name.clone();
+        let progress = progress.clone();
         move || {
             while faults.is_on(&format!("storage.stalls.{name}")) && !progress.is_cancelled() {
                 std::thread::sleep(Duration::from_millis(2));
@@ -323,7 +325,9 @@ impl Storage for FakeStorage {
         if let Some(there) = self.stored(label) {
             return Ok(there);
         }
-        let (reading, label, pace) = (progress.clone(), label.clone(), self.pace(progress));
+        let reading = progress.clone();
+        let label = label.clone();
+        let pace = self.pace(progress);
         let lost = |e: Error| Error::failed(ErrorCode::BaseLost, e.message);
         let base = source.base().map(|id| self.find(id)).transpose().map_err(lost)?;
         let (entries, facts) = on_a_thread(move || read(source, base.as_ref(), &reading, pace)).await?;
@@ -352,7 +356,9 @@ impl Storage for FakeStorage {
     /// Directories first, then files from three threads.
     async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
         self.faults.before("storage.get").await?;
-        let (kept, faults, progress) = (self.find(snapshot)?, self.faults.clone(), progress.clone());
+        let kept = self.find(snapshot)?;
+        let faults = self.faults.clone();
+        let progress = progress.clone();
         on_a_thread(move || {
             let (files, others): (Vec<_>, Vec<_>) = kept
                 .entries

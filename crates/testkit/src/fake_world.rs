@@ -218,7 +218,8 @@ fn scratch() -> tempfile::TempDir {
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
-        let (kind, target) = (entry.file_type()?, to.join(entry.file_name()));
+        let kind = entry.file_type()?;
+        let target = to.join(entry.file_name());
         if kind.is_dir() {
             std::fs::create_dir(&target)?;
             copy(&entry.path(), &target)?;

@@ -39,8 +39,10 @@ impl EtcdServer {
             missing("etcd; scripts/fetch.sh etcd .deps/etcd installs it");
             return None;
         }
-        let (dir, address) = (tempfile::tempdir().unwrap(), reserve_address());
-        let (clients, peers) = (format!("http://{address}"), format!("http://{}", reserve_address()));
+        let dir = tempfile::tempdir().unwrap();
+        let address = reserve_address();
+        let clients = format!("http://{address}");
+        let peers = format!("http://{}", reserve_address());
         let mut run = Command::new(program);
         run.args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients, "--listen-peer-urls", &peers]);
         run.args(flags).arg("--data-dir").arg(dir.path());

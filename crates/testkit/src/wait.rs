@@ -100,7 +100,8 @@ impl<'a> Wait<'a> {
 
     /// Most attempts start a process or log in, so a long wait asks less often.
     fn pause_or_fail(&self) -> Duration {
-        let (Wait { what, timeout, started, caller }, seen) = (self, OBSERVATIONS.take());
+        let Wait { what, timeout, started, caller } = self;
+        let seen = OBSERVATIONS.take();
         let seen = if seen.is_empty() { "the condition was false".into() } else { seen.join("\nbefore that: ") };
         assert!(started.elapsed() < *timeout, "{caller}: not within {timeout:?}: {what}\nlast seen: {seen:.MAX_CHARACTERS$}");
         (started.elapsed() / 6).clamp(Duration::from_millis(2), Duration::from_millis(500))

@@ -66,7 +66,8 @@ impl Provider for FakeCloud {
     }
 
     async fn plans(&self, _: &str) -> Result<Vec<MachinePlan>> {
-        let (name, architecture) = ("small".into(), std::env::consts::ARCH.into());
+        let name = "small".into();
+        let architecture = std::env::consts::ARCH.into();
         Ok(vec![MachinePlan { name, cpus: 1, memory_bytes: 1 << 30, storage_bytes: 1 << 30, architecture, price: None, unavailable: None }])
     }
 
@@ -94,8 +95,10 @@ impl Provider for FakeCloud {
         self.faults.before("provider.create").await?;
         let config: serde_json::Value =
             serde_json::from_str(new.user_data.reveal().trim_start_matches("#cloud-config")).map_err(Error::internal)?;
-        let (machines, NewMachine { id, name, region, plan, .. }) = (&mut self.account.lock().machines, new.clone());
-        let (remote_id, address) = (machines.len().to_string(), Some([203, 0, 113, 10 + machines.len() as u8].into()));
+        let machines = &mut self.account.lock().machines;
+        let NewMachine { id, name, region, plan, .. } = new.clone();
+        let remote_id = machines.len().to_string();
+        let address = Some([203, 0, 113, 10 + machines.len() as u8].into());
         let found =
             FoundMachine { remote_id, name, region, plan: plan.name, state: "on".into(), address, machine: Some(id), is_labelled: true };
         let facts = MachineFacts { architecture: plan.architecture, glibc: Some("2.41".into()), has_systemd: true, ..Default::default() };
@@ -192,8 +195,11 @@ impl Remote for Connected {
 
     async fn join(&self, joining: &Joining) -> Result<()> {
         let app = self.0.app.lock().upgrade().ok_or_else(|| Error::unavailable(ErrorCode::ServerUnreachable, "no control plane"))?;
-        let (secret, name, address) = (JoinToken::parse(joining.token.reveal())?.secret, joining.name.clone(), self.addresses().1);
-        let (public_key, protocol) = (self.1.to_string(), mainstay_rpc::PROTOCOL);
+        let secret = JoinToken::parse(joining.token.reveal())?.secret;
+        let name = joining.name.clone();
+        let address = self.addresses().1;
+        let public_key = self.1.to_string();
+        let protocol = mainstay_rpc::PROTOCOL;
         let joined =
             join::join(&app, Join { secret, public_key, name, address, listen_address: None, has_nodes: false, protocol }, address).await?;
         self.with(|machine| machine.facts.host = Some(joined.host));

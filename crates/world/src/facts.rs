@@ -99,7 +99,8 @@ impl Scrutiny<'_> {
 
     /// All nodes run, one takes writes, the others have what it has, and today's password opens it.
     fn serves(&mut self, topology: &Topology) -> Result<()> {
-        let (cluster, primary) = (&topology.cluster, topology.primary()?.clone());
+        let cluster = &topology.cluster;
+        let primary = topology.primary()?.clone();
         for node in &topology.nodes {
             let wanted = !node.is_fenced();
             self.must(self.runs(&node.id) == wanted, || format!("{} runs: {}, fenced: {}", node.name, !wanted, !wanted));
@@ -109,7 +110,8 @@ impl Scrutiny<'_> {
         let wanted: BTreeSet<_> = topology.writable().map(|n| n.id.clone()).collect();
         self.must(writable == wanted, || format!("{}: {writable:?} take writes, {wanted:?} should", cluster.name));
         for replica in topology.replicas() {
-            let (theirs, rows) = (self.world.rows(&replica.id), self.world.rows(&topology.primary_of(&replica.id)?.id));
+            let theirs = self.world.rows(&replica.id);
+            let rows = self.world.rows(&topology.primary_of(&replica.id)?.id);
             self.must(theirs == rows, || format!("{} has {theirs:?}, its primary {rows:?}", replica.name));
         }
         let user = &topology.accounts.user;

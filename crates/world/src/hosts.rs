@@ -43,7 +43,8 @@ impl Hosts {
     }
 
     pub(crate) fn agent(self: &Arc<Self>, host: &Host, socket: PathBuf) -> Agent {
-        let (hosts, id) = (self.clone(), host.id.clone());
+        let hosts = self.clone();
+        let id = host.id.clone();
         let dial: Dial = Arc::new(move || Box::pin(connect(hosts.link(&id), socket.clone())));
         Agent::dialing(dial, &format!("host {} does not answer", host.name))
     }

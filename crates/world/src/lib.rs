@@ -162,7 +162,8 @@ impl World {
 
     /// From now on, nodes on other hosts can be backed up and restored.
     pub async fn relay_storages(&self) -> Result<()> {
-        let (storages, hosts) = (self.outside.storages.clone(), self.hosts.clone());
+        let storages = self.outside.storages.clone();
+        let hosts = self.hosts.clone();
         self.set_storages(Arc::new(hosts::Relay { storages, hosts, sealer: Sealer::from_key(STORE_KEY) }));
         self.kill_agent().await;
         self.start_agent().await
@@ -178,7 +179,8 @@ impl World {
 
     pub async fn start_agent(&self) -> Result<()> {
         let process = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let (parts, socket) = (self.agent_parts(), self.socket());
+        let parts = self.agent_parts();
+        let socket = self.socket();
         let opened = process.spawn(async move { Agent::open(parts).await }).await.map_err(Error::internal);
         let serving = socket.clone();
         match opened.and_then(|agent| agent) {
@@ -276,7 +278,8 @@ impl World {
     }
 
     pub async fn desk_with(&self, options: RunnerOptions) -> Result<Desk> {
-        let (app, shutdown) = (self.open(options).await?, CancellationToken::new());
+        let app = self.open(options).await?;
+        let shutdown = CancellationToken::new();
         app.runner.start(shutdown.clone()).await;
         let tasks = tasks::periodic(&app);
         Ok(Desk { app, tasks, unsaved: deliver::Unsaved::default(), equals: AtomicBool::new(false), shards: AtomicU32::new(0), shutdown })

@@ -28,7 +28,8 @@ impl World {
         let store = self.store();
         let mut conn = store.read().await?;
         let paging = Paging::new(Some(500), None)?;
-        let (mut clusters, mut nodes) = (vec![], vec![]);
+        let mut clusters = vec![];
+        let mut nodes = vec![];
         for project in store::projects::list(&mut conn).await? {
             clusters.extend(store::clusters::list(&mut conn, &project.id, true, &paging).await?.items);
         }
@@ -148,7 +149,8 @@ fn anonymous(text: &str) -> String {
     for (at, _) in ids(text) {
         known.entry(&text[at..at + 2]).or_default().insert(&text[at..at + ID]);
     }
-    let (mut out, mut from) = (String::new(), 0);
+    let mut out = String::new();
+    let mut from = 0;
     for (at, id) in ids(text) {
         let place = known[&id[..2]].iter().position(|k| *k == id).unwrap_or_default();
         out.push_str(&text[from..at]);
@@ -178,7 +180,8 @@ mod tests {
 
     #[test]
     fn ids_are_told_apart_by_their_age() {
-        let (a, b) = (NodeId::new(), NodeId::new());
+        let a = NodeId::new();
+        let b = NodeId::new();
         let text = format!("<{b}> and {a}.previous-{b}");
         assert_eq!(anonymous(&text), "<nd2> and nd1.previous-nd2");
     }

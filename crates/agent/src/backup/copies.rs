@@ -376,7 +376,8 @@ async fn put(
 /// Returns when the storage has taken no data for `patience`. A storage that still transfers earlier data is slow, not
 /// broken.
 async fn left_lying(idle: impl Fn() -> Option<Duration>, storage: &dyn Storage, patience: Duration) {
-    let (mut moved, mut since) = (storage.moved(), Instant::now());
+    let mut moved = storage.moved();
+    let mut since = Instant::now();
     while idle().is_none_or(|idle| idle.min(since.elapsed()) < patience) {
         tokio::time::sleep(LOOK).await;
         let now = storage.moved();

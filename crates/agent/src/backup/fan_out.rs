@@ -58,7 +58,8 @@ impl FanOut {
         let views = lines.iter().map(|line| View { line: line.clone(), expected }).collect();
         let failure = Arc::<Mutex<Option<Error>>>::default();
         let told = failure.clone();
-        let (budget, progress) = (Budget::new(AHEAD_BYTES), progress.clone());
+        let budget = Budget::new(AHEAD_BYTES);
+        let progress = progress.clone();
         let pump = Pump { source, lines: lines.clone(), keeping, everywhere, budget, progress, failure: told };
         let thread = thread::Builder::new().name("backup tee".into()).spawn(move || {
             leave_a_processor();
@@ -123,7 +124,8 @@ impl Line {
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
-        let (entries, pipes) = (std::mem::take(&mut state.entries), std::mem::take(&mut state.pipes));
+        let entries = std::mem::take(&mut state.entries);
+        let pipes = std::mem::take(&mut state.pipes);
         drop(state);
         self.meter.taken(entries.len());
         pipes.iter().filter_map(Weak::upgrade).for_each(|p| p.close());

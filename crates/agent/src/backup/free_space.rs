@@ -50,7 +50,8 @@ mod tests {
     #[test]
     fn it_says_which_storage_what_it_has_and_what_to_do() {
         let e = full("cloud", 10 << 20, (70 << 20) + 1);
-        assert!(!e.is_transient() && e.kind == Kind::NoSpace);
+        assert!(!e.is_transient());
+        assert!(e.kind == Kind::NoSpace);
         assert!(e.message.starts_with("storage cloud has 10 MiB free, but at least 71 MiB are needed"), "{}", e.message);
     }
 }

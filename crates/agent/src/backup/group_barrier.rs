@@ -197,7 +197,8 @@ impl Member {
     /// Waits until `is` is true. An error if the barrier fails.
     fn wait(&self, is: impl Fn(&Phase) -> bool) -> Result<()> {
         let mut state = self.shared.state.lock();
-        let (began, mut reported) = (Instant::now(), Duration::ZERO);
+        let began = Instant::now();
+        let mut reported = Duration::ZERO;
         loop {
             if began.elapsed() >= reported + TELL_EVERY {
                 reported = began.elapsed();

@@ -75,7 +75,8 @@ impl LagRule {
         }
         // A pause ends at half of the limit, so that it does not start again at once.
         let part = if self.since.is_some() { 2 } else { 1 };
-        let (bytes, seconds) = (self.limits.lag_bytes / part, self.limits.lag_seconds / part as f64);
+        let bytes = self.limits.lag_bytes / part;
+        let seconds = self.limits.lag_seconds / part as f64;
         if !self.last.is_over(bytes, seconds) {
             self.since = None;
             return Decision::Go;

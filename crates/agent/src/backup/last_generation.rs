@@ -29,7 +29,8 @@ impl LastGeneration {
     pub async fn raise(&self, generation: i64) {
         let mut value = self.value.lock().await;
         *value = generation.max(*value);
-        let (file, highest) = (self.file.clone(), *value);
+        let file = self.file.clone();
+        let highest = *value;
         if let Err(e) = blocking(move || write_json(&file, &highest)).await {
             tracing::warn!("the agent cannot record its last backup: {e}");
         }

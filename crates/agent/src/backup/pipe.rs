@@ -235,10 +235,14 @@ mod tests {
 
     #[test]
     fn bytes_come_out_as_they_went_in_and_little_lies_between() {
-        let (budget, meter, progress) = (Budget::new(1000), Arc::new(Meter::default()), Progress::default());
+        let budget = Budget::new(1000);
+        let meter = Arc::new(Meter::default());
+        let progress = Progress::default();
         let pipe = Pipe::new(&meter, &progress);
         let sent: Vec<u8> = (0..100_000u32).map(|n| n as u8).collect();
-        let (wanted, into, shared) = (sent.clone(), pipe.clone(), budget.clone());
+        let wanted = sent.clone();
+        let into = pipe.clone();
+        let shared = budget.clone();
         let writer = thread::spawn(move || {
             into.open();
             for part in sent.chunks(300) {
@@ -255,21 +259,26 @@ mod tests {
 
     #[test]
     fn a_pipe_that_is_closed_holds_up_nobody() {
-        let (budget, meter, progress) = (Budget::new(10), Arc::new(Meter::default()), Progress::default());
+        let budget = Budget::new(10);
+        let meter = Arc::new(Meter::default());
+        let progress = Progress::default();
         let pipe = Pipe::new(&meter, &progress);
         let chunk = budget.chunk(&[0; 10], || false).unwrap();
         pipe.push(chunk);
         assert!(meter.idle().is_some());
         assert!(budget.chunk(&[0; 10], || true).is_none(), "full, and told to stop");
         drop(pipe.clone().opener());
-        assert!(pipe.is_closed() && meter.idle().is_none());
+        assert!(pipe.is_closed());
+        assert!(meter.idle().is_none());
         pipe.push(budget.chunk(&[0; 10], || false).unwrap());
         assert_eq!(*budget.used.lock(), 0);
     }
 
     #[test]
     fn an_error_comes_out_after_what_was_good() {
-        let (budget, meter, progress) = (Budget::new(10), Arc::new(Meter::default()), Progress::default());
+        let budget = Budget::new(10);
+        let meter = Arc::new(Meter::default());
+        let progress = Progress::default();
         let pipe = Pipe::new(&meter, &progress);
         pipe.open();
         pipe.push(budget.chunk(b"good", || false).unwrap());

@@ -37,13 +37,15 @@ impl Agent {
             gather_ms: GATHER_MS,
             hold_ms: HOLD_MS,
         };
-        let (barrier, mut local) = (verb.barrier.clone().unwrap_or_else(own), vec![]);
+        let barrier = verb.barrier.clone().unwrap_or_else(own);
+        let mut local = vec![];
         let mut all = Shards { parts: VecDeque::new(), done: vec![], mtime: Some((self.parts.clock)()), reading: Progress::default() };
         for shard in &verb.shards {
             let (source, refusal) = match &shard.host {
                 Some(host) => {
                     let ShardSource { plan, .. } = shard;
-                    let (node, password) = (plan.id.clone(), plan.accounts.replication.clone());
+                    let node = plan.id.clone();
+                    let password = plan.accounts.replication.clone();
                     let copy = CopyNode { node, password, barrier: Some(barrier.clone()), lent: None, compress: true };
                     receive(&self.peer(host, &plan.name)?, &copy, &all.reading).await?
                 }

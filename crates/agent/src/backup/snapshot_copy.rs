@@ -58,7 +58,8 @@ pub(crate) async fn copy_as(
     facts: Facts,
     progress: &Progress,
 ) -> Result<Stored> {
-    let (relay, entries) = (Arc::new(Relay::new(progress)), from.entries(snapshot).await?);
+    let relay = Arc::new(Relay::new(progress));
+    let entries = from.entries(snapshot).await?;
     let bytes = entries.iter().map(|e| if let SnapshotEntryKind::File { size } = e.kind { size } else { 0 }).sum();
     let source = Given { entries: entries.into_iter(), bytes, facts, relay: relay.clone() };
     stream(from, snapshot, to, label, relay, source, progress).await
@@ -73,7 +74,8 @@ async fn stream(
     source: Given,
     progress: &Progress,
 ) -> Result<Stored> {
-    let (sink, reading) = (relay.clone(), Progress::default().quiet());
+    let sink = relay.clone();
+    let reading = Progress::default().quiet();
     let give = async {
         let given = from.get(snapshot, sink, &reading).await;
         relay.given(given.clone());

@@ -221,7 +221,8 @@ mod tests {
         });
         assert_eq!(seen, None, "it waits for the source");
         drop(two);
-        assert!(source.next().is_none() && source.finish().is_ok());
+        assert!(source.next().is_none());
+        assert!(source.finish().is_ok());
         sleep(A_WHILE);
         assert_eq!(watchdog.idle(), None, "what it does now is its own");
     }
@@ -230,10 +231,13 @@ mod tests {
     fn what_was_given_up_gives_nothing() {
         let watchdog = Arc::<StallWatchdog>::default();
         let mut source = Watched { source: Box::new(Few(0)), base: None, watchdog: watchdog.clone() };
-        let (one, two) = (file(source.next()), file(source.next()));
+        let one = file(source.next());
+        let two = file(source.next());
         let mut one = one().unwrap();
         watchdog.close();
-        assert!(one.read(&mut [0; 4]).is_err() && two().is_err());
-        assert!(source.next().is_some_and(|entry| entry.is_err()) && source.finish().is_err());
+        assert!(one.read(&mut [0; 4]).is_err());
+        assert!(two().is_err());
+        assert!(source.next().is_some_and(|entry| entry.is_err()));
+        assert!(source.finish().is_err());
     }
 }

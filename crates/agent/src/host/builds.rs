@@ -113,7 +113,8 @@ impl Agent {
         let _held = self.locks.hold(LOCK, progress).await?;
         progress.say("checking the engine");
         let build = self.entry_for(id, false, progress).await?;
-        let (installs, same) = (self.installs.clone(), build.clone());
+        let installs = self.installs.clone();
+        let same = build.clone();
         let is_there = self.installs.has(&build);
         let changed = if is_there && repair { blocking(move || installs.differences(&same)).await?.len() } else { 0 };
         if is_there && changed == 0 {
@@ -133,16 +134,20 @@ impl Agent {
     }
 
     async fn install(&self, build: &Build, progress: &Progress) -> Result<()> {
-        let (archive, dirs) = (self.archive_of(build)?, self.engine_dirs());
+        let archive = self.archive_of(build)?;
+        let dirs = self.engine_dirs();
         if let Some(lacking @ [_, ..]) = archive.map(|archive| (archive.lacks)(&dirs)).as_deref() {
             let sentence = format!("{} needs {} on this host", build.label(), lacking.join(" and "));
             let hint = format!("run `mainstay engine install {} --host HOST`", lacking.join(" "));
             return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence).with_hint(hint));
         }
-        let (installs, same) = (self.installs.clone(), build.clone());
+        let installs = self.installs.clone();
+        let same = build.clone();
         blocking(move || installs.cache.drop_damaged(&same).and_then(|()| installs.admit(&same))).await?;
         self.get_packages(build, progress).await?;
-        let (installs, same, counted) = (self.installs.clone(), build.clone(), progress.clone());
+        let installs = self.installs.clone();
+        let same = build.clone();
+        let counted = progress.clone();
         blocking(move || installs.unpack(&same, archive.as_ref(), &counted)).await?;
         let home = self.installs.home(build);
         if let Some(prepare) = archive.and_then(|archive| (archive.prepare)(&home.join(archive.home), &dirs)) {
@@ -151,7 +156,8 @@ impl Agent {
         }
         progress.say(&format!("checking {}", build.label()));
         self.check_build(build).await?;
-        let (installs, same) = (self.installs.clone(), build.clone());
+        let installs = self.installs.clone();
+        let same = build.clone();
         blocking(move || installs.mark(&same)).await
     }
 
@@ -209,7 +215,8 @@ impl Agent {
         progress.say(&format!("copying {} from the first host", build.label()));
         progress.total(cache.missing_bytes(build));
         for package in cache.missing(build) {
-            let (mut chunks, mut file) = (first.chunks(&SendPackage { sha256: package.sha256.clone() }).await?, cache.begin()?);
+            let mut chunks = first.chunks(&SendPackage { sha256: package.sha256.clone() }).await?;
+            let mut file = cache.begin()?;
             while let Some(chunk) = next(&mut chunks, progress).await? {
                 file.write(&chunk)?;
                 progress.add(chunk.len() as u64);
@@ -225,7 +232,8 @@ impl Agent {
             self.ensure_build(&verb.id, false, &act.progress).await?;
             // Packages may have been lost since the install.
             let _held = self.locks.hold(LOCK, &act.progress).await?;
-            let (cache, same) = (self.installs.cache.clone(), build.clone());
+            let cache = self.installs.cache.clone();
+            let same = build.clone();
             blocking(move || cache.drop_damaged(&same)).await?;
             self.get_packages(&build, &act.progress).await?;
         }
@@ -233,7 +241,8 @@ impl Agent {
     }
 
     pub(crate) async fn send_package(&self, verb: SendPackage, act: &Act) -> Result<Done> {
-        let (mut file, send) = (self.installs.cache.open(&verb.sha256)?, sender(&act.out));
+        let mut file = self.installs.cache.open(&verb.sha256)?;
+        let send = sender(&act.out);
         blocking(move || {
             loop {
                 let mut chunk = vec![];
@@ -247,7 +256,8 @@ impl Agent {
     }
 
     pub(crate) async fn verify_build(&self, verb: VerifyBuild, _: &Act) -> Result<Vec<String>> {
-        let (installs, build) = (self.installs.clone(), self.build(&verb.id)?);
+        let installs = self.installs.clone();
+        let build = self.build(&verb.id)?;
         blocking(move || installs.differences(&build)).await
     }
 
@@ -266,7 +276,8 @@ impl Agent {
     }
 
     pub(crate) async fn store_upload(&self, verb: StoreUpload, _: &Act) -> Result<Done> {
-        let (file, installs) = (self.installs.cache.upload(&verb.upload)?, self.installs.clone());
+        let file = self.installs.cache.upload(&verb.upload)?;
+        let installs = self.installs.clone();
         blocking(move || {
             let fits = installs.require_space("the upload", verb.data.len() as u64);
             let written = fits.and_then(|()| crate::host::files::write_part(&file, verb.offset, &verb.data));
@@ -276,7 +287,8 @@ impl Agent {
     }
 
     pub(crate) async fn import_upload(&self, verb: ImportUpload, act: &Act) -> Result<Vec<EngineBuild>> {
-        let (file, cache) = (self.installs.cache.upload(&verb.upload)?, self.installs.cache.clone());
+        let file = self.installs.cache.upload(&verb.upload)?;
+        let cache = self.installs.cache.clone();
         if !file.exists() {
             return Err(Error::not_found("upload", &verb.upload));
         }

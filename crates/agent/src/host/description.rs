@@ -43,7 +43,8 @@ impl Agent {
     }
 
     pub(crate) async fn describe(&self, _: Describe, _: &Act) -> Result<Description> {
-        let (builds, here) = (self.build_entries(), Distribution::of_this_machine());
+        let builds = self.build_entries();
+        let here = Distribution::of_this_machine();
         let engines = futures::future::join_all(self.parts.engines.iter().map(|e| self.entry(e.as_ref(), &builds, here))).await;
         Ok(Description {
             version: self.parts.version.clone(),
@@ -60,7 +61,8 @@ impl Agent {
     }
 
     async fn entry(&self, engine: &dyn Engine, builds: &[EngineBuild], here: Option<Distribution>) -> EngineEntry {
-        let (info, installed) = (engine.info(), self.installed_of(engine, LISTED_FOR).await);
+        let info = engine.info();
+        let installed = self.installed_of(engine, LISTED_FOR).await;
         let builds: Vec<EngineBuild> = builds.iter().filter(|build| build.name == info.name).cloned().collect();
         let advice = info.advice(here, !builds.is_empty());
         let newest = installed.first().map(|found| &found.version).or(Wanted::default().best(&builds).map(|build| &build.version));
@@ -189,7 +191,8 @@ fn votes(engine: &dyn Engine) -> bool {
 }
 
 fn facts(engine: &dyn Engine) -> EngineFacts {
-    let (info, replication_settings) = (engine.info(), engine.abilities().slots.map_or(&[][..], |slots| slots.settings()));
+    let info = engine.info();
+    let replication_settings = engine.abilities().slots.map_or(&[][..], |slots| slots.settings());
     EngineFacts {
         chunking: info.chunking,
         url_scheme: info.url_scheme.into(),
@@ -277,7 +280,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("installation.json");
         let first = Installation::open(&file).unwrap();
-        assert!((64..=127).contains(&first.block.octets()[1]) && first.block.octets()[3] == 0);
+        assert!((64..=127).contains(&first.block.octets()[1]));
+        assert!(first.block.octets()[3] == 0);
         assert_eq!(Installation::open(&file).unwrap(), first);
     }
 }

@@ -19,7 +19,8 @@ impl Agent {
 }
 
 fn admit(asked: &AdmitDirectory, data_dir: &Path) -> Result<()> {
-    let (path, shown) = (real(&asked.path), asked.path.display());
+    let path = real(&asked.path);
+    let shown = asked.path.display();
     let refuse = |why: String| Err(Error::invalid("path", why).with_code(ErrorCode::PathNotAllowed));
     let own = real(data_dir);
     if overlap(&path, &own) && !below(&path, &own.join(STORAGES)) {

@@ -46,7 +46,8 @@ impl Agent {
                 Some(known) => &mut disks[known],
                 None => {
                     let Ok(host) = self.parts.runtime.host(&mount).await else { continue };
-                    let (total_bytes, free_bytes) = (host.disk_total_bytes, host.disk_free_bytes);
+                    let total_bytes = host.disk_total_bytes;
+                    let free_bytes = host.disk_free_bytes;
                     disks.push(Disk { path: mount, total_bytes, free_bytes, nodes: vec![], places: vec![], reserve_bytes: 0 });
                     let last = disks.len() - 1;
                     &mut disks[last]
@@ -177,7 +178,8 @@ mod tests {
         let inner = dir.path().join("a/b");
         std::fs::create_dir_all(&inner).unwrap();
         let found = mount(&inner).unwrap();
-        assert!(inner.canonicalize().unwrap().starts_with(&found) && mount(dir.path()) == Some(found));
+        assert!(inner.canonicalize().unwrap().starts_with(&found));
+        assert!(mount(dir.path()) == Some(found));
         assert_eq!(mount(&dir.path().join("gone")), None);
     }
 }

@@ -77,7 +77,8 @@ impl Agent {
         self.guard_ports(&verb.route).await;
         let engine = self.engine(&verb.engine).ok();
         let wire = engine.map_or(WireProtocol::PLAIN, |engine| engine.info().wire);
-        let (told_to_all, refusal) = (wire.cancel_request_code, (wire.refusal)(NOT_ALLOWED));
+        let told_to_all = wire.cancel_request_code;
+        let refusal = (wire.refusal)(NOT_ALLOWED);
         let plain_text_refusal = if verb.route.require_tls { (wire.plain_text_refusal)(TLS_REQUIRED) } else { vec![] };
         // Clients that connect to every node find the new primary themselves.
         let sessions = engine.and_then(|engine| engine.abilities().sessions).filter(|_| verb.route.nodes.is_empty());

@@ -26,7 +26,8 @@ impl Agent {
 
     /// The installed versions of an engine, pinned to their builds, newest first. The cache may be `at_most` this old.
     pub(crate) async fn installed_of(&self, engine: &dyn Engine, at_most: Duration) -> Vec<Installed> {
-        let (name, begun) = (engine.info().name, Instant::now());
+        let name = engine.info().name;
+        let begun = Instant::now();
         if let Some(found) = self.installed.get(name, at_most) {
             return found;
         }
@@ -39,7 +40,8 @@ impl Agent {
     /// Then comes one with newer libraries.
     pub(crate) async fn discover(&self, engine: &dyn Engine, builds: &[Build]) -> Vec<Installed> {
         let dirs: Vec<PathBuf> = self.parts.engine_dirs.iter().cloned().chain(builds.iter().map(|b| self.installs.home(b))).collect();
-        let (name, mut found) = (engine.info().name, vec![]);
+        let name = engine.info().name;
+        let mut found = vec![];
         let is_newest = |build: &Build| self.parts.catalogue.recipes.replacement(build, builds).is_none();
         for installed in engine.discover(self.parts.runtime.as_ref(), &dirs).await {
             let paths = || installed.env.values().map(Path::new).chain([installed.bin_dir.as_path()]);
@@ -59,7 +61,8 @@ impl Agent {
     /// The latest installed version that matches: `15` matches 15.18, `15.1` does not. Where a package was upgraded, the
     /// newer version that serves the same data takes the place of the one that is gone. Nothing takes the place of a build.
     pub(crate) async fn installed(&self, engine: &dyn Engine, version: &str) -> Result<Installed> {
-        let (info, wanted) = (engine.info(), Wanted { version: build::plain(version).into(), tags: vec![] });
+        let info = engine.info();
+        let wanted = Wanted { version: build::plain(version).into(), tags: vec![] };
         let with_user = |found: Installed| Installed { user: self.parts.engine_user.clone().or(found.user), ..found };
         let mut candidates = vec![];
         for at_most in [Duration::MAX, Duration::ZERO] {

@@ -129,7 +129,8 @@ impl Agent {
         if guard.allow_list.is_empty() && private.is_empty() {
             return Ok(None);
         }
-        let (mut ports, mut users) = (vec![], BTreeSet::new());
+        let mut ports = vec![];
+        let mut users = BTreeSet::new();
         for plan in plans {
             // Replicas connect to their primary as the node's OS user.
             users.extend(Owner::of(self.node(&plan).await?.installed.user.as_deref())?.map(|owner| owner.uid()));

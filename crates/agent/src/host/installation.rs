@@ -32,7 +32,8 @@ impl Installation {
 fn draw_block() -> Result<Ipv4Addr> {
     let taken = listening_blocks();
     for _ in 0..1_000 {
-        let (a, b) = (rand::random_range(64..=127), rand::random_range(0..=255));
+        let a = rand::random_range(64..=127);
+        let b = rand::random_range(0..=255);
         let free = !taken.contains(&(a, b)) && TcpListener::bind((Ipv4Addr::new(127, a, b, 1), 0)).is_ok();
         if free {
             return Ok(Ipv4Addr::new(127, a, b, 0));

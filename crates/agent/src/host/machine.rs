@@ -31,12 +31,14 @@ impl Agent {
     }
 
     pub(crate) async fn check_size(&self, CheckSize { plan, size }: CheckSize, _: &Act) -> Result<Done> {
-        let (engine, node) = (self.engine(&plan.engine)?, self.running_node(&plan).await?);
+        let engine = self.engine(&plan.engine)?;
+        let node = self.running_node(&plan).await?;
         let refused = |what: String, has: u64, most: u64| {
             let sentence = format!("{what}, but a node with {} can use only {}; choose a larger size", about(has), about(most));
             Err(Error::invalid("plan", sentence).with_code(ErrorCode::DoesNotFit))
         };
-        let (data, usable) = (node.paths.data.clone(), |has: u64| has / 10 * AT_MOST_TENTHS);
+        let data = node.paths.data.clone();
+        let usable = |has: u64| has / 10 * AT_MOST_TENTHS;
         let on_disk = blocking(move || Ok(tree_bytes(&data))).await?;
         if on_disk > usable(size.storage_bytes) {
             return refused(format!("the data takes {} of disk space", about(on_disk)), size.storage_bytes, usable(size.storage_bytes));
@@ -141,10 +143,10 @@ mod tests {
         let need = |gigabytes: u64, of| Need { bytes: gigabytes << 30, of, settings: vec!["cache"] };
         let refused = fits(&need(900, Resource::Memory), &host, &settings).unwrap_err();
         assert_eq!(refused.field.as_deref(), Some("settings.cache"));
-        assert!(refused.message.contains("cache=900GB") && refused.message.contains("20"), "{}", refused.message);
-        assert!(
-            fits(&need(18, Resource::Memory), &host, &settings).is_ok() && fits(&need(19, Resource::Memory), &host, &settings).is_err()
-        );
+        assert!(refused.message.contains("cache=900GB"), "{}", refused.message);
+        assert!(refused.message.contains("20"), "{}", refused.message);
+        assert!(fits(&need(18, Resource::Memory), &host, &settings).is_ok());
+        assert!(fits(&need(19, Resource::Memory), &host, &settings).is_err());
         assert!(fits(&need(80, Resource::Disk), &host, &settings).is_ok());
     }
 }

@@ -40,9 +40,11 @@ pub fn has_other_hosts(data_dir: &Path) -> bool {
 
 /// Connects to this host, or without one to the control plane, with the certificate of the data directory.
 pub fn dial(data_dir: &Path, to: SocketAddr, host: Option<&HostId>) -> Dial {
-    let (identity, host) = (Identity::of(data_dir), host.cloned());
+    let identity = Identity::of(data_dir);
+    let host = host.cloned();
     Arc::new(move || {
-        let (identity, host) = (identity.clone(), host.clone());
+        let identity = identity.clone();
+        let host = host.clone();
         Box::pin(
             async move { Ok(Box::new(identity.connect(to, host.as_ref().map_or(Role::ControlPlane, Role::Host)).await?) as Box<dyn Io>) },
         )
@@ -51,9 +53,11 @@ pub fn dial(data_dir: &Path, to: SocketAddr, host: Option<&HostId>) -> Dial {
 
 /// Connects to a member of the user's own etcd.
 pub(crate) fn dial_foreign(login: &EtcdLogin, to: &str) -> Dial {
-    let (foreign, to) = (Foreign::new(login), to.to_string());
+    let foreign = Foreign::new(login);
+    let to = to.to_string();
     Arc::new(move || {
-        let (foreign, to) = (foreign.clone(), to.clone());
+        let foreign = foreign.clone();
+        let to = to.clone();
         Box::pin(async move {
             let connected = tokio::time::timeout(Duration::from_secs(3), foreign.map_err(std::io::Error::other)?.connect(&to)).await??;
             Ok(Box::new(connected) as Box<dyn Io>)
@@ -84,7 +88,8 @@ impl Agent {
         let problems = set?;
         let far: Vec<_> = verb.tunnels.far.into_iter().filter(|far| !problems.contains_key(&far.address)).collect();
         let placed = |nodes: &[FarNode]| nodes.iter().map(|far| (far.cluster.clone(), far.address)).collect::<BTreeSet<_>>();
-        let (now, before) = (placed(&far), placed(&std::mem::replace(&mut *self.far_nodes.lock(), far)));
+        let now = placed(&far);
+        let before = placed(&std::mem::replace(&mut *self.far_nodes.lock(), far));
         for cluster in now.symmetric_difference(&before).map(|(cluster, _)| cluster).collect::<BTreeSet<_>>() {
             self.guard_again(cluster).await;
         }

@@ -29,7 +29,8 @@ pub(super) struct Expanded {
 impl Expanded {
     /// Of two nodes that need the same port, the first keeps it.
     pub fn new(mut tunnels: Tunnels, further: impl Fn(&Peer) -> Vec<SocketAddr>) -> Expanded {
-        let (mut owners, mut clashes) = (BTreeMap::new(), TunnelProblems::new());
+        let mut owners = BTreeMap::new();
+        let mut clashes = TunnelProblems::new();
         let far: BTreeMap<_, _> = tunnels.far.iter().map(|far| (far.address, far.clone())).collect();
         let near: BTreeMap<_, _> = tunnels.near.iter().map(|near| (near.address, near.clone())).collect();
         for peer in std::mem::take(&mut tunnels.peers) {
@@ -62,7 +63,9 @@ mod tests {
     }
 
     fn table() -> Tunnels {
-        let (node, address, host) = (NodeId::new(), at("127.9.0.2:5000"), HostId::new());
+        let node = NodeId::new();
+        let address = at("127.9.0.2:5000");
+        let host = HostId::new();
         let near = NearNode { address: at("127.9.0.3:5000"), from: vec![host.clone()] };
         let peers = [address, near.address].map(|address| Peer { engine: "any".into(), node: NodeId::new(), address }).into();
         let far = FarNode { cluster: ClusterId::new(), node, address, host, gateway: at("192.0.2.1:8424") };
@@ -74,7 +77,8 @@ mod tests {
         let expanded = Expanded::new(table(), |peer| PeerPorts::at(peer.address, [7000]));
         let Tunnels { far, near, peers, .. } = &expanded.tunnels;
         assert_eq!((far[1].address, &far[1].host, near[1].address), (at("127.9.0.2:7000"), &far[0].host, at("127.9.0.3:7000")));
-        assert!(peers.is_empty() && expanded.by_node(TunnelProblems::new()).is_empty());
+        assert!(peers.is_empty());
+        assert!(expanded.by_node(TunnelProblems::new()).is_empty());
         let problems = expanded.by_node([(at("127.9.0.2:7000"), "in use".into())].into());
         assert_eq!(problems, [(at("127.9.0.2:5000"), "in use".into())].into());
     }

@@ -49,7 +49,9 @@ impl Agent {
     }
 
     pub(crate) async fn keep_pooler(&self, verb: KeepPooler, act: &Act) -> Result<Done> {
-        let (id, dir, runtime) = (instance(&verb.cluster), self.pooler_dir(&verb.cluster), &self.parts.runtime);
+        let id = instance(&verb.cluster);
+        let dir = self.pooler_dir(&verb.cluster);
+        let runtime = &self.parts.runtime;
         let _held = self.locks.hold(id.0.clone(), &act.progress).await?;
         let status = self.parts.endpoint.statuses().await?.remove(verb.cluster.as_str());
         if !status.is_some_and(|status| status.listens.contains(&verb.pooling.route.back)) {
@@ -59,13 +61,15 @@ impl Agent {
         }
         let pooler = self.pooler(&verb.engine)?;
         let shared = self.installed(self.engine(&verb.engine)?.as_ref(), &verb.version).await?.user;
-        let (program, mut files) = (pooler.program(&self.parts.engine_dirs)?, pooler.files(&dir, &verb.pooling, verb.users.as_ref()));
+        let program = pooler.program(&self.parts.engine_dirs)?;
+        let mut files = pooler.files(&dir, &verb.pooling, verb.users.as_ref());
         let all = self.parts.data_dir.join("poolers");
         let files = blocking(move || {
             files.retain(|file| mainstay_drivers::files::read(&file.path).ok().as_ref() != Some(&file.content));
             own_dir(&all, 0o711).map(|()| files)
         });
-        let (changed, runs) = (files.await?, runtime.inspect(&id).await?.state == InstanceState::Running);
+        let changed = files.await?;
+        let runs = runtime.inspect(&id).await?.state == InstanceState::Running;
         if runs && changed.is_empty() {
             return Ok(Done {});
         }
@@ -102,7 +106,8 @@ impl Agent {
     }
 
     pub(crate) async fn remove_pooler(&self, cluster: &ClusterId) -> Result<()> {
-        let (id, dir) = (instance(cluster), self.pooler_dir(cluster));
+        let id = instance(cluster);
+        let dir = self.pooler_dir(cluster);
         if !dir.exists() {
             return Ok(());
         }

@@ -18,7 +18,8 @@ impl Agent {
         let hosts = self.leads.setup.lock().coordination.hosts.clone();
         let primary = |Shared { members, seen, .. }: &Shared| {
             let key = &seen.as_ref().filter(|seen| !seen.key.paused)?.key;
-            let (node, name) = (members.nodes.get(&key.by)?, |id: &NodeId| Some(members.nodes.get(id)?.name.clone()));
+            let node = members.nodes.get(&key.by)?;
+            let name = |id: &NodeId| Some(members.nodes.get(id)?.name.clone());
             let replaced = key.replaced.iter().filter_map(|replaced| name(&replaced.node)).collect();
             Some(ReportedPrimary {
                 name: node.name.clone(),

@@ -62,7 +62,8 @@ impl Agent {
     pub(crate) fn isolation(&self, plan: &NodePlan, shared: Option<String>) -> (Option<String>, Isolation) {
         let is_own = self.replaceable(shared.as_deref()).is_some_and(|shared| !self.stays_shared(plan, &shared));
         let own = |runs| is_own.then(|| self.own_user(&plan.cluster, runs)).flatten().map(|owner| owner.name().to_string());
-        let (user, mut sandbox) = (own(Runs::Nodes).or(shared), self.sandbox());
+        let user = own(Runs::Nodes).or(shared);
+        let mut sandbox = self.sandbox();
         if let Some(sandbox) = &mut sandbox {
             let paths = self.registry.ids_of(&plan.cluster).into_iter().map(|node| self.volumes.served(&node));
             sandbox.writable.extend(paths.flat_map(|paths| [paths.root, paths.sockets]));
@@ -105,7 +106,8 @@ impl Agent {
         if let Some(owner) = self.own_user(cluster, runs) {
             return Ok(owner);
         }
-        let (name, comment) = (self.user_name(cluster, runs), format!("Mainstay {cluster}"));
+        let name = self.user_name(cluster, runs);
+        let comment = format!("Mainstay {cluster}");
         // The home directory is not used. It tells whose user this is.
         let home = self.parts.data_dir.to_string_lossy().replace([':', '\n'], "_");
         let args = [

@@ -42,7 +42,8 @@ impl Agent {
 
     pub(crate) async fn set_watch(&self, verb: SetWatch, _: &Act) -> Result<Done> {
         let seal = |watch| self.parts.sealer.seal(SEALED_AS, SEALED_AS, &serde_json::to_vec(&watch).map_err(Error::internal)?);
-        let (file, sealed) = (self.watch_file(), verb.watch.map(seal).transpose()?);
+        let file = self.watch_file();
+        let sealed = verb.watch.map(seal).transpose()?;
         blocking(move || sealed.map_or_else(|| remove_file(&file), |sealed| write_json(&file, &sealed))).await.map(|()| Done {})
     }
 
@@ -60,7 +61,8 @@ impl Agent {
     /// For a host that joined.
     pub async fn watch_first_host(&self, notifiers: Arc<dyn Notifiers>) -> Infallible {
         // Messages that still wait are dropped when newer ones replace them.
-        let (mut sending, mut is_open) = (JoinSet::new(), self.alert_file().exists());
+        let mut sending = JoinSet::new();
+        let mut is_open = self.alert_file().exists();
         // What held when the alert was sent. A recovery or a standby changes both before it is resolved.
         let mut reported = self.watch().ok().flatten().map(|watch| watch.first);
         let mut claim_before = self.claims.highest.get();
@@ -83,7 +85,8 @@ impl Agent {
                 continue;
             }
             is_open = !is_open;
-            let (file, clock) = (self.alert_file(), self.parts.clock);
+            let file = self.alert_file();
+            let clock = self.parts.clock;
             // On a full disk the alert is still sent.
             let _ = blocking(move || if is_open { write_json(&file, &clock()) } else { remove_file(&file) }).await;
             let claim = self.claims.highest.get();
@@ -144,7 +147,9 @@ fn notice(Watch { first, own, .. }: &Watch, channel: &WatchChannel, is_open: boo
             },
         ),
     };
-    let (project, object_kind, object) = (channel.project.clone(), "host".into(), first.clone());
+    let project = channel.project.clone();
+    let object_kind = "host".into();
+    let object = first.clone();
     Notice { id: NoticeId::new(), project, kind, at, cluster: None, object_kind, object, good: !is_open, title, text, link: None }
 }
 

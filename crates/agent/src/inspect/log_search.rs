@@ -35,7 +35,10 @@ impl<'a> Search<'a> {
 
     /// Returns how many bytes it has read, without a last line that is still being written.
     pub fn read(&self, mut log: impl BufRead, found: &mut Sink<'_>) -> io::Result<u64> {
-        let (mut open, mut piece, mut read, mut is_within_line) = (Open::default(), vec![], 0, false);
+        let mut open = Open::default();
+        let mut piece = vec![];
+        let mut read = 0;
+        let mut is_within_line = false;
         loop {
             piece.clear();
             let length = log.by_ref().take(PIECE_BYTES).read_until(b'\n', &mut piece)? as u64;

@@ -77,7 +77,8 @@ impl Newest {
 impl Agent {
     async fn logs(&self, plan: &NodePlan, filter: &LogFilter) -> Result<Logs> {
         self.registry.get(&plan.id)?;
-        let (engine, node) = (self.engine(&plan.engine)?.clone(), self.node(plan).await?);
+        let engine = self.engine(&plan.engine)?.clone();
+        let node = self.node(plan).await?;
         if filter.since.is_some() || filter.until.is_some() || filter.severity != LogSeverity::Info || filter.only_slow {
             self.ability(plan, "filtering logs by time or severity", |abilities| abilities.log_format)?;
         }
@@ -100,14 +101,18 @@ impl Agent {
     }
 
     pub(crate) async fn search_logs(&self, verb: SearchLogs, _: &Act) -> Result<FoundEntries> {
-        let (cursor, limit) = (verb.cursor.as_deref().map(Cursor::parse).transpose()?, verb.limit as usize);
-        let (now, logs) = ((self.parts.clock)(), self.logs(&verb.plan, &verb.filter).await?);
+        let cursor = verb.cursor.as_deref().map(Cursor::parse).transpose()?;
+        let limit = verb.limit as usize;
+        let now = (self.parts.clock)();
+        let logs = self.logs(&verb.plan, &verb.filter).await?;
         blocking(move || {
             let search = Search::new(logs.engine.abilities().log_format, &verb.filter, SHOWN_ENTRY_BYTES);
-            let (mut server, mut slow) = (Newest::default(), Newest::default());
+            let mut server = Newest::default();
+            let mut slow = Newest::default();
             let server_end = read(&search, &logs.server, cursor.map(|c| (c.server, c.at)), &mut |entry| server.push(entry, limit))?;
             let slow_end = logs.read_slow(&search, cursor, &mut |entry| slow.push(entry, limit))?;
-            let (matches, is_mixed) = (server.matches + slow.matches, !slow.entries.is_empty());
+            let matches = server.matches + slow.matches;
+            let is_mixed = !slow.entries.is_empty();
             let mut entries: Vec<LogEntry> = server.entries.into_iter().chain(slow.entries).collect();
             if is_mixed {
                 entries.sort_by_key(|entry| entry.at);
@@ -121,7 +126,8 @@ impl Agent {
 
     /// The server's log, then the slow log.
     pub(crate) async fn download_logs(&self, verb: DownloadLogs, act: &Act) -> Result<Done> {
-        let (logs, mut out) = (self.logs(&verb.plan, &verb.filter).await?, Chunks::new(act.out.clone()));
+        let logs = self.logs(&verb.plan, &verb.filter).await?;
+        let mut out = Chunks::new(act.out.clone());
         blocking(move || {
             let search = Search::new(logs.engine.abilities().log_format, &verb.filter, DOWNLOADED_ENTRY_BYTES);
             let mut write = |entry: LogEntry| writeln!(out, "{}", clean_lines(&entry.text));

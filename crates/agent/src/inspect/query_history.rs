@@ -87,7 +87,8 @@ impl History {
     }
 
     pub fn append(&self, mut interval: Interval) -> Result<()> {
-        let (today, mut written) = (day(interval.to), self.written.lock());
+        let today = day(interval.to);
+        let mut written = self.written.lock();
         if written.0 != today {
             own_dir(&self.dir, 0o700)?;
             self.days().filter(|(day, _)| *day < today - DAYS).try_for_each(|(_, file)| fs::remove_file(file))?;
@@ -112,7 +113,9 @@ impl History {
         let files =
             self.days().filter(|(of, _)| (day(since)..=day(until) + 1).contains(of)).filter_map(|(_, file)| fs::File::open(file).ok());
         let lines = files.flat_map(|file| BufReader::new(file).split(b'\n').map_while(Result::ok));
-        let (mut sums, mut texts, mut covers) = (HashMap::<String, QueryStats>::new(), HashMap::new(), None);
+        let mut sums = HashMap::<String, QueryStats>::new();
+        let mut texts = HashMap::new();
+        let mut covers = None;
         for Interval { from, to, mut queries } in lines.filter_map(|line| serde_json::from_slice(&line).ok()).chain(latest) {
             texts.extend(queries.iter_mut().filter_map(|query| Some((query.id.clone(), query.query.take()?))));
             if to <= since || from >= until {
@@ -143,7 +146,8 @@ mod tests {
     #[test]
     fn a_period_has_what_grew_in_it_and_old_days_go() {
         let dir = tempfile::tempdir().unwrap();
-        let (history, minute) = (History::new(dir.path().join("node")), |n: i64| Time::default().plus_days(100).plus_seconds(60 * n));
+        let history = History::new(dir.path().join("node"));
+        let minute = |n: i64| Time::default().plus_days(100).plus_seconds(60 * n);
         let mut totals = Totals::new(&[query("a", 1000)], minute(0));
         // The server forgets `a` before the last sample.
         for (n, all) in [(5, vec![query("a", 1002)]), (10, vec![query("a", 1003), query("b", 7)]), (15, vec![query("a", 4), query("b", 7)])]

@@ -109,7 +109,8 @@ impl Sampler {
     }
 
     async fn sample(&self, workload: &dyn Workload, node: &Node, clock: fn() -> Time) -> Result<()> {
-        let (counters, now) = (workload.counters(node).await?, clock());
+        let counters = workload.counters(node).await?;
+        let now = clock();
         let is_size_due = {
             let mut latest = self.latest.lock();
             let previous = latest.counters.map_or(counters, |(_, previous)| previous);
@@ -142,7 +143,8 @@ impl Sampler {
             return Ok(());
         };
         let totals = Totals::new(&all, now);
-        let (interval, history) = (before.growth(all, now), self.history.clone());
+        let interval = before.growth(all, now);
+        let history = self.history.clone();
         blocking(move || history.append(interval)).await?;
         *stored = Some(totals);
         Ok(())
@@ -151,8 +153,8 @@ impl Sampler {
 
 /// `None` if the server has restarted in between.
 fn rates(before: Counters, now: Counters, seconds: f64) -> Option<Rates> {
-    let (hits, misses) =
-        (now.cache_hits.saturating_sub(before.cache_hits) as f64, now.cache_misses.checked_sub(before.cache_misses)? as f64);
+    let hits = now.cache_hits.saturating_sub(before.cache_hits) as f64;
+    let misses = now.cache_misses.checked_sub(before.cache_misses)? as f64;
     let per_second = |now: u64, before: u64| Some(now.checked_sub(before)? as f64 / seconds).filter(|rate| rate.is_finite());
     Some(Rates {
         operations_per_second: Some(per_second(now.operations, before.operations)?),

@@ -38,7 +38,8 @@ impl Agent {
     }
 
     pub(crate) async fn end_session(&self, EndSession { plan, session, terminates }: EndSession, _: &Act) -> Result<bool> {
-        let (workload, node) = (self.workload(&plan)?, self.running_node(&plan).await?);
+        let workload = self.workload(&plan)?;
+        let node = self.running_node(&plan).await?;
         let is_idle = |one: &DbSession| one.id == session && one.state >= DbSessionState::IdleInTransaction;
         if !terminates && in_time(&plan, workload.sessions(&node)).await?.iter().any(is_idle) {
             let sentence = format!("session {session} runs no query; to release its locks, terminate it");
@@ -48,7 +49,8 @@ impl Agent {
     }
 
     pub(crate) async fn top_queries(&self, TopQueries { plan, since, until }: TopQueries, _: &Act) -> Result<FoundQueries> {
-        let (workload, node) = (self.workload(&plan)?, self.running_node(&plan).await?);
+        let workload = self.workload(&plan)?;
+        let node = self.running_node(&plan).await?;
         in_time(&plan, self.samplers.top_queries(workload, &node, (since, until), (self.parts.clock)())).await
     }
 

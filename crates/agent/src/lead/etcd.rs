@@ -41,13 +41,15 @@ impl Agent {
 
     /// Runs if this host is a member, and does not otherwise.
     pub(crate) async fn keep_etcd(&self) -> Result<()> {
-        let (setup, id) = (self.leads.setup.lock().clone(), InstanceId(INSTANCE.into()));
+        let setup = self.leads.setup.lock().clone();
+        let id = InstanceId(INSTANCE.into());
         if !setup.own.as_ref().is_some_and(|own| setup.coordination.etcd.contains(own)) {
             return self.end_etcd().await;
         }
         // A clone has the member's name and data, and would vote in its place.
         if self.parts.runtime.inspect(&id).await?.state != InstanceState::Running && self.missing_address().is_none() {
-            let (identity, removed) = (Identity::of(&self.parts.data_dir), setup.coordination.removed.clone());
+            let identity = Identity::of(&self.parts.data_dir);
+            let removed = setup.coordination.removed.clone();
             let revoked = blocking(move || identity.revoke(&removed)).await?;
             let pid = self.parts.runtime.ensure(&id, &self.etcd_spec(&setup, revoked)?).await?.pid;
             if let Some(group) = pid.and_then(rustix::process::Pid::from_raw) {

@@ -38,11 +38,15 @@ impl Agent {
     /// Returns when the node is gone, or no member any more.
     pub(crate) async fn run_lead(self: &Arc<Self>, local: &Arc<Local>) {
         let look = async {
-            let (mut silence, mut watched, mut cpu_seconds) = (Silence::default(), None, None);
+            let mut silence = Silence::default();
+            let mut watched = None;
+            let mut cpu_seconds = None;
             while let Some(members) = self.members_with(local) {
                 let epoch =
                     || self.leads.shared(&local.cluster).and_then(|shared| shared.seen).map(|seen| (seen.key.epoch, seen.key.phase));
-                let (before, asked_at, began) = (epoch(), boot_time(), Instant::now());
+                let before = epoch();
+                let asked_at = boot_time();
+                let began = Instant::now();
                 let look = self.look_for_lead(&local.id, &members, &mut watched).await.unwrap_or_default();
                 let ended_at = boot_time();
                 let sign =

@@ -91,7 +91,8 @@ impl Leads {
 
     /// Durably. `None` removes the file.
     pub async fn save<T: Serialize + Send + 'static>(&self, name: &str, value: Option<T>) -> Result<()> {
-        let (dir, file) = (self.dir.clone(), self.dir.join(format!("{name}.json")));
+        let dir = self.dir.clone();
+        let file = self.dir.join(format!("{name}.json"));
         blocking(move || own_dir(&dir, 0o700).and_then(|()| value.map_or_else(|| remove_file(&file), |value| write_json(&file, &value))))
             .await
     }

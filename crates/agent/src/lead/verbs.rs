@@ -28,8 +28,8 @@ impl Agent {
 
     pub(crate) async fn set_coordination(&self, verb: SetCoordination, _: &Act) -> Result<Done> {
         let _changing = self.leads.changing_etcd.lock().await;
-        let (before, mut setup) =
-            (self.leads.setup.lock().clone(), Setup { own: Some(verb.own), coordination: verb.coordination, login: verb.login });
+        let before = self.leads.setup.lock().clone();
+        let mut setup = Setup { own: Some(verb.own), coordination: verb.coordination, login: verb.login };
         if setup.coordination.life < before.coordination.life && setup.coordination.has_etcd() {
             let sentence = "etcd was rebuilt after the time that Mainstay's own database is from; run `mainstay coordination rebuild`";
             return Err(Error::conflict(ErrorCode::StaleGeneration, sentence));
@@ -131,7 +131,8 @@ impl Agent {
     }
 
     pub(crate) async fn check_etcd(&self, _: CheckEtcd, _: &Act) -> Result<EtcdHealth> {
-        let (names, etcd) = (self.leads.setup.lock().coordination.members(), self.leads.etcd.lock().clone());
+        let names = self.leads.setup.lock().coordination.members();
+        let etcd = self.leads.etcd.lock().clone();
         let life = Some(self.leads.setup.lock().coordination.life);
         let mut health = EtcdHealth { is_installed: self.etcd_program().is_some(), life, ..EtcdHealth::default() };
         if let Some(etcd) = &etcd {

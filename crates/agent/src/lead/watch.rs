@@ -61,7 +61,8 @@ impl Agent {
 
     async fn read_keys(self: Arc<Self>) {
         // All keys are read again for another etcd, and for clusters and nodes that are new here.
-        let (mut revision, mut read_for) = (0, (0, vec![], vec![]));
+        let mut revision = 0;
+        let mut read_for = (0, vec![], vec![]);
         loop {
             sleep(READ_EVERY).await;
             let Some(etcd) = self.leads.etcd.lock().clone() else { continue };

@@ -141,7 +141,8 @@ impl Agent {
             }
             Work::Follow(primary) => {
                 let primary = some(&|other| other == primary).pop().ok_or_else(|| Error::not_found("node", primary.as_str()))?;
-                let (_held, node) = (brief(self.locks.hold(id.as_str(), &act.progress)).await?, self.complete(&plan).await?);
+                let _held = brief(self.locks.hold(id.as_str(), &act.progress)).await?;
+                let node = self.complete(&plan).await?;
                 brief(self.failover(&node)?.follow(&node, &primary)).await?;
             }
             Work::WaitFor(nodes) => {

@@ -39,7 +39,8 @@ impl Agent {
 
     async fn change_extension(&self, verb: SetExtension, database: Option<&str>, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let (node, extensions) = (self.complete(&verb.plan).await?, self.extensions(&verb.plan.engine)?);
+        let node = self.complete(&verb.plan).await?;
+        let extensions = self.extensions(&verb.plan.engine)?;
         match verb.wanted {
             true => extensions.create(&node, database, &verb.name).await?,
             false => extensions.remove(&node, database, &verb.name).await?,

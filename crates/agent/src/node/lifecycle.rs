@@ -173,7 +173,8 @@ impl Agent {
 
     /// Only the node's directory changes here, which decides; the next start changes what is in it.
     pub(crate) async fn take_own_user(&self, verb: TakeOwnUser, act: &Act) -> Result<Done> {
-        let (plan, _held) = (&verb.plan, self.enter(&verb.plan, act, Entry::Known).await?);
+        let plan = &verb.plan;
+        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let installed = self.installed(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
         let Some(shared) = self.replaceable(installed.user.as_deref()) else { return Ok(Done {}) };
         if !self.stays_shared(plan, &shared) {
@@ -249,7 +250,9 @@ impl Agent {
             self.clear_isolated_files(&id, &label).await?;
             self.markers.remove(&id, &label).await?;
         }
-        let (volumes, record, node) = (self.volumes.clone(), self.registry.find(&id)?, id.clone());
+        let volumes = self.volumes.clone();
+        let record = self.registry.find(&id)?;
+        let node = id.clone();
         let cluster = record.as_ref().map(|record| record.plan.cluster.clone());
         files::blocking(move || volumes.remove(&node, record.as_ref().map(|r| &r.plan))).await?;
         self.samplers.forget(&id).await?;
@@ -394,7 +397,8 @@ impl Agent {
         let node = self.node(plan).await?;
         let owner = Owner::of(node.installed.user.as_deref())?;
         let initialised = self.registry.get(&plan.id)?.initialised;
-        let (volumes, plan) = (self.volumes.clone(), plan.clone());
+        let volumes = self.volumes.clone();
+        let plan = plan.clone();
         files::blocking(move || volumes.prepare(&plan, owner.as_ref(), initialised)).await?;
         Ok(node)
     }

@@ -83,12 +83,14 @@ mod tests {
     #[tokio::test]
     async fn a_second_holder_waits_and_the_first_can_be_cancelled() {
         let locks = Locks::default();
-        let (first, second) = (Progress::default(), Progress::default());
+        let first = Progress::default();
+        let second = Progress::default();
         let held = locks.hold("a", &first).await.unwrap();
         assert!(tokio::time::timeout(Duration::from_millis(20), locks.hold("a", &second)).await.is_err());
         let _other = locks.hold("b", &second).await.unwrap();
         locks.cancel("a");
-        assert!(first.is_cancelled() && !second.is_cancelled());
+        assert!(first.is_cancelled());
+        assert!(!second.is_cancelled());
         drop(held);
         assert!(locks.hold("a", &first).await.is_err(), "what was cancelled while it waited does not begin");
         locks.hold("a", &second).await.unwrap();

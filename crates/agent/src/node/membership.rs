@@ -57,7 +57,8 @@ mod tests {
     fn a_node_without_the_majority_does_not_serve() {
         let seen = Observed { state: EngineState::Ready, detail: None, ..Observed::unknown(Time(0), "") };
         let with = |serves| Membership { serves, others: vec!["shop-2".into()], position: None, detail: None };
-        let (good, lost) = (with_membership(seen.clone(), with(true)), with_membership(seen, with(false)));
+        let good = with_membership(seen.clone(), with(true));
+        let lost = with_membership(seen, with(false));
         assert_eq!((good.state, good.role, good.replicas.len()), (EngineState::Ready, Some(NodeRole::Primary), 1));
         assert_eq!((lost.state, lost.link_up), (EngineState::Starting, Some(false)));
     }

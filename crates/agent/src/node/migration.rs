@@ -30,7 +30,8 @@ impl Agent {
 
     pub(crate) async fn check_migration(&self, verb: CheckMigration, act: &Act) -> Result<Survey> {
         self.registry.get(&verb.plan.id)?;
-        let (node, migration) = (self.node(&verb.plan).await?, self.migration(&verb.plan.engine)?);
+        let node = self.node(&verb.plan).await?;
+        let migration = self.migration(&verb.plan.engine)?;
         let mut survey = cancellable(&act.progress, migration.check(&node, verb.source.as_ref())).await?;
         if verb.source.is_none() {
             survey.checks.push(match std::fs::metadata(self.dump_of(&verb.plan.cluster)) {
@@ -57,7 +58,8 @@ impl Agent {
 
     pub(crate) async fn copy_source(&self, verb: CopySource, act: &Act) -> Result<Vec<String>> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let (node, migration) = (self.complete(&verb.plan).await?, self.migration(&verb.plan.engine)?);
+        let node = self.complete(&verb.plan).await?;
+        let migration = self.migration(&verb.plan.engine)?;
         match &verb.source {
             Some(source) => self.while_there_is_room(migration.copy(&node, source, &act.progress)).await,
             None => self.while_there_is_room(migration.load(&node, &self.dump_of(&verb.plan.cluster), &act.progress)).await,
@@ -80,7 +82,8 @@ impl Agent {
     async fn refuse_full_disk(&self) -> Result<()> {
         match self.parts.runtime.host(&self.parts.data_dir).await {
             Ok(host) if host.disk_free_bytes < LEAST_FREE => {
-                let (place, free) = (self.parts.data_dir.display(), host.disk_free_bytes >> 20);
+                let place = self.parts.data_dir.display();
+                let free = host.disk_free_bytes >> 20;
                 let sentence =
                     format!("the migration was stopped because {place} has only {free} MB free; free disk space, and start it again");
                 Err(Error::new(Kind::NoSpace, ErrorCode::NoRoom, sentence))
@@ -98,13 +101,15 @@ impl Agent {
 
     pub(crate) async fn count_database(&self, verb: CountDatabase, act: &Act) -> Result<Arrived> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let (node, migration) = (self.node(&verb.plan).await?, self.migration(&verb.plan.engine)?);
+        let node = self.node(&verb.plan).await?;
+        let migration = self.migration(&verb.plan.engine)?;
         cancellable(&act.progress, going_on(&act.progress, "counting the rows", migration.count(&node))).await
     }
 
     pub(crate) async fn compare_source(&self, verb: CompareSource, act: &Act) -> Result<Compared> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let (node, migration) = (self.node(&verb.plan).await?, self.migration(&verb.plan.engine)?);
+        let node = self.node(&verb.plan).await?;
+        let migration = self.migration(&verb.plan.engine)?;
         let comparing = migration.compare(&node, &verb.source, &verb.mark, verb.quickly);
         let arrived = cancellable(&act.progress, going_on(&act.progress, "comparing the data on both sides", comparing)).await?;
         Ok(Compared { arrived, to_allow_writes: migration.to_allow_writes(&node, &verb.source, verb.before.as_deref()) })
@@ -165,7 +170,8 @@ impl Agent {
     }
 
     pub(crate) async fn store_dump(&self, verb: StoreDump, _: &Act) -> Result<Done> {
-        let (dir, file) = (self.dumps(), self.dump_of(&verb.cluster));
+        let dir = self.dumps();
+        let file = self.dump_of(&verb.cluster);
         if self.parts.runtime.host(&self.parts.data_dir).await?.disk_free_bytes < KEPT_FREE {
             let sentence = "there is not enough disk space on the host for this dump; free some, or migrate from the running database";
             return Err(Error::new(Kind::NoSpace, ErrorCode::NoRoom, sentence));
@@ -194,7 +200,8 @@ impl Agent {
 
     /// The directory goes with the last dump.
     async fn remove_dump(&self, cluster: &ClusterId) -> Result<()> {
-        let (dir, file) = (self.dumps(), self.dump_of(cluster));
+        let dir = self.dumps();
+        let file = self.dump_of(cluster);
         blocking(move || {
             if dir.is_dir() {
                 files::remove_file(&file)?;

@@ -92,7 +92,8 @@ impl Agent {
         if !record.initialised || self.is_attached(&record.plan) {
             return None;
         }
-        let (volumes, plan) = (self.volumes.clone(), record.plan.clone());
+        let volumes = self.volumes.clone();
+        let plan = record.plan.clone();
         let check = async {
             blocking(move || volumes.has_data(&plan)).await?;
             self.engine(&record.plan.engine)?.server()?.check_data(&self.node(&record.plan).await?).await
@@ -102,7 +103,9 @@ impl Agent {
 
     /// Probes a node that clients use.
     pub(crate) async fn probe_served(&self, engine: &Arc<dyn Engine>, node: &Node) -> Observed {
-        let (now, engine, probed) = ((self.parts.clock)(), engine.clone(), node.clone());
+        let now = (self.parts.clock)();
+        let engine = engine.clone();
+        let probed = node.clone();
         let probe = async move { membership::probe(engine.as_ref(), &probed, now).await };
         match self.answers.within_time(&node.plan.id, LOOK, probe).await {
             Ok(seen) => Observed { detail: seen.detail.as_deref().map(clean), ..seen },
@@ -145,7 +148,8 @@ impl Agent {
     async fn measure_one(&self, node: &NodeId) -> Result<NodeMeasured> {
         let record = self.registry.get(node)?;
         let usage = self.parts.runtime.usage(&served(node)).await?;
-        let (engine, (rates, should_sample)) = (self.engine(&record.plan.engine)?, self.samplers.rates(node, (self.parts.clock)()));
+        let engine = self.engine(&record.plan.engine)?;
+        let (rates, should_sample) = self.samplers.rates(node, (self.parts.clock)());
         if should_sample && record.initialised && engine.abilities().workload.is_some() {
             self.samplers.sample(engine.clone(), self.node(&record.plan).await?, self.parts.clock);
         }

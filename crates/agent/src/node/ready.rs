@@ -85,7 +85,10 @@ impl Agent {
             engine.abilities().multi_primary.filter(|_| awaited.node.plan.peers.is_some() && awaited.node.exposure == Exposure::Served);
         let stall = self.parts.stall.max(awaited.ready_within);
         let begun = Instant::now();
-        let (mut highest, mut measured, mut moved, mut pause) = (Counters::default(), begun, begun, FIRST_PAUSE);
+        let mut highest = Counters::default();
+        let mut measured = begun;
+        let mut moved = begun;
+        let mut pause = FIRST_PAUSE;
         loop {
             self.still_runs(awaited).await?;
             let seen = self.look(engine.as_ref(), awaited.node).await;
@@ -149,7 +152,8 @@ impl Agent {
         if awaited.instance != served(&plan.id) {
             return Ok(());
         }
-        let (address, started) = (SocketAddr::new(plan.address, plan.port), self.parts.runtime.inspect(&awaited.instance).await?.pid);
+        let address = SocketAddr::new(plan.address, plan.port);
+        let started = self.parts.runtime.inspect(&awaited.instance).await?.pid;
         match self.parts.endpoint.stranger_at(address, started).await? {
             None => Ok(()),
             Some((pid, _)) if self.parts.runtime.inspect(&awaited.instance.companion()).await?.pid == Some(pid) => Ok(()),
@@ -164,7 +168,8 @@ impl Agent {
     async fn hangs(&self, awaited: &Awaited<'_>, seen: &Observed) -> Error {
         let name = &awaited.node.plan.name;
         let why = seen.detail.clone().unwrap_or_else(|| format!("{:?}", seen.state).to_lowercase());
-        let (cluster, said) = (&awaited.node.plan.cluster_name, self.last_words(&awaited.instance).await);
+        let cluster = &awaited.node.plan.cluster_name;
+        let said = self.last_words(&awaited.instance).await;
         let sentence = match awaited.node.exposure {
             Exposure::Served => format!("{name} is running, but makes no progress and is not ready: {why}"),
             Exposure::Isolated => format!(

@@ -173,7 +173,8 @@ impl Registry {
         if self.known.lock().records.get(&id) == Some(&record) {
             return Ok(());
         }
-        let (path, sealed) = (file(&self.dir, &id), sealed(&record, &*self.sealer)?);
+        let path = file(&self.dir, &id);
+        let sealed = sealed(&record, &*self.sealer)?;
         blocking(move || write_json(&path, &sealed)).await?;
         self.known.lock().records.insert(id, record);
         Ok(())

@@ -52,13 +52,15 @@ impl Answers {
         limit: Duration,
         probe: impl Future<Output = Observed> + Send + 'static,
     ) -> Result<Observed, Option<Duration>> {
-        let (began, mut probe) = (Instant::now(), Box::pin(probe));
+        let began = Instant::now();
+        let mut probe = Box::pin(probe);
         if let Ok(seen) = timeout(limit, &mut probe).await {
             self.change(node, |answered| answered.last = (seen.state == EngineState::Ready).then(Instant::now));
             return Ok(seen);
         }
         if !self.change(node, |answered| std::mem::replace(&mut answered.is_awaited, true)) {
-            let (answers, node) = (self.clone(), node.clone());
+            let answers = self.clone();
+            let node = node.clone();
             tokio::spawn(async move {
                 let is_ready = timeout(PROBE_TIMEOUT, probe).await.is_ok_and(|seen| seen.state == EngineState::Ready);
                 let late = is_ready.then(|| (Instant::now(), began.elapsed()));
@@ -82,7 +84,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_is_slow_only_while_late_answers_keep_coming() {
-        let (answers, node, limit) = (Answers::default(), NodeId::new(), Duration::from_millis(50));
+        let answers = Answers::default();
+        let node = NodeId::new();
+        let limit = Duration::from_millis(50);
         assert_eq!(answers.within_time(&node, limit, answer_after(400)).await, Err(None));
         assert!(!answers.is_alive(&node, Instant::now()));
         mainstay_testkit::eventually("the late answer comes", async || answers.is_alive(&node, Instant::now())).await;

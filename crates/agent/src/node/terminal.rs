@@ -14,7 +14,8 @@ use tokio::sync::mpsc;
 
 impl Agent {
     pub(crate) async fn open_console(&self, verb: OpenConsole, act: &Act) -> Result<Done> {
-        let (plan, engine) = (&verb.plan, self.engine(&verb.plan.engine)?);
+        let plan = &verb.plan;
+        let engine = self.engine(&verb.plan.engine)?;
         let node = self.running_node(plan).await?;
         let none = || Error::conflict(ErrorCode::NoTerminal, format!("{} does not support terminals", engine.info().title));
         let console = engine.abilities().console.ok_or_else(none)?;

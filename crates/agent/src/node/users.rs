@@ -85,7 +85,8 @@ impl Agent {
 
     pub(crate) async fn set_database(&self, SetDatabase { plan, name, wanted }: SetDatabase, act: &Act) -> Result<Done> {
         let _held = self.enter(&plan, act, Entry::Known).await?;
-        let (node, databases) = (self.complete(&plan).await?, self.databases(&plan)?);
+        let node = self.complete(&plan).await?;
+        let databases = self.databases(&plan)?;
         match wanted {
             true => databases.create(&node, &name).await?,
             false => going_on(&act.progress, "deleting the database", databases.remove(&node, &name)).await?,
@@ -100,7 +101,8 @@ impl Agent {
     /// Not while the node is changed: it may be on its way to being a replica.
     pub(crate) async fn keep_slots(&self, KeepSlots { plan }: KeepSlots, act: &Act) -> Result<Vec<ReplicationSlot>> {
         let _held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
-        let (node, slots) = (self.running_node(&plan).await?, self.slots(&plan)?);
+        let node = self.running_node(&plan).await?;
+        let slots = self.slots(&plan)?;
         let kept = tokio::time::timeout(std::time::Duration::from_secs(10), slots.keep(&node)).await;
         if let Ok(Err(e)) = kept {
             tracing::warn!("the replication slots of {} are not set up for a promotion yet: {e}", plan.name);

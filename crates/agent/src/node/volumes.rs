@@ -422,7 +422,8 @@ impl Root {
     }
 
     fn write_identity(&self, identity: &Identity) -> Result<()> {
-        let (path, fresh) = (self.path.join(IDENTITY), "identity.json.new");
+        let path = self.path.join(IDENTITY);
+        let fresh = "identity.json.new";
         let bytes = serde_json::to_vec_pretty(identity).map_err(Error::internal)?;
         let _ = rustix::fs::unlinkat(&self.fd, fresh, AtFlags::empty());
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;

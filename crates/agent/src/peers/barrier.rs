@@ -92,11 +92,13 @@ impl Held for StandIn {
 
 impl Agent {
     pub(crate) async fn meet_for_member(&self, verb: Meet, act: &Act) -> Result<Done> {
-        let ((orders, mut to_send), (answer, answers)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let (orders, mut to_send) = mpsc::unbounded_channel();
+        let (answer, answers) = mpsc::unbounded_channel();
         let stand_in = StandIn { waits_for_transactions: verb.waits_for_transactions, orders, answers: Arc::new(answers.into()) };
         let member = self.barriers.join(&verb.barrier, Arc::new(stand_in.clone()), &act.progress);
         let wait = |until: fn(&dyn Party) -> Result<()>| {
-            let (member, orders) = (member.clone(), stand_in.orders.clone());
+            let member = member.clone();
+            let orders = stand_in.orders.clone();
             tokio::spawn(async move { orders.send(Order::Go(blocking(move || until(&*member)).await)).is_ok() });
         };
         let listen = async {
@@ -136,7 +138,8 @@ pub(crate) struct FarMember {
 impl FarMember {
     pub async fn join(first: &mainstay_rpc::Agent, barrier: &GroupBarrier, writers: Arc<dyn Writers>, progress: &Progress) -> Result<Self> {
         // More room than all of its messages need.
-        let ((reports, input), (go, goes)) = (mpsc::channel(8), std::sync::mpsc::channel());
+        let (reports, input) = mpsc::channel(8);
+        let (go, goes) = std::sync::mpsc::channel();
         let verb = Meet { barrier: barrier.clone(), waits_for_transactions: writers.waits_for_transactions() };
         let orders = first.exchange(&verb, Some(input), progress).await?;
         tokio::spawn(obey(orders, writers, reports.downgrade(), go));

@@ -51,7 +51,8 @@ impl Storages for BorrowedStorages {
     }
 
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
-        let (first, ticket) = (self.0.clone(), repository.keys.own.clone());
+        let first = self.0.clone();
+        let ticket = repository.keys.own.clone();
         let borrowed = Borrowed { first, ticket, opened: Opened::Plain(false), moved: AtomicU64::new(0), sent: Arc::default() };
         Ok(Arc::new(Borrowed { opened: borrowed.ask(RepositoryWork::Open { create, can_compress: true }).await?, ..borrowed }))
     }

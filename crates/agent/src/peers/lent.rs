@@ -95,7 +95,8 @@ pub(crate) fn sender(out: &Out) -> Sender {
 
 /// For threads that may block.
 pub(crate) fn input(out: &Out) -> impl FnMut() -> Option<Vec<u8>> + Send + use<> {
-    let (out, runtime) = (out.clone(), tokio::runtime::Handle::current());
+    let out = out.clone();
+    let runtime = tokio::runtime::Handle::current();
     move || runtime.block_on(out.input())
 }
 

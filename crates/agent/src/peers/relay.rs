@@ -192,7 +192,8 @@ fn take_in(
     file: &mut Option<Arc<Pipe>>,
     progress: &Progress,
 ) -> Option<()> {
-    let (budget, meter) = (Budget::new(BUFFERED_BYTES), Arc::<Meter>::default());
+    let budget = Budget::new(BUFFERED_BYTES);
+    let meter = Arc::<Meter>::default();
     loop {
         match Frame::read(&next()?).ok()? {
             Frame::Entry(Head { path, mode, mtime, kind }) if file.is_none() => {

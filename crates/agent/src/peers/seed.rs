@@ -73,7 +73,8 @@ impl Agent {
             lent: None,
             compress: false,
         };
-        let (engine, owner) = (Arc::clone(self.engine(&node.plan.engine)?), Owner::of(node.installed.user.as_deref())?);
+        let engine = Arc::clone(self.engine(&node.plan.engine)?);
+        let owner = Owner::of(node.installed.user.as_deref())?;
         let place = move |captured: &Path| engine.abilities().backups?.restored_path(captured);
         let sink = DirectorySink::new(self.volumes.own_root(&node.plan)?.open(DATA)?, owner, place);
         let facts = copy(&peer, &verb, sink, progress).await?;
@@ -120,14 +121,18 @@ impl FarFiles for Lenders {
 pub(crate) type Refusal = Arc<Mutex<Option<Error>>>;
 
 pub(crate) async fn receive(peer: &mainstay_rpc::Agent, verb: &CopyNode, progress: &Progress) -> Result<(Received, Refusal)> {
-    let (mut chunks, refusal) = (peer.exchange(verb, None, progress).await?, Refusal::default());
-    let (runtime, waiting, told) = (tokio::runtime::Handle::current(), progress.clone(), refusal.clone());
+    let mut chunks = peer.exchange(verb, None, progress).await?;
+    let refusal = Refusal::default();
+    let runtime = tokio::runtime::Handle::current();
+    let waiting = progress.clone();
+    let told = refusal.clone();
     let messages = move || runtime.block_on(next(&mut chunks, &waiting)).map_err(|e| *told.lock() = Some(e)).ok().flatten();
     Ok((Received::new(messages, None, None, progress), refusal))
 }
 
 async fn copy(peer: &mainstay_rpc::Agent, verb: &CopyNode, sink: DirectorySink, progress: &Progress) -> Result<Facts> {
-    let ((source, refusal), counted) = (receive(peer, verb, progress).await?, progress.clone());
+    let (source, refusal) = receive(peer, verb, progress).await?;
+    let counted = progress.clone();
     blocking(move || write(source, &sink, &counted)).await.map_err(|e| refusal.lock().take().unwrap_or(e))
 }
 

@@ -177,7 +177,8 @@ impl Agent {
         // Through the descriptor from before the first write: a later one is not told of a failed write that another sync has seen.
         blocking(move || Ok(sink.sync()?)).await?;
         self.clear_isolated_files(&verb.plan.id, label).await?;
-        let (seconds, start_seconds) = (begun.elapsed().as_secs_f64(), ran.start_seconds);
+        let seconds = begun.elapsed().as_secs_f64();
+        let start_seconds = ran.start_seconds;
         let reply = RestoredBeside { checks, facts, bytes, seconds, start_seconds, proof: ran.proof, answers: ran.answers, delta };
         self.mark(&beside, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
         Ok(reply)
@@ -220,7 +221,8 @@ impl Agent {
         self.mark(beside, Stage::Fetching).await?;
         let root = self.volumes.own_root(&beside.verb.plan)?;
         root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
-        let (engine, parts) = (Arc::clone(self.engine(&beside.verb.plan.engine)?), parts.clone());
+        let engine = Arc::clone(self.engine(&beside.verb.plan.engine)?);
+        let parts = parts.clone();
         let place = move |captured: &Path| parts.place(captured, |inside| engine.abilities().backups?.restored_path(inside));
         let sink =
             Arc::new(DirectorySink::new(root.open(beside.label.as_str())?, beside.owner.clone(), place).through(beside.restore.clone()));
@@ -266,7 +268,8 @@ impl Agent {
 
     /// Starts the isolated instance, checks it and stops it. The caller makes sure that it ends.
     pub(super) async fn check_running(&self, beside: &Beside<'_>, parts: &Parts) -> Result<Ran> {
-        let (engine, progress) = (self.engine(&beside.verb.plan.engine)?, &beside.act.progress);
+        let engine = self.engine(&beside.verb.plan.engine)?;
+        let progress = &beside.act.progress;
         progress.say("starting the restored database in isolation");
         let mut service = engine.service_for(&beside.node).await?;
         service.spec.restarts = 0;
@@ -284,8 +287,10 @@ impl Agent {
         self.wait_until(&awaited, is_ready).await?;
         let start_seconds = begun.elapsed().as_secs_f64();
         progress.say("checking the restored database");
-        let (facts, slots) = (parts.first(), beside.verb.slots.as_ref());
-        let (parts, mut checks) = (parts.restored_in(&beside.node.paths.data), vec![]);
+        let facts = parts.first();
+        let slots = beside.verb.slots.as_ref();
+        let parts = parts.restored_in(&beside.node.paths.data);
+        let mut checks = vec![];
         let is_merged = parts.len() > 1 || slots.is_some();
         if is_merged {
             let merging = self.sharding(&beside.verb.plan)?.merge(&beside.node, &parts, slots);
@@ -296,7 +301,8 @@ impl Agent {
         let facts = if beside.verb.replay.is_some() || is_merged { &gone_on } else { facts };
         let later = going_on(progress, "checking the restored database", self.checked(beside, facts)).await?;
         checks.extend(later.into_iter().filter(|check| !(is_merged && check.compares_counts())));
-        let (mut proof, mut answers) = (vec![], BTreeMap::new());
+        let mut proof = vec![];
+        let mut answers = BTreeMap::new();
         if let Some(mut drill) = beside.verb.drill.clone() {
             if let Some(slots) = slots {
                 (drill, answers) = self.drill_of_shard(&beside.node, &drill, slots).await?;
@@ -334,7 +340,8 @@ impl Agent {
     pub(crate) async fn clear_beside(&self, plan: &NodePlan, label: &Label) -> Result<()> {
         self.end_isolated(&isolated(&plan.id, label), StopMode::Kill).await?;
         if self.volumes.root(&plan.id)?.is_some() {
-            let (root, name) = (self.volumes.own_root(plan)?, label.clone());
+            let root = self.volumes.own_root(plan)?;
+            let name = label.clone();
             blocking(move || root.discard(name.as_str())).await?;
         }
         self.clear_isolated_files(&plan.id, label).await?;
@@ -342,7 +349,9 @@ impl Agent {
     }
 
     pub(crate) async fn clear_isolated_files(&self, node: &NodeId, label: &Label) -> Result<()> {
-        let (volumes, node, label) = (self.volumes.clone(), node.clone(), label.clone());
+        let volumes = self.volumes.clone();
+        let node = node.clone();
+        let label = label.clone();
         blocking(move || volumes.drop_beside(&node, &label)).await
     }
 

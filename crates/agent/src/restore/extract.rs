@@ -33,7 +33,8 @@ impl Agent {
     }
 
     pub(crate) async fn check_part(&self, verb: CheckPart, _: &Act) -> Result<Option<u64>> {
-        let (extract, target) = (self.extract(&verb.target.engine)?, self.running_node(&verb.target).await?);
+        let extract = self.extract(&verb.target.engine)?;
+        let target = self.running_node(&verb.target).await?;
         extract.check(&target, &verb.facts, &verb.part).await
     }
 

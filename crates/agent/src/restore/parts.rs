@@ -56,7 +56,8 @@ impl Parts {
 impl Agent {
     /// For the restore test of one shard: the assertions about its keys, and its answers to those that name no key.
     pub(super) async fn drill_of_shard(&self, node: &Node, drill: &Drill, slots: &HashSlots) -> Result<(Drill, BTreeMap<String, String>)> {
-        let (mut own, mut answers) = (Drill::default(), BTreeMap::new());
+        let mut own = Drill::default();
+        let mut answers = BTreeMap::new();
         for assertion in &drill.assertions {
             match self.sharding(&node.plan)?.slot_of(node, &assertion.query).await {
                 Ok(Some(slot)) if !slots.contains(slot) => {}

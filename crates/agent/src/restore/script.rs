@@ -51,7 +51,8 @@ impl Agent {
     }
 
     async fn run_script(&self, node: &Node, instance: &InstanceId, verb: &MaskBeside, act: &Act) -> Result<Vec<String>> {
-        let (engine, progress) = (self.engine(&node.plan.engine)?, &act.progress);
+        let engine = self.engine(&node.plan.engine)?;
+        let progress = &act.progress;
         let unable = || Error::conflict(ErrorCode::NoScripts, format!("{} does not support scripts on restored data", engine.info().title));
         let scripts: &dyn Scripts = engine.abilities().scripts.ok_or_else(unable)?;
         let mut service = engine.service_for(node).await?;

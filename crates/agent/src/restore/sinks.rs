@@ -228,7 +228,8 @@ mod tests {
     #[test]
     fn hostile_entries_leave_nothing_outside() {
         let top = tempfile::tempdir().unwrap();
-        let (inside, outside) = (top.path().join("in"), top.path().join("out"));
+        let inside = top.path().join("in");
+        let outside = top.path().join("out");
         std::fs::create_dir(&inside).unwrap();
         std::fs::create_dir(&outside).unwrap();
         let s = sink(&inside);
@@ -241,7 +242,8 @@ mod tests {
             assert!(link(&s, "l", target).is_err(), "{target}");
         }
         std::os::unix::fs::symlink(&outside, inside.join("trap")).unwrap();
-        assert!(file(&s, "trap/c").is_err() && file(&s, "trap").is_err());
+        assert!(file(&s, "trap/c").is_err());
+        assert!(file(&s, "trap").is_err());
         assert!(s.dir(&entry("trap", SnapshotEntryKind::Dir)).is_err());
         assert!(s.dir(&entry("trap/d", SnapshotEntryKind::Dir)).is_err());
         assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);

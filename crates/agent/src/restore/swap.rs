@@ -165,13 +165,15 @@ impl Agent {
 
     async fn exchanged(&self, root: Root, plan: &NodePlan, comes: &Label, goes: &Label) -> Result<()> {
         let owner = self.owner_of(plan).await?;
-        let (comes, goes) = (comes.clone(), goes.clone());
+        let comes = comes.clone();
+        let goes = goes.clone();
         blocking(move || exchange(&root, comes.as_str(), goes.as_str(), owner.as_ref())).await
     }
 
     /// Moves `data` aside without a replacement.
     async fn put_aside(&self, root: Root, plan: &NodePlan, aside: &Label) -> Result<()> {
-        let (goes, owner) = (aside.clone(), self.owner_of(plan).await?);
+        let goes = aside.clone();
+        let owner = self.owner_of(plan).await?;
         let emptied = blocking(move || match (root.stands(DATA)?, root.stands(goes.as_str())?) {
             // `data` is missing: an empty directory takes its place, so that the undo finds it.
             (Stands::Nothing, Stands::Nothing) => root.ensure_dir(goes.as_str(), owner.as_ref()).map(|()| true),

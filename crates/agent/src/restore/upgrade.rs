@@ -145,7 +145,8 @@ impl Agent {
 
     /// The data as the old version left it, and the place for the upgraded data.
     async fn old_and_new(&self, verb: &UpgradeBeside, label: &Label) -> Result<(Node, Node)> {
-        let (mut old, mut new) = (self.node(&verb.plan).await?, self.node(&verb.to).await?);
+        let mut old = self.node(&verb.plan).await?;
+        let mut new = self.node(&verb.to).await?;
         if !verb.source.is_empty() {
             old.paths.data = self.volumes.beside(&verb.plan.id, &Label::parse(&verb.source)?).data;
         }
@@ -170,7 +171,8 @@ impl Agent {
     }
 
     async fn run_upgraded(&self, node: &Node, instance: &InstanceId, verb: &UpgradeBeside, act: &Act) -> Result<Ran> {
-        let (engine, progress) = (self.engine(&node.plan.engine)?, &act.progress);
+        let engine = self.engine(&node.plan.engine)?;
+        let progress = &act.progress;
         progress.say("starting the new version in isolation");
         let mut service = engine.service_for(node).await?;
         service.spec.restarts = 0;

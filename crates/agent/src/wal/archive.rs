@@ -71,7 +71,8 @@ impl Agent {
 
     /// Starts the process with a spool for this line. A spool with another line is emptied first.
     async fn keeping(&self, verb: &KeepLog, node: &Node, segments: &dyn WalArchive) -> Result<PathBuf> {
-        let (cluster, instance) = (&verb.plan.cluster, keeper(&verb.plan.cluster));
+        let cluster = &verb.plan.cluster;
+        let instance = keeper(&verb.plan.cluster);
         let wanted = Spooled { line: verb.line.clone(), node: verb.plan.id.clone() };
         let known = self.spools.get(cluster)?;
         let fresh = known.as_ref().is_none_or(|s| s.line != wanted.line);
@@ -283,7 +284,8 @@ impl Source for Spooling {
 
 /// Bytes beyond the end of the WAL are replaced by zeros, as they may still change.
 fn file(piece: Piece) -> EntryKind {
-    let (size, valid) = (piece.size, piece.valid);
+    let size = piece.size;
+    let valid = piece.valid;
     let open = move || {
         let opened = match (files::open(&piece.path), &piece.completed) {
             (Err(e), Some(completed)) if e.kind() == io::ErrorKind::NotFound => files::open(completed)?,

@@ -22,7 +22,8 @@ async fn a_full_etcd_is_unhealthy_although_it_answers() {
     let heirs = std::iter::repeat_with(NodeId::new).take(1000).collect();
     let large = Key { heirs, ..Key::led_by(&NodeId::new(), 1, Replication::Async) };
     let refused = eventually("etcd is full", async || etcd.replace(&ClusterId::new(), 0, &large).await.err()).await;
-    assert!(refused.message.contains("refuses") && refused.message.contains("space exceeded"), "{refused}");
+    assert!(refused.message.contains("refuses"), "{refused}");
+    assert!(refused.message.contains("space exceeded"), "{refused}");
     etcd.health(0).await.unwrap();
     eventually("the alarm is seen", async || etcd.doubt(0).await.unwrap().contains("etcd is full")).await;
 }

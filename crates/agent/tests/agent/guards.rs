@@ -78,7 +78,8 @@ async fn data_that_is_gone_is_never_made_anew() {
     let gone = |e: Error| assert_eq!((e.kind, e.code.as_str()), (Kind::Integrity, "data_missing"));
     for plan in [&one, &two] {
         host.does(StopNode { node: plan.id.clone() }).await.unwrap();
-        let (data, kept) = (root(&host, plan).join("data"), root(&host, plan).join("kept"));
+        let data = root(&host, plan).join("data");
+        let kept = root(&host, plan).join("kept");
         std::fs::rename(&data, &kept).unwrap();
         for empty in [false, true] {
             if empty {
@@ -186,7 +187,8 @@ async fn a_link_in_the_place_of_a_directory_is_not_followed() {
     assert_eq!(e.kind, Kind::Integrity, "{e}");
     // Dropping removes the link, and the link only.
     host.does(DropBeside { node: one.id.clone(), label: "new".into() }).await.unwrap();
-    assert!(!root(&host, &one).join("new").exists() && outside.join("precious").exists());
+    assert!(!root(&host, &one).join("new").exists());
+    assert!(outside.join("precious").exists());
     let data = root(&host, &one).join("data");
     std::fs::rename(&data, root(&host, &one).join("kept")).unwrap();
     std::os::unix::fs::symlink(&outside, &data).unwrap();

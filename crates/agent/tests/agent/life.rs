@@ -150,7 +150,8 @@ async fn a_removal_does_not_wait_for_what_it_makes_pointless() {
     let (one, _) = pair(&host, "memo").await;
     let three = host.world.plan("memo", &host.cluster, 3);
     host.world.faults.delay("engine.startup", Duration::from_secs(3600));
-    let (client, join) = (host.client(), JoinNode { from: None, plan: three.clone(), upstream: host.world.upstream(&one) });
+    let client = host.client();
+    let join = JoinNode { from: None, plan: three.clone(), upstream: host.world.upstream(&one) };
     let joining = tokio::spawn(async move { client.perform("op", 1, &join, |_| {}).await });
     mainstay_testkit::eventually("the node runs", async || host.runs(&three.id)).await;
     host.does(RemoveNode { node: three.id.clone() }).await.unwrap();
@@ -196,7 +197,8 @@ async fn another_host_gets_a_copy_only_with_the_password_of_the_replicas() {
             generation: 0,
             claim: Default::default(),
         };
-        let ((out, mut heard), other) = (mainstay_rpc::Out::pair(), mainstay_model::HostId::new());
+        let (out, mut heard) = mainstay_rpc::Out::pair();
+        let other = mainstay_model::HostId::new();
         let frames = async {
             let mut count = 0;
             while heard.next().await.is_some() {

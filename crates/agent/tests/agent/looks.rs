@@ -54,11 +54,14 @@ async fn logs_are_clean_and_usage_is_counted() {
     std::fs::write(log, "first\n\x1b]52;c;aGk=\x07second\x1b[2J\n").unwrap();
     assert_eq!(host.client().look(&NodeLogs { node: one.id.clone(), lines: 1 }).await.unwrap(), ["second"]);
     let usage = host.client().look(&NodeUsage { node: one.id.clone() }).await.unwrap();
-    assert!(usage.data_bytes > 0 && usage.disk_free_bytes > 0 && usage.usage.memory_bytes > 0);
+    assert!(usage.data_bytes > 0);
+    assert!(usage.disk_free_bytes > 0);
+    assert!(usage.usage.memory_bytes > 0);
     let strange = NodeId::new();
     let measured = host.client().look(&Measure { nodes: vec![one.id.clone(), strange], with_traffic: false }).await.unwrap().nodes;
     assert_eq!(measured.keys().collect::<Vec<_>>(), [one.id.as_str()], "of one that is not here nothing is said");
-    assert!(measured[one.id.as_str()].host.cpus > 0 && measured[one.id.as_str()].usage.memory_bytes > 0);
+    assert!(measured[one.id.as_str()].host.cpus > 0);
+    assert!(measured[one.id.as_str()].usage.memory_bytes > 0);
     assert_eq!(host.client().look(&NodeLogs { node: NodeId::new(), lines: 1 }).await.unwrap_err().kind, Kind::NotFound);
 }
 
@@ -120,7 +123,8 @@ async fn a_gateway_is_started_only_if_none_serves() {
     let host = Host::new().await;
     let runtime = &host.world.runtime;
     runtime.install("/fake/mainstay", Arc::new(|_| Ok(())));
-    let (id, data_dir) = (InstanceId("gateway".into()), host.world.data_dir());
+    let id = InstanceId("gateway".into());
+    let data_dir = host.world.data_dir();
     let open = async || {
         GatewayProcesses::open(runtime.clone(), "/fake/mainstay".into(), &data_dir, data_dir.join("control.sock")).await.unwrap();
         runtime.inspect(&id).await.unwrap().pid.unwrap()

@@ -18,7 +18,8 @@ enum Trouble {
 async fn does<V: Verb + Clone>(host: &mut Host, point: Option<&str>, verb: V) -> Result<V::Reply> {
     let client = host.client();
     let first = {
-        let (faults, verb) = (host.world.faults.clone(), verb.clone());
+        let faults = host.world.faults.clone();
+        let verb = verb.clone();
         let call = tokio::spawn(async move { client.perform("op", 1, &verb, |_| {}).await.map(|r| serde_json::to_string(&r).unwrap()) });
         tokio::select! {
             end = call => Some(end.unwrap()),
@@ -41,12 +42,14 @@ async fn does<V: Verb + Clone>(host: &mut Host, point: Option<&str>, verb: V) ->
 /// Deploy, write, back up, hand over, damage, restore in place, seed the other node anew.
 async fn story(host: &mut Host, engine: &str, point: Option<&str>) -> Result<(NodePlan, NodePlan)> {
     let [one, two] = [1, 2].map(|n| host.world.plan(engine, &host.cluster, n));
-    let (first, second) = (host.world.upstream(&one), host.world.upstream(&two));
+    let first = host.world.upstream(&one);
+    let second = host.world.upstream(&two);
     does(host, point, PrepareNode { plan: one.clone() }).await?;
     does(host, point, BootstrapNode { plan: one.clone() }).await?;
     host.world.engine(engine).write(&one.id, "a")?;
     does(host, point, JoinNode { from: None, plan: two.clone(), upstream: first.clone() }).await?;
-    let (repository, label) = (host.world.repository(&host.cluster), host.world.label(&host.cluster));
+    let repository = host.world.repository(&host.cluster);
+    let label = host.world.label(&host.cluster);
     let capture = Capture {
         plan: two.clone(),
         repositories: vec![repository.clone()],
@@ -67,7 +70,8 @@ async fn story(host: &mut Host, engine: &str, point: Option<&str>) -> Result<(No
     does(host, point, Promote { plan: two.clone(), replicas: vec![first] }).await?;
     does(host, point, Follow { plan: one.clone(), upstream: second.clone() }).await?;
     host.world.engine(engine).write(&two.id, "mistake")?;
-    let (new, old) = ("restored".to_string(), "before".to_string());
+    let new = "restored".to_string();
+    let old = "before".to_string();
     let restore = RestoreBeside {
         plan: two.clone(),
         repository,

@@ -57,7 +57,8 @@ async fn a_backup_counts_among_what_was_done_last() {
     let mut host = Host::new().await;
     let (one, _) = pair(&host, "memo").await;
     let before = host.does(LastActs {}).await.unwrap().generation;
-    let (repositories, label) = (vec![host.world.repository(&one.cluster)], host.world.label(&one.cluster));
+    let repositories = vec![host.world.repository(&one.cluster)];
+    let label = host.world.label(&one.cluster);
     let capture = Capture {
         plan: one,
         repositories,
@@ -84,7 +85,8 @@ async fn a_restore_in_place_and_its_undo() {
         engine.write(&one.id, "mistake").unwrap();
 
         let first = host.does(beside(&host, &one, &stored)).await.unwrap();
-        assert!(first.checks.iter().all(|c| c.ok) && first.checks.len() == 2);
+        assert!(first.checks.iter().all(|c| c.ok));
+        assert!(first.checks.len() == 2);
         assert_eq!(engine.read(&one.id).unwrap(), ["a", "b", "mistake"], "the live data goes on");
         assert!(host.isolated().is_empty());
         let fetched = host.world.faults.visits("storage.get");
@@ -270,7 +272,8 @@ async fn an_isolated_instance_does_not_outlive_its_agent() {
     let (one, _) = pair(&host, "memo").await;
     let stored = backed_up(&host, &one).await;
     host.world.faults.hold("engine.check");
-    let (client, verb) = (host.client(), beside(&host, &one, &stored));
+    let client = host.client();
+    let verb = beside(&host, &one, &stored);
     tokio::spawn(async move { client.perform("op", 1, &verb, |_| {}).await.map(drop) });
     host.world.faults.reached("engine.check").await;
     assert_eq!(host.isolated().len(), 1);
@@ -281,7 +284,8 @@ async fn an_isolated_instance_does_not_outlive_its_agent() {
         .into_values()
         .find(|p| p.argument("--isolated").is_some() || p.spec.args.contains(&"--isolated".into()))
         .unwrap();
-    assert!(isolated.argument("--listen").is_none() && isolated.spec.restarts == 0);
+    assert!(isolated.argument("--listen").is_none());
+    assert!(isolated.spec.restarts == 0);
     host.kill().await;
     assert_eq!(host.isolated().len(), 1);
     host.world.faults.clear();
@@ -337,7 +341,8 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
         is_sharded: false,
     };
     let lines = host.client().look(&commands).await.unwrap();
-    assert!(lines.len() == 2 && lines.iter().all(|l| !l.contains("repository-key")), "{lines:?}");
+    assert!(lines.len() == 2, "{lines:?}");
+    assert!(lines.iter().all(|l| !l.contains("repository-key")), "{lines:?}");
     let delete = DeleteSnapshots { repository: repository.clone(), snapshots: vec![stored.snapshot], prune: true };
     host.does(delete).await.unwrap();
     host.does(RemoveRepository { repository: repository.clone() }).await.unwrap();
@@ -393,7 +398,10 @@ async fn a_data_directory_is_downloaded_as_a_tar_and_a_dump_as_it_is() {
     assert_eq!(files["log"], std::fs::read(live.join("log")).unwrap());
     assert_eq!(files["mark"], b"7");
     assert_eq!(files[long.strip_prefix("data/").unwrap()], b"abc");
-    assert!(files.contains_key("db.json") && files.contains_key("link") && files.contains_key("empty") && !files.contains_key("data"));
+    assert!(files.contains_key("db.json"));
+    assert!(files.contains_key("link"));
+    assert!(files.contains_key("empty"));
+    assert!(!files.contains_key("data"));
 
     host.world.storages.damage(&stored.snapshot);
     assert_eq!(download(&host, "ledger", &stored.snapshot).await.unwrap_err().kind, Kind::Integrity);
@@ -455,7 +463,8 @@ async fn a_backup_gives_way_to_the_replica_it_reads_from() {
     host.world.ledger.write(&one.id, "c").unwrap();
     let given_up = Capture { giving_way: Some(LagLimits { wait_seconds: 0, ..way }), ..capture.clone() };
     let e = host.fails(given_up).await;
-    assert!(e.code == "source_behind" && e.is_transient(), "{e:?}");
+    assert!(e.code == "source_behind", "{e:?}");
+    assert!(e.is_transient(), "{e:?}");
 
     let said = std::sync::Mutex::new(vec![]);
     let client = host.client();

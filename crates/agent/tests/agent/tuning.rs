@@ -67,6 +67,7 @@ async fn where_the_settings_of_before_do_not_help_the_first_reason_is_told() {
     host.does(StopNode { node: plan.id.clone() }).await.unwrap();
     std::fs::remove_file(host.world.data_dir().join(format!("nodes/{}/data/db.json", plan.id))).unwrap();
     let e = host.fails(StartNode { plan: with(&plan, "20") }).await;
-    assert!(e.code == "start_failed" && e.message.contains("no database"), "{e:?}");
+    assert!(e.code == "start_failed", "{e:?}");
+    assert!(e.message.contains("no database"), "{e:?}");
     assert_eq!(look(&host, &plan).await.refused, None);
 }

@@ -75,7 +75,8 @@ pub fn measured() -> NodeMeasured {
 }
 
 fn observed(name: &str) -> Observed {
-    let (now, is_primary) = (SystemClock.now(), name.ends_with("-1"));
+    let now = SystemClock.now();
+    let is_primary = name.ends_with("-1");
     Observed {
         state: EngineState::Ready,
         role: Some(if is_primary { NodeRole::Primary } else { NodeRole::Replica }),
@@ -126,7 +127,8 @@ impl Performer for Simulated {
                 }))
             }
             "Disks" => {
-                let (nodes, places) = (self.nodes.clone(), vec![]);
+                let nodes = self.nodes.clone();
+                let places = vec![];
                 to_string(&[Disk { path: "/".into(), total_bytes: 1 << 44, free_bytes: 1 << 43, nodes, places, reserve_bytes: 1 << 30 }])
             }
             "CheckEtcd" => {

@@ -83,10 +83,12 @@ fn address(n: usize) -> SocketAddress {
 
 /// As they are after they were created one by one, and have run for an hour.
 async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Placed>> {
-    let (project, password) = (projects::resolve(app, projects::DEFAULT).await?.id, Secret::new("x".repeat(28)));
+    let project = projects::resolve(app, projects::DEFAULT).await?.id;
+    let password = Secret::new("x".repeat(28));
     let user = Credentials { user: "app".into(), password: password.clone(), database: Some("app".into()) };
     let accounts = Accounts { user, users: vec![], admin: password.clone(), replication: password };
-    let (mut tx, mut all) = (app.store.begin_write().await?, vec![]);
+    let mut tx = app.store.begin_write().await?;
+    let mut all = vec![];
     for n in 0..count {
         let placed = Placed { cluster: ClusterId::new(), nodes: [0, 1, 2].map(|i| (NodeId::new(), (n + i) % hosts.len())) };
         let cluster = Cluster {
@@ -118,7 +120,9 @@ async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Pla
         store::clusters::insert(&mut tx, &cluster).await?;
         store::accounts::put(&mut tx, app.store.sealer(), &cluster.id, &accounts).await?;
         for (i, (id, host)) in (1..).zip(placed.nodes.clone()) {
-            let (name, host, address) = (format!("shop-{n}-{i}"), hosts[host].key(), address(4 * n + i as usize));
+            let name = format!("shop-{n}-{i}");
+            let host = hosts[host].key();
+            let address = address(4 * n + i as usize);
             let node = Node { id, cluster: cluster.id.clone(), name, number: i, host, address, phase: None, created_at: app.now() };
             store::nodes::insert(&mut tx, &node).await?;
         }
@@ -131,7 +135,8 @@ async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Pla
         stored.coordination.hosts = hosts[..3].iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
     })
     .await?;
-    let (began, measured) = (app.now().plus_seconds(-3600), agents::measured());
+    let began = app.now().plus_seconds(-3600);
+    let measured = agents::measured();
     for at in (0..3600).step_by(5).map(|seconds| began.plus_seconds(seconds)).filter(|at| app.measures.is_due(3 * count, *at)) {
         let sample = Sample::of(at, &measured, &app.observed(&NodeId::new()));
         all.iter().flat_map(|placed| &placed.nodes).for_each(|(node, _)| app.measures.note(node.clone(), sample.clone()));
@@ -155,7 +160,9 @@ fn peak_mib() -> f64 {
 
 /// Milliseconds by path. A request is sent on time even if earlier ones are still under way.
 async fn ask(url: &str, token: &str, clusters: usize, seconds: u64) -> BTreeMap<&'static str, Vec<f64>> {
-    let (http, mut tick, mut asked) = (reqwest::Client::new(), tokio::time::interval(Duration::from_millis(50)), vec![]);
+    let http = reqwest::Client::new();
+    let mut tick = tokio::time::interval(Duration::from_millis(50));
+    let mut asked = vec![];
     for (n, path) in ASKED.into_iter().cycle().take(20 * seconds as usize).enumerate() {
         let due = tick.tick().await;
         let request = http.get(format!("{url}/api/v1{}", path.replace('N', &format!("shop-{}", n * 7919 % clusters)))).bearer_auth(token);
@@ -234,7 +241,8 @@ async fn run(clusters: usize, host_count: usize, seconds: u64) -> Result<bool> {
     std::fs::write(dir.join(agents::PLACED), serde_json::to_vec(&all).map_err(Error::internal)?)?;
     #[allow(clippy::disallowed_methods, reason = "this program again, which ends with its input")]
     let mut agents = std::process::Command::new(std::env::current_exe()?).arg("--agents").arg(dir).stdin(Stdio::piped()).spawn()?;
-    let (began, stop) = (Instant::now(), CancellationToken::new());
+    let began = Instant::now();
+    let stop = CancellationToken::new();
     let until = async |what: &str, holds: &dyn Fn() -> bool| {
         while !holds() {
             assert!(began.elapsed() < Duration::from_secs(600), "not within ten minutes: {what}");

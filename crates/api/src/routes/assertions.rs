@@ -33,7 +33,8 @@ fn list_tag(all: &[Assertion]) -> String {
 }
 
 async fn answer(s: &Shared, cluster: &Cluster, all: Vec<Assertion>) -> Answer {
-    let (tag, form) = (list_tag(&all), assertions::form(&s.app, cluster).await?);
+    let tag = list_tag(&all);
+    let form = assertions::form(&s.app, cluster).await?;
     let assertions = all.into_iter().map(seen).collect();
     Ok(with_etag(&tag, Json(dto::Assertions { cluster: cluster.name.to_string(), form, assertions })))
 }

@@ -35,12 +35,14 @@ pub(crate) async fn attach(
     if b.user.is_some() != b.password.is_some() {
         return Err(Error::invalid("user", "give both user and password, or neither").into());
     }
-    let (login, schedule) = (b.user.zip(b.password.map(Secret::new)), schedules::wish(b.schedule.unwrap_or_default())?);
+    let login = b.user.zip(b.password.map(Secret::new));
+    let schedule = schedules::wish(b.schedule.unwrap_or_default())?;
     let wish = Attachment { name: b.name, engine: b.engine, settings: b.settings, login, schedule };
     let warnings = Vec::from_iter(engines::get(&s.app, &wish.engine).await.ok().and_then(|entry| entry.experimental_note()));
     if q.is_true("dry_run") {
         let (found, is_new) = attach::examine(&s.app, &c.project, &wish).await?;
-        let (cluster, what) = (found.cluster, if is_new { "can be attached" } else { "can get these settings" });
+        let cluster = found.cluster;
+        let what = if is_new { "can be attached" } else { "can get these settings" };
         let summary = format!("{} cluster {} at {} answers and {what}", cluster.engine, cluster.name, cluster.read_write);
         return Would::of::<AttachCluster>(summary).warning(warnings).planned(&s).await;
     }

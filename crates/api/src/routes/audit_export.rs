@@ -61,7 +61,8 @@ pub(crate) async fn export(State(s): State<Shared>, Extension(c): Extension<Call
 async fn rows(s: &Shared, c: &Caller, q: &Query) -> Result<Vec<dto::AuditEntry>> {
     let filter = filter(s, c, q).await?;
     let mut conn = s.app.store.read().await?;
-    let (mut rows, mut cursor) = (Vec::new(), None);
+    let mut rows = Vec::new();
+    let mut cursor = None;
     loop {
         let page = audit::list(&mut conn, &filter, &Paging::new(Some(500), cursor.take())?).await?;
         rows.extend(page.items.into_iter().map(views::audit));
@@ -96,7 +97,10 @@ fn csv(rows: &[dto::AuditEntry]) -> String {
     for r in rows {
         let opt = |text: &Option<String>| text.clone().unwrap_or_default();
         let at = r.at.to_string();
-        let (name, id, from, project) = (opt(&r.object_name), opt(&r.object_id), opt(&r.from), opt(&r.project));
+        let name = opt(&r.object_name);
+        let id = opt(&r.object_id);
+        let from = opt(&r.from);
+        let project = opt(&r.project);
         let cells = [&at, &r.actor, &r.action, &r.object_kind, &name, &id, &r.result, &from, &r.detail, &project, &r.id];
         out.push_str(&cells.map(|text| cell(text)).join(","));
         out.push_str("\r\n");

@@ -80,7 +80,10 @@ pub(crate) fn new_backup(b: dto::CreateBackup) -> Result<NewBackup> {
     }
     let by_policy = !b.keep && b.retention_days.is_none();
     let retention_days = if b.keep { None } else { Some(b.retention_days.unwrap_or(DEFAULT_RETENTION_DAYS)) };
-    let (description, storages, dual_region, copy_retention) = (b.description, b.storages, b.dual_region, b.copy_retention);
+    let description = b.description;
+    let storages = b.storages;
+    let dual_region = b.dual_region;
+    let copy_retention = b.copy_retention;
     Ok(NewBackup { description, retention_days, by_policy, storages, dual_region, copy_retention })
 }
 
@@ -159,7 +162,8 @@ pub(crate) async fn delete(
         let would = Would::of::<delete_backup::DeleteBackup>(format!("backup {} of {} will be deleted", backup.id, backup.cluster_name));
         let last = backups::is_last_good(&s.app, &backup).await?.then(|| backups::last_good_warning(&backup));
         let part = retention::whole_of(&s.app, &backup).await?.map(|whole| {
-            let (group, at) = (whole.group_name, whole.created_at.in_utc());
+            let group = whole.group_name;
+            let at = whole.created_at.in_utc();
             format!("the backup is part of the backup of group {group} from {at}, which cannot be restored without it")
         });
         return would.warning(last.into_iter().chain(part).collect()).locking(backup.id.as_str()).planned(&s).await;

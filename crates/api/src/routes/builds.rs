@@ -97,7 +97,8 @@ async fn find(s: &Shared, c: &Caller, id: &str) -> Answer<Placed> {
 }
 
 pub(crate) async fn verify(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
-    let (placed, mut items) = (find(&s, &c, &id).await?, vec![]);
+    let placed = find(&s, &c, &id).await?;
+    let mut items = vec![];
     if placed.hosts.is_empty() && placed.unknown.is_empty() {
         let sentence = format!(
             "{} is not installed, or its directory was moved; run `mainstay engine install {}`",

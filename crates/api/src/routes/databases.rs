@@ -27,7 +27,8 @@ pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller
 }
 
 pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) -> Answer {
-    let (s, cluster) = (&on.shared, on.cluster().await?);
+    let s = &on.shared;
+    let cluster = on.cluster().await?;
     db_users::check_new_database(&s.app, &cluster, &b.name).await?;
     if on.is_dry_run() {
         let would = Would::of::<SetDatabase>(format!("database {} will be created in {}", shown(&b.name), cluster.name));
@@ -37,7 +38,8 @@ pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) ->
 }
 
 pub(crate) async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::DeleteDatabase>) -> Answer {
-    let (s, cluster) = (&on.shared, on.cluster().await?);
+    let s = &on.shared;
+    let cluster = on.cluster().await?;
     let (database, users) = db_users::removable_database(&s.app, &cluster, &name).await?;
     if on.is_dry_run() {
         let size = database.size_bytes.map(|bytes| format!(" ({})", about(bytes))).unwrap_or_default();

@@ -36,7 +36,8 @@ pub(crate) async fn remove(on: OnCluster, Path((_, name)): Path<(String, String)
 }
 
 async fn set(on: OnCluster, change: Change<'_>) -> Answer {
-    let (app, actor) = (&on.shared.app, &on.caller.actor);
+    let app = &on.shared.app;
+    let actor = &on.caller.actor;
     let place = change.database.map(|database| format!(" in database {}", shown(database))).unwrap_or_default();
     let summary = match change.wanted {
         true => format!("extension {} will be created{place}", change.name),

@@ -103,7 +103,8 @@ pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller
 pub(crate) async fn token(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateHostToken>) -> Answer {
     c.on("host", "token", "token");
     let made = join::invite(&s.app, &c.actor.name, b.region.as_deref(), b.labels).await?;
-    let (token, server) = (made.token.reveal(), made.address.to_string());
+    let token = made.token.reveal();
+    let server = made.address.to_string();
     let command = format!("mainstay agent join --server {server} --token {token}");
     Ok((StatusCode::CREATED, Json(dto::HostToken { token, server, command, expires_at: made.until })).into_response())
 }
@@ -140,7 +141,8 @@ pub(crate) async fn replace(
     q: Query,
     Body(b): Body<dto::ReplaceHost>,
 ) -> Answer {
-    let (old, new) = (find(&s, &c, &id).await?, hosts::resolve(&s.app, &b.with).await?);
+    let old = find(&s, &c, &id).await?;
+    let new = hosts::resolve(&s.app, &b.with).await?;
     if q.is_true("dry_run") {
         let HostView { nodes, seen, .. } = remove::plan_replace(&s.app, &old, &new, b.gone).await?;
         let one = |(cluster, node): &(Cluster, Node)| match seen.silent {
@@ -151,7 +153,8 @@ pub(crate) async fn replace(
             Some(_) => format!("{} will lose its data and be rebuilt on host {}", node.name, new.name),
         };
         let removed = format!("host {} will be removed, and its certificate will no longer be accepted", old.name);
-        let (summary, numbers) = (nodes.iter().map(one).chain([removed]).collect(), Default::default());
+        let summary = nodes.iter().map(one).chain([removed]).collect();
+        let numbers = Default::default();
         return Ok(Json(dto::Plan { kind: "immediate".into(), summary, steps: vec![], warnings: vec![], numbers }).into_response());
     }
     let replaced = remove::replace(&s.app, &c.actor, (&old, &new), b.gone, b.confirm.as_deref()).await?;
@@ -183,7 +186,8 @@ pub(crate) async fn remove(
     Body(b): Body<dto::RemoveHost>,
 ) -> Answer {
     let host = find(&s, &c, &id).await?;
-    let (mut warnings, machine) = (remove::plan_remove(&s.app, &host, b.gone).await?, providers::machine_of(&s.app, &host.id).await?);
+    let mut warnings = remove::plan_remove(&s.app, &host, b.gone).await?;
+    let machine = providers::machine_of(&s.app, &host.id).await?;
     let destroyed = machine.as_ref().filter(|_| b.destroy);
     match destroyed {
         Some(machine) => machines::check_destroy(&s.app, machine).await?,

@@ -93,7 +93,8 @@ pub(crate) async fn remove(State(s): State<Shared>, Extension(c): Extension<Call
 }
 
 fn invitation(l: Link) -> Option<dto::Invitation> {
-    let (email, role) = (l.email?, l.role?);
+    let email = l.email?;
+    let role = l.role?;
     Some(dto::Invitation { id: l.id.to_string(), email, role, made_by: l.made_by, created_at: l.created_at, expires_at: l.expires_at })
 }
 

@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 
 pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
-    let (now, seconds) = (s.app.now(), |at: Time| at.micros().div_euclid(1_000_000));
+    let now = s.app.now();
+    let seconds = |at: Time| at.micros().div_euclid(1_000_000);
     let until = q.time("until", now)?.unwrap_or(now);
     let range = match (q.time("since", now)?, q.get("range")) {
         (Some(since), None) => Range::between(seconds(since), seconds(until), seconds(now))?,

@@ -29,7 +29,8 @@ pub(crate) async fn show(
     Path((id, node)): Path<(String, String)>,
     q: Query,
 ) -> Answer {
-    let (cluster, limit) = (find(&s, &c, &id).await?, q.number("lines")?.unwrap_or(100));
+    let cluster = find(&s, &c, &id).await?;
+    let limit = q.number("lines")?.unwrap_or(100);
     let (node, found) = inspect::logs(&s.app, &cluster, &node, filter(&s, &c, &q)?, limit, q.get("cursor").map(Into::into)).await?;
     let mut lines: Vec<String> = found.entries.iter().flat_map(|entry| entry.text.lines()).map(Into::into).collect();
     if LOG_FILTERS.iter().all(|(name, _)| q.get(name).is_none()) && q.get("cursor").is_none() {

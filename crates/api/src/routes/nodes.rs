@@ -129,7 +129,8 @@ pub(crate) async fn move_to(
     Body(b): Body<dto::PlaceNode>,
 ) -> Answer {
     let (cluster, topology) = seen(&s, &c, &id, &node, &headers).await?;
-    let (node, to) = (nodes::find(&topology, &node)?, b.host.as_deref());
+    let node = nodes::find(&topology, &node)?;
+    let to = b.host.as_deref();
     let names = std::slice::from_ref(&node.name);
     if q.is_true("dry_run") {
         let placed = nodes::plan_move(&s.app, &topology, names, to).await?;

@@ -87,7 +87,8 @@ pub(crate) async fn events(State(s): State<Shared>, Extension(c): Extension<Call
     let view = get(&s, &c, &id).await?;
     let stream = until_over(s.app.runner.watch(&view.id)).take_until(s.shutdown.clone().cancelled_owned());
     let events = stream.then(move |view| {
-        let (s, c) = (s.clone(), c.clone());
+        let s = s.clone();
+        let c = c.clone();
         async move {
             let operation = with_remedies(&s, &c, redact_operation(&c.actor, view)).await;
             Ok::<_, Infallible>(Event::default().json_data(operation).unwrap_or_default())

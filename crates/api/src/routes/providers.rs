@@ -38,7 +38,8 @@ pub(super) fn order(
 async fn view(s: &Shared, account: Account) -> Result<dto::Provider> {
     let machine_count = accounts::machines(&s.app).await?.iter().filter(|machine| machine.provider == account.id).count() as u32;
     let Account { id, name, kind, endpoint, access_key, image, ssh_keys: ssh_public_keys, max_machines, created_at } = account;
-    let (id, experimental) = (id.to_string(), true);
+    let id = id.to_string();
+    let experimental = true;
     Ok(dto::Provider {
         id,
         name,

@@ -82,7 +82,8 @@ pub(crate) async fn recover(State(s): State<Shared>, Extension(c): Extension<Cal
         if !request.use_installed {
             state::hosts::found_builds::learn_from_backup(&s.app, &backup.facts).await?;
         }
-        let (engine, version) = (&backup.facts.engine, backup.facts.pinned_version());
+        let engine = &backup.facts.engine;
+        let version = backup.facts.pinned_version();
         let install = match state::hosts::engines::choose_for_data(&s.app, engine, &version, Mode::Single, request.use_installed).await {
             Ok(_) => None,
             Err(e) => Some(e.install.clone().ok_or(e)?),

@@ -45,7 +45,8 @@ fn would_resize(cluster: &Cluster, planned: Planned) -> Would<'static> {
 }
 
 pub(crate) async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -> Answer {
-    let (s, cluster) = (&on.shared, on.cluster().await?);
+    let s = &on.shared;
+    let cluster = on.cluster().await?;
     let planned = planned(s, &cluster, size).await?;
     if on.is_dry_run() {
         let is_planned = cluster.setup.maintenance.as_ref().is_some_and(|planned| planned.size.is_some());
@@ -62,7 +63,8 @@ fn may_change(c: &Caller, cluster: &Cluster, is_resize: bool) -> Answer<()> {
 }
 
 pub(crate) async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> Answer {
-    let (s, cluster) = (&on.shared, on.cluster().await?);
+    let s = &on.shared;
+    let cluster = on.cluster().await?;
     may_change(&on.caller, &cluster, b.size.is_some())?;
     let window = read_window(&b.window, b.time_zone.as_deref())?;
     let planned = match b.size {

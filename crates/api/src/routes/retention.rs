@@ -112,7 +112,8 @@ pub(crate) async fn apply(
     }
     confirmed(b.confirm.as_deref(), "name", cluster.name.as_str())?;
     let marked = retention::apply(&s.app, &cluster).await?;
-    let (backups, copies) = (marked.backups as u64, marked.copies as u64);
+    let backups = marked.backups as u64;
+    let copies = marked.copies as u64;
     Ok(Json(dto::Announced { cluster: cluster.name.to_string(), backups, copies }).into_response())
 }
 

@@ -128,8 +128,14 @@ pub(crate) fn wish(b: dto::SetSchedule) -> Result<SetSchedule> {
     if b.retention.is_some() && (b.retention_days.is_some() || b.keep_last.is_some()) {
         return Err(Error::invalid("retention", "retention rules cannot be combined with a number of days or of backups to keep"));
     }
-    let (retention, retention_days, keep_last) = (b.retention, b.retention_days, b.keep_last);
-    let (name, time_zone, storages, copy_retention, overlap) = (b.name, b.time_zone, b.storages, b.copy_retention, b.overlap);
+    let retention = b.retention;
+    let retention_days = b.retention_days;
+    let keep_last = b.keep_last;
+    let name = b.name;
+    let time_zone = b.time_zone;
+    let storages = b.storages;
+    let copy_retention = b.copy_retention;
+    let overlap = b.overlap;
     Ok(SetSchedule { name, days, times, time_zone, retention, retention_days, keep_last, storages, copy_retention, overlap })
 }
 

@@ -25,7 +25,8 @@ use std::net::IpAddr;
 
 /// Counted before the password is checked, so that concurrent attempts are limited like sequential ones.
 pub(super) async fn counting<T>(s: &Shared, v: &Visitor, name: &str, work: impl Future<Output = Result<T>>) -> Answer<T> {
-    let (address, name) = (counted(v.peer), key(name));
+    let address = counted(v.peer);
+    let name = key(name);
     let known = people::known_addresses(&s.app, &name).await?;
     if let Some(wait) = wait(&s.tries, &s.tries_for, address, &name, &known) {
         return Err(auth::too_many(wait).into());
@@ -86,7 +87,11 @@ pub(crate) async fn sign_out(State(s): State<Shared>, Extension(v): Extension<Vi
 pub(crate) async fn look(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::LookAtLink>) -> Answer {
     let looked = counting(&s, &v, &v.peer.to_string(), people::link_info(&s.app, &b.token)).await?;
     let host = s.app.description().await.map_or_else(|_| "this machine".into(), |d| d.host_name);
-    let (kind, project, role, email, known) = (looked.kind, looked.project, looked.role, looked.email, looked.known);
+    let kind = looked.kind;
+    let project = looked.project;
+    let role = looked.role;
+    let email = looked.email;
+    let known = looked.known;
     Ok(Json(dto::LinkShown { kind, host, project, role, email, known }).into_response())
 }
 
@@ -112,7 +117,8 @@ mod tests {
 
     #[test]
     fn guesses_from_elsewhere_lock_nobody_out_at_a_known_address() {
-        let (tries, tries_for) = (Rate::new(2), Rate::new(3));
+        let tries = Rate::new(2);
+        let tries_for = Rate::new(3);
         let [one, two, home, new]: [IpAddr; 4] = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"].map(|text| text.parse().unwrap());
         let wait = |address| wait(&tries, &tries_for, address, "ada", &[home]);
         assert_eq!([one, one, two].map(wait), [None; 3]);

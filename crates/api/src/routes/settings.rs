@@ -56,7 +56,8 @@ pub(crate) async fn show_settings(State(s): State<Shared>, Extension(c): Extensi
 pub(crate) async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettings>) -> Answer {
     let change = settings::Change { settings: b.settings, recommended: b.recommended };
     let set = change.settings.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
-    let (s, cluster) = (&on.shared, on.cluster().await?);
+    let s = &on.shared;
+    let cluster = on.cluster().await?;
     let planned = settings::planned(&s.app, &cluster, &change).await?;
     let assumed = settings::assumed_units(&s.app, &cluster.engine, &set).await?;
     let warnings = settings::data_warnings(&s.app, &planned).await;

@@ -16,7 +16,8 @@ use mainstay_control::{
 use mainstay_model::{cluster::Cluster, text::count};
 
 pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer {
-    let (s, cluster) = (&on.shared, on.cluster().await?);
+    let s = &on.shared;
+    let cluster = on.cluster().await?;
     let planned = shard_count::plan(&s.app, &cluster, b.shards).await?;
     if on.is_dry_run() {
         return would(&cluster, b.shards, planned, s.app.agent.is_alone()).locking(cluster.id.as_str()).planned(s).await;
@@ -25,7 +26,9 @@ pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer 
 }
 
 fn would(cluster: &Cluster, shards: u32, planned: Planned, is_alone: bool) -> Would<'static> {
-    let (name, shards, slots) = (&cluster.name, count(shards, "shard"), count(planned.slots_to_move, "slot"));
+    let name = &cluster.name;
+    let shards = count(shards, "shard");
+    let slots = count(planned.slots_to_move, "slot");
     let mut would = match planned.converts {
         true => Would::of::<ConvertToShards>(format!("cluster {name} will get {shards}, and will lose its read-only endpoint"))
             .also("its primary will restart, and all connections will be closed; clients without cluster support will then get errors"),

@@ -61,7 +61,9 @@ pub(crate) fn read_window(window: &str, time_zone: Option<&str>) -> Result<Windo
 }
 
 async fn would_upgrade(s: &Shared, cluster: &Cluster, planned: Planned, rehearse_only: bool, window: Option<Window>) -> Answer {
-    let (name, from, to) = (&cluster.name, &cluster.version, &planned.to.version);
+    let name = &cluster.name;
+    let from = &cluster.version;
+    let to = &planned.to.version;
     // After a rehearsal, the upgrade waits until the cluster is free.
     let is_refused = matches!(planned.how, How::Restart);
     let summary = format!("cluster {name} will be upgraded from {from} to {to}");

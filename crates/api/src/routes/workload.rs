@@ -36,7 +36,8 @@ async fn end(s: &Shared, c: &Caller, Path((id, node, session)): Session, termina
 }
 
 pub(crate) async fn top_queries(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
-    let (cluster, now) = (find(&s, &c, &id).await?, s.app.now());
+    let cluster = find(&s, &c, &id).await?;
+    let now = s.app.now();
     let until = q.time("until", now)?.map_or(now, |until| until.min(now));
     let since = q.time("since", now)?.unwrap_or(until.plus_seconds(-3600));
     let (found, warnings) = inspect::top_queries(&s.app, &cluster, (since, until), c.is_viewer()).await?;

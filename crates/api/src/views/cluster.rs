@@ -33,8 +33,10 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
     let endpoint = |a: &SocketAddress| dto::Endpoint { host: a.host.clone(), port: a.port, url: v.url_form.with(a) };
     let pooling = pooling(&v, endpoint);
     let shards = v.cluster.setup.shards.iter().filter(|_| v.cluster.deleted_at.is_none()).map(|one| shard(&v, one)).collect();
-    let (warnings, notes) = (warnings(&v, hosts), notes(&v));
-    let (maintenance_window, last_maintenance) = (maintenance_window(&v), last_maintenance(&v));
+    let warnings = warnings(&v, hosts);
+    let notes = notes(&v);
+    let maintenance_window = maintenance_window(&v);
+    let last_maintenance = last_maintenance(&v);
     let point_in_time = (v.log.keeping.is_some() || !v.log.spans.is_empty()).then(|| point_in_time(v.log));
     dto::Cluster {
         id: v.cluster.id.to_string(),
@@ -175,7 +177,8 @@ pub fn gap(s: Span) -> dto::Gap {
 }
 
 pub fn point_in_time(v: pitr::View) -> dto::PointInTime {
-    let (window, gaps) = (v.window(), v.gaps());
+    let window = v.window();
+    let gaps = v.gaps();
     let place = |p: pitr::PlaceView| dto::LogStorage { storage: p.storage_name, to: p.to, trouble: p.trouble };
     dto::PointInTime {
         on: v.keeping.is_some(),

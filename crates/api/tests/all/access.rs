@@ -93,11 +93,14 @@ async fn every_route_by_every_role() {
             };
             let got = status(&s, &endpoint, Some(token)).await;
             assert_eq!(got != 403, may, "{} as {}: {got}", endpoint.id, role.as_str());
-            assert!(got < 500 && got != 401, "{} as {}: {got}", endpoint.id, role.as_str());
+            assert!(got < 500, "{} as {}: {got}", endpoint.id, role.as_str());
+            assert!(got != 401, "{} as {}: {got}", endpoint.id, role.as_str());
             rows += 1;
         }
         let got = status(&s, &endpoint, Some(&s.admin)).await;
-        assert!(got != 403 && got != 401 && got < 500, "{} as administrator: {got}", endpoint.id);
+        assert!(got != 403, "{} as administrator: {got}", endpoint.id);
+        assert!(got != 401, "{} as administrator: {got}", endpoint.id);
+        assert!(got < 500, "{} as administrator: {got}", endpoint.id);
     }
     assert!(rows > 200, "the table has shrunk: {rows}");
 }
@@ -193,13 +196,15 @@ async fn acts_and_refusals_are_in_the_audit_and_the_chain_holds() {
 
     let everything = s.get("/audit").await.to_string();
     let key = projects::recovery_key(&s.app, &s.project.id).await.unwrap();
-    assert!(everything.contains("exportRecoveryKey") && !everything.contains(key.reveal()), "a secret in the audit");
+    assert!(everything.contains("exportRecoveryKey"), "a secret in the audit");
+    assert!(!everything.contains(key.reveal()), "a secret in the audit");
     assert!(everything.contains("127.0.0.1"));
     // An admin of the project sees what was refused in it.
     let seen: serde_json::Value = s.send("GET", "/audit?result=refused", Some(&admin), None, &[]).await.json().await.unwrap();
     assert!(seen.to_string().contains("viewer-one"), "{seen}");
     let (status, verified) = s.admin("POST", "/audit/verify", json!({})).await;
-    assert!(status == 200 && verified["rows"].as_u64().unwrap() >= 5, "{verified}");
+    assert!(status == 200, "{verified}");
+    assert!(verified["rows"].as_u64().unwrap() >= 5, "{verified}");
 }
 
 /// A refused sign-in is recorded, although the user is unknown.
@@ -213,7 +218,9 @@ async fn what_is_turned_away_at_the_door_is_written_down() {
     let all = s.audit("action=turnedAway").await;
     assert_eq!(all.len(), 2, "{all:?}");
     for (row, part) in all.iter().zip(["host evil.example", "origin https://evil.example"]) {
-        assert!(row[0] == "anonymous" && row[2] == "refused" && row[4].contains(part), "{row:?}");
+        assert!(row[0] == "anonymous", "{row:?}");
+        assert!(row[2] == "refused", "{row:?}");
+        assert!(row[4].contains(part), "{row:?}");
         assert!(!row[4].contains("mst_"), "{row:?}");
     }
 }
@@ -223,11 +230,14 @@ async fn a_kit_holds_what_logs_in_and_the_audit_does_not() {
     let s = serve().await;
     s.admin("POST", "/clusters", json!({ "name": "shop", "engine": "ledger" })).await;
     let (status, kit) = s.admin("POST", "/projects/default/recovery-kit", json!({})).await;
-    assert!(status == 200 && kit["format"] == "mainstay-recovery-kit/1", "{kit}");
+    assert!(status == 200, "{kit}");
+    assert!(kit["format"] == "mainstay-recovery-kit/1", "{kit}");
     let key = projects::recovery_key(&s.app, &s.project.id).await.unwrap();
-    assert!(kit["key"] == key.reveal() && kit["storages"][0]["name"] == "local", "{kit}");
+    assert!(kit["key"] == key.reveal(), "{kit}");
+    assert!(kit["storages"][0]["name"] == "local", "{kit}");
     let everything = s.get("/audit").await.to_string();
-    assert!(everything.contains("exportRecoveryKit") && !everything.contains(key.reveal()), "a secret in the audit");
+    assert!(everything.contains("exportRecoveryKit"), "a secret in the audit");
+    assert!(!everything.contains(key.reveal()), "a secret in the audit");
     assert_eq!(s.get("/projects/default").await["recovery_key_exported"], true);
 }
 
@@ -236,7 +246,8 @@ async fn the_control_plane_key_is_saved_only_when_that_is_confirmed() {
     let s = serve().await;
     let (status, kit) = s.admin("POST", "/system/recovery-kit", json!({})).await;
     let key = kit["key"].as_str().unwrap();
-    assert!(status == 200 && kit["storages"][0]["name"] == "local", "{kit}");
+    assert!(status == 200, "{kit}");
+    assert!(kit["storages"][0]["name"] == "local", "{kit}");
     assert!(!s.admin("POST", "/projects/default/recovery-kit", json!({})).await.1.to_string().contains(key));
     assert!(s.get("/system/backups").await["key_saved_at"].is_null());
     assert!(s.admin("POST", "/system/recovery-kit/confirm", json!({ "key": key })).await.1["key_saved_at"].is_string());
@@ -245,7 +256,8 @@ async fn the_control_plane_key_is_saved_only_when_that_is_confirmed() {
     assert_eq!(s.problem("POST", "/system/recovery-kit/confirm", json!({ "key": key })).await.0, 422);
     assert!(s.get("/system/backups").await["key_saved_at"].is_null());
     let everything = s.get("/audit").await.to_string();
-    assert!(everything.contains("exportControlPlaneKit") && !everything.contains(key), "{everything}");
+    assert!(everything.contains("exportControlPlaneKit"), "{everything}");
+    assert!(!everything.contains(key), "{everything}");
 }
 
 #[tokio::test]
@@ -260,7 +272,8 @@ async fn the_audit_is_found_by_address_and_taken_along_as_a_file() {
     assert_eq!(file.headers()["content-disposition"], "attachment; filename=\"audit.csv\"");
     let text = file.text().await.unwrap();
     assert_eq!(text.lines().count(), 2, "{text}");
-    assert!(text.contains("\"createToken\"") && text.contains("\"127.0.0.1\""), "{text}");
+    assert!(text.contains("\"createToken\""), "{text}");
+    assert!(text.contains("\"127.0.0.1\""), "{text}");
     let rows: serde_json::Value = get("/audit/export?format=json&result=done").await.json().await.unwrap();
     assert!(rows.as_array().unwrap().iter().any(|r| r["action"] == "exportAudit"), "taking it along is in it too: {rows}");
     assert_eq!(get("/audit/export?format=pdf").await.status(), 422);

@@ -182,10 +182,12 @@ async fn the_error_of_the_script_is_only_shown_to_others() {
     let ci = Limited::new(&s, "ci", "?").await;
     let failed = s.ends(ci.copy(OWN).await).await;
     let message = failed.error.unwrap().message;
-    assert!(message.contains("what is that?") && message.contains("the backup of shop from"), "{message}");
+    assert!(message.contains("what is that?"), "{message}");
+    assert!(message.contains("the backup of shop from"), "{message}");
     for suffix in ["", "/events"] {
         let (_, answer) = ci.get(&format!("/operations/{}{suffix}", failed.id)).await;
-        assert!(answer.contains("script_failed") && !answer.contains("what is that"), "{answer}");
+        assert!(answer.contains("script_failed"), "{answer}");
+        assert!(!answer.contains("what is that"), "{answer}");
     }
 }
 

@@ -32,7 +32,8 @@ async fn members_see_their_projects_and_administrators_everything() {
 
     let all = report(&s, &s.admin, "").await;
     assert_eq!(names(&all, "no_host_failover", "open"), ["shop", "trial"]);
-    assert!(all["ready"] == false && all["includes_installation"] == true, "{all}");
+    assert!(all["ready"] == false, "{all}");
+    assert!(all["includes_installation"] == true, "{all}");
     assert_eq!(names(&report(&s, &s.admin, "?project=lab").await, "no_host_failover", "open"), ["trial"]);
 
     let viewer = s.token("viewer", Role::Viewer, &s.project).await;
@@ -84,10 +85,13 @@ async fn a_finding_is_accepted_on_purpose_and_reopened() {
     assert_eq!(post(&s, &admin, "/doctor/accept", body).await, 204);
     let after = report(&s, &admin, "").await;
     let accepted = &find(&after, "no_host_failover", "accepted").unwrap()["objects"][0]["accepted"];
-    assert!(accepted["by"] == "token:deputy" && accepted["reason"] == "staging", "{after}");
+    assert!(accepted["by"] == "token:deputy", "{after}");
+    assert!(accepted["reason"] == "staging", "{after}");
     assert!(find(&after, "no_host_failover", "open").is_none(), "{after}");
     let audit = s.audit("action=acceptFinding&result=done").await;
-    assert!(audit.len() == 1 && audit[0][3] == "shop" && audit[0][4].contains("staging"), "{audit:?}");
+    assert!(audit.len() == 1, "{audit:?}");
+    assert!(audit[0][3] == "shop", "{audit:?}");
+    assert!(audit[0][4].contains("staging"), "{audit:?}");
 
     assert_eq!(post(&s, &admin, "/doctor/reopen", json!({ "code": "no_host_failover", "name": "shop" })).await, 204);
     assert_eq!(names(&report(&s, &admin, "").await, "no_host_failover", "open"), ["shop"]);

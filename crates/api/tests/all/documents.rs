@@ -35,9 +35,11 @@ async fn the_page_loads_nothing_from_elsewhere() {
     let s = serve().await;
     let page = reqwest::get(format!("{}/api/docs", s.url)).await.unwrap();
     let policy = page.headers()["content-security-policy"].to_str().unwrap().to_string();
-    assert!(policy.contains("default-src 'self'") && !policy.contains("unsafe"), "{policy}");
+    assert!(policy.contains("default-src 'self'"), "{policy}");
+    assert!(!policy.contains("unsafe"), "{policy}");
     let text = page.text().await.unwrap();
-    assert!(!text.contains("http://") && !text.contains("https://"));
+    assert!(!text.contains("http://"));
+    assert!(!text.contains("https://"));
     for path in ["/api/docs/page.js", "/api/docs/page.css", "/api/v1/openapi.json", "/healthz"] {
         assert_eq!(reqwest::get(format!("{}{path}", s.url)).await.unwrap().status(), 200, "{path}");
     }

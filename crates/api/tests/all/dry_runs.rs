@@ -36,7 +36,8 @@ async fn it_is_refused_for_the_same_reason() {
     ] {
         let dry = s.problem(method, &format!("{path}?dry_run=true"), body.clone()).await;
         let real = s.problem(method, &path, body).await;
-        assert!(dry.0 >= 400 && dry.1 != "unknown_parameter", "{path}: {dry:?}");
+        assert!(dry.0 >= 400, "{path}: {dry:?}");
+        assert!(dry.1 != "unknown_parameter", "{path}: {dry:?}");
         assert_eq!((dry.0, &dry.2["detail"]), (real.0, &real.2["detail"]), "{path}");
     }
 }
@@ -67,7 +68,8 @@ async fn it_changes_nothing() {
         // The name of a parameter may be encoded.
         for query in ["dry_run=true", "dry%5Frun=true"] {
             let (status, plan) = s.admin(method, &format!("{path}?{query}"), body.clone()).await;
-            assert!(status == 200 && plan["summary"].is_array(), "{path}: {plan}");
+            assert!(status == 200, "{path}: {plan}");
+            assert!(plan["summary"].is_array(), "{path}: {plan}");
         }
         assert_eq!(everything(&s).await, before, "{method} {path}");
     }

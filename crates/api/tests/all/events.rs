@@ -112,7 +112,8 @@ async fn each_verbs_change_is_heard_as_its_route_answers_it() {
     let hook = json!({ "name": "ops", "kind": "webhook", "url": "ok", "secret": "0123456789abcdef" });
     let (_, notifier) = s.admin("POST", "/notifiers", hook).await;
     let heard = ear.hears("notifier", is("put")).await;
-    assert!(heard["object"]["id"] == notifier["id"] && !heard.to_string().contains("0123456789abcdef"), "{heard}");
+    assert!(heard["object"]["id"] == notifier["id"], "{heard}");
+    assert!(!heard.to_string().contains("0123456789abcdef"), "{heard}");
     crate::notices::raised(&s).await;
     ear.hears("alert", is("put")).await;
 }
@@ -122,18 +123,21 @@ async fn whoever_comes_back_hears_what_was_missed_and_strangers_nothing() {
     let s = serve().await;
     let other = s.other_project().await;
     let stranger = s.token("stranger", Role::Owner, &other).await;
-    let (mut ear, mut theirs) = (Ear::open(&s, &s.admin, None).await, Ear::open(&s, &stranger, None).await);
+    let mut ear = Ear::open(&s, &s.admin, None).await;
+    let mut theirs = Ear::open(&s, &stranger, None).await;
     ear.next().await;
     theirs.next().await;
     let dir = tempfile::tempdir().unwrap();
     let add = |name: &'static str| {
-        let (s, path) = (&s, dir.path().join(name));
+        let s = &s;
+        let path = dir.path().join(name);
         async move { s.admin("POST", "/storages", json!({ "name": name, "kind": "local", "path": path })).await }
     };
     assert_eq!(add("one").await.0, 201);
     ear.hears("storage", is("put")).await;
     let hello = Ear::open(&s, &s.admin, None).await.next().await.unwrap();
-    let (last, seq) = (hello.id.unwrap(), hello.data["seq"].as_u64().unwrap());
+    let last = hello.id.unwrap();
+    let seq = hello.data["seq"].as_u64().unwrap();
     assert_eq!(add("two").await.0, 201);
     ear.hears("storage", is("put")).await;
 

@@ -58,7 +58,9 @@ async fn every_object_of_another_project() {
         let own = ids.get(noun(&endpoint)).map(|id| endpoint.path.replace("{id}", id).replace("{node}", &node));
         let content = (endpoint.method.as_str() != "GET").then(|| body(&endpoint));
         let send = |path: String, content: Option<Value>| {
-            let (s, stranger, method) = (&s, &stranger, endpoint.method.as_str());
+            let s = &s;
+            let stranger = &stranger;
+            let method = endpoint.method.as_str();
             async move {
                 let answer = s.send(method, &path, Some(stranger), content, &[]).await;
                 (answer.status().as_u16(), answer.json::<Value>().await.unwrap_or_default())

@@ -60,18 +60,21 @@ async fn looks(s: &Served, cluster: &Value) {
     assert!(cluster["endpoints"]["read_write"]["url"].as_str().unwrap().contains("://"), "{cluster}");
     assert!(cluster["endpoints"]["read_only"].is_object(), "{cluster}");
     let login = s.get("/clusters/shop/credentials").await;
-    let (secret, rest) = (login["password"].as_str().unwrap().to_string(), login["url"].as_str().unwrap().split_once("://").unwrap().1);
+    let secret = login["password"].as_str().unwrap().to_string();
+    let rest = login["url"].as_str().unwrap().split_once("://").unwrap().1;
     assert_eq!(login["tls_url"], format!("tls://{rest}"));
     assert_eq!(s.get("/system/acme").await, json!({ "certificate": null }));
     let ca = s.send("GET", "/ca-certificate", Some(&viewer), None, &[]).await;
-    assert!(ca.headers()["content-disposition"].to_str().unwrap().contains("ca.pem") && ca.text().await.unwrap().starts_with("-----BEGIN"));
+    assert!(ca.headers()["content-disposition"].to_str().unwrap().contains("ca.pem"));
+    assert!(ca.text().await.unwrap().starts_with("-----BEGIN"));
     for path in
         ["/clusters/shop", "/clusters", "/clusters/shop/nodes", "/clusters/shop/settings", "/operations", "/clusters/shop/allow-list"]
     {
         let seen = s.send("GET", path, Some(&viewer), None, &[]).await;
         assert_eq!(seen.status(), 200, "{path}");
         let text = seen.text().await.unwrap();
-        assert!(!text.contains("password") && !text.contains(&secret), "{path}: {text}");
+        assert!(!text.contains("password"), "{path}: {text}");
+        assert!(!text.contains(&secret), "{path}: {text}");
     }
     let refused = s.send("GET", "/clusters/shop/credentials", Some(&viewer), None, &[]).await;
     assert_eq!(refused.status(), 403);
@@ -83,7 +86,8 @@ async fn looks(s: &Served, cluster: &Value) {
     }
     assert_eq!(s.problem("GET", "/clusters/shop/nodes/shop-1/logs?lines=0", Value::Null).await.0, 422);
     let curves = s.get("/clusters/shop/metrics").await;
-    let (times, nodes) = (curves["times"].as_array().unwrap().len(), curves["nodes"].as_array().unwrap());
+    let times = curves["times"].as_array().unwrap().len();
+    let nodes = curves["nodes"].as_array().unwrap();
     assert_eq!((times, curves["step_seconds"].as_i64()), (240, Some(15)));
     assert_eq!(nodes.iter().map(|n| n["role"].as_str().unwrap()).collect::<Vec<_>>(), ["primary", "replica"]);
     assert!(nodes.iter().flat_map(|n| n["series"].as_object().unwrap().values()).all(|v| v.as_array().unwrap().len() == times));
@@ -98,7 +102,8 @@ async fn backups(s: &Served) -> Value {
     let backup = back_up(s, json!({ "description": "<img src=x onerror=alert(1)>", "keep": true })).await;
     assert_eq!((&backup["status"], &backup["proof"], &backup["method"]), (&json!("completed"), &json!("verified"), &json!("Manual local")));
     assert_eq!((&backup["cluster"], &backup["expires_at"]), (&json!("shop"), &Value::Null));
-    assert!(backup["position"].is_string() && backup["keep_reason"].as_str().unwrap().contains("kept"), "{backup}");
+    assert!(backup["position"].is_string(), "{backup}");
+    assert!(backup["keep_reason"].as_str().unwrap().contains("kept"), "{backup}");
     assert_eq!(backup["description"], "<img src=x onerror=alert(1)>", "text stays text");
     let id = backup["id"].as_str().unwrap();
     let path = format!("/backups/{id}");
@@ -253,7 +258,8 @@ async fn a_dump_is_uploaded_checked_and_loaded() {
     assert_eq!((&plan["possible"], &plan["cluster"]), (&json!(true), &json!("shop")), "{plan}");
     assert_eq!(s.problem("POST", "/migrations", request.clone()).await.0, 428);
     let start = |hash: String| {
-        let (s, request) = (&s, request.clone());
+        let s = &s;
+        let request = request.clone();
         async move { s.send("POST", "/migrations", Some(&s.admin), Some(request), &[("if-match", &hash)]).await }
     };
     assert_eq!(start("other".into()).await.status(), 412);

@@ -22,7 +22,8 @@ async fn a_window_keeps_what_is_not_named_and_refuses_what_cannot_work() {
     assert!(window["next_begins_at"].is_string(), "{window}");
 
     let (status, plan) = s.admin("PATCH", &format!("{PATH}?dry_run=true"), json!({ "window": "sun 5-3" })).await;
-    assert!(status == 200 && plan["summary"].to_string().contains("sun 05:00-03:00 (Europe/Berlin), 22h long"), "{plan}");
+    assert!(status == 200, "{plan}");
+    assert!(plan["summary"].to_string().contains("sun 05:00-03:00 (Europe/Berlin), 22h long"), "{plan}");
     assert_eq!(saved().await["window"], "sat 23:00-01:00");
 
     let unsupported = json!({ "name": "books", "engine": "ledger", "maintenance_window": { "auto_upgrade": true } });

@@ -33,10 +33,12 @@ async fn a_replayed_verb_says_where_its_operation_is() {
     let s = serve().await;
     let body = json!({ "name": "shop", "engine": "ledger" });
     let send = || s.send("POST", "/clusters", Some(&s.admin), Some(body.clone()), &[("idempotency-key", "k")]);
-    let (first, again) = (send().await, send().await);
+    let first = send().await;
+    let again = send().await;
     assert_eq!((first.status(), again.status()), (reqwest::StatusCode::ACCEPTED, reqwest::StatusCode::ACCEPTED));
     assert_eq!(first.headers()["location"], again.headers()["location"]);
-    assert!(again.headers().contains_key("idempotency-replayed") && !first.headers().contains_key("idempotency-replayed"));
+    assert!(again.headers().contains_key("idempotency-replayed"));
+    assert!(!first.headers().contains_key("idempotency-replayed"));
     assert_eq!(first.json::<Value>().await.unwrap(), again.json::<Value>().await.unwrap());
 }
 
@@ -72,7 +74,8 @@ async fn keys_that_are_none_are_refused() {
 async fn a_caller_that_hangs_up_leaves_nothing_half_done() {
     let s = serve().await;
     for i in 0..20 {
-        let (name, key) = (format!("gone-{i}"), format!("g{i}"));
+        let name = format!("gone-{i}");
+        let key = format!("g{i}");
         let body = json!({ "name": name, "role": "viewer" }).to_string();
         let host = s.url.trim_start_matches("http://");
         let request = format!(

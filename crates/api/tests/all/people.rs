@@ -36,7 +36,9 @@ pub async fn open(s: &Served, path: &str, body: Value) -> Response {
 
 pub fn browser<'a>(s: &'a Served, answer: &Response) -> Browser<'a> {
     let set = answer.headers()["set-cookie"].to_str().unwrap();
-    assert!(set.starts_with("mainstay_session=mss_") && set.contains("HttpOnly; SameSite=Strict") && !set.contains("Secure"), "{set}");
+    assert!(set.starts_with("mainstay_session=mss_"), "{set}");
+    assert!(set.contains("HttpOnly; SameSite=Strict"), "{set}");
+    assert!(!set.contains("Secure"), "{set}");
     Browser { s, cookie: set.split(';').next().unwrap().to_string() }
 }
 
@@ -171,7 +173,8 @@ async fn a_session_does_nothing_that_the_page_did_not_ask_for() {
 async fn sessions_end_by_hand_with_the_password_and_with_the_person() {
     let s = serve().await;
     let ada = first(&s).await;
-    let (one, two) = (sign_in(&s, "ada").await, sign_in(&s, "ada").await);
+    let one = sign_in(&s, "ada").await;
+    let two = sign_in(&s, "ada").await;
     let list = one.json("GET", "/me/sessions", Value::Null).await;
     let items = list["items"].as_array().unwrap();
     assert_eq!((items.len(), items.iter().filter(|i| i["current"] == true).count()), (3, 1), "{list}");
@@ -211,7 +214,8 @@ async fn a_session_ends_when_it_is_idle_or_old() {
     let session = people::sessions(&s.app, &user.id).await.unwrap().remove(0);
     assert!(session.expires_at <= s.app.now().plus_days(7));
     let touch = |at: Time| {
-        let (s, id) = (&s, session.id.clone());
+        let s = &s;
+        let id = session.id.clone();
         async move {
             let mut tx = s.app.store.begin_write().await.unwrap();
             mainstay_store::sessions::touch(&mut tx, &id, at).await.unwrap();
@@ -351,7 +355,9 @@ async fn who_signed_in_and_who_did_not_is_in_the_audit() {
     has("anonymous", "signIn", "refused", "Ada");
     has("user:Ada", "inviteMember", "done", "default");
     let text = s.get("/audit").await.to_string();
-    assert!(!text.contains("hunter2") && !text.contains("msl_") && !text.contains("mss_"), "{text}");
+    assert!(!text.contains("hunter2"), "{text}");
+    assert!(!text.contains("msl_"), "{text}");
+    assert!(!text.contains("mss_"), "{text}");
     // A project's own admins do not read who signs in to the installation.
     let admin = s.token("reader", Role::Admin, &s.project).await;
     let seen: Value = s.send("GET", "/audit", Some(&admin), None, &[]).await.json().await.unwrap();

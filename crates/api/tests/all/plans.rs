@@ -48,7 +48,8 @@ async fn a_file_with_a_mistake_changes_nothing_and_is_told() {
     write(&s, "[tiny]\ncpus = 1\nmemory = \"512MB\"\ndisk = \"5GB\"\n\n[huge]\ncpus = many\n");
     assert_eq!(names(&s).await, ["this-machine", "tiny"]);
     let told = warning(&s).await.unwrap();
-    assert!(told.starts_with("plans.toml is not used: line 7: ") && told.ends_with("the previous plans stay in use"), "{told}");
+    assert!(told.starts_with("plans.toml is not used: line 7: "), "{told}");
+    assert!(told.ends_with("the previous plans stay in use"), "{told}");
     let (status, code, problem) = s.problem("POST", "/clusters", json!({ "name": "shop", "engine": "ledger", "plan": "huge" })).await;
     assert_eq!((status, code.as_str(), &problem["field"]), (422, "invalid_field", &json!("plan")));
     assert!(problem["detail"].as_str().unwrap().contains("line 7"), "{problem}");

@@ -44,7 +44,8 @@ async fn hostile_names() {
             assert_eq!((status, code.as_str(), problem["field"].as_str()), (422, "invalid_name", Some("name")), "{path} {name:?}");
             let detail = problem["detail"].as_str().unwrap();
             assert!(detail.contains("^[a-z][a-z0-9-]{0,38}[a-z0-9]$"), "{detail}");
-            assert!(detail.len() < 700 && !detail.chars().any(|c| c.is_control() || c == '\u{202e}'), "{detail:?}");
+            assert!(detail.len() < 700, "{detail:?}");
+            assert!(!detail.chars().any(|c| c.is_control() || c == '\u{202e}'), "{detail:?}");
         }
         // As a path segment it is nobody, and answered as such.
         let escaped = mainstay_api_types::request::segment(name);
@@ -188,7 +189,9 @@ async fn every_answer_is_guarded_against_browsers() {
     for path in ["/api/v1/clusters", "/api/v1/nothing", "/api/docs", "/healthz"] {
         let headers = reqwest::get(format!("{}{path}", s.url)).await.unwrap().headers().clone();
         let policy = headers["content-security-policy"].to_str().unwrap();
-        assert!(policy.contains("default-src 'self'") && policy.contains("frame-ancestors 'none'") && !policy.contains("unsafe"), "{path}");
+        assert!(policy.contains("default-src 'self'"), "{path}");
+        assert!(policy.contains("frame-ancestors 'none'"), "{path}");
+        assert!(!policy.contains("unsafe"), "{path}");
         assert_eq!(
             (&headers["x-content-type-options"], &headers["cache-control"]),
             (&"nosniff".parse().unwrap(), &"no-store".parse().unwrap())
@@ -211,7 +214,8 @@ async fn other_sites_and_other_names_are_refused() {
     assert_eq!(stop(vec![("x-forwarded-for", "10.9.8.7"), ("x-forwarded-host", "evil.example")]).await.status(), 404);
     // The peer is who connected, whatever a header says.
     let rows = s.get("/audit").await.to_string();
-    assert!(rows.contains("127.0.0.1") && !rows.contains("10.9.8.7"), "{rows}");
+    assert!(rows.contains("127.0.0.1"), "{rows}");
+    assert!(!rows.contains("10.9.8.7"), "{rows}");
 }
 
 #[tokio::test]
@@ -268,7 +272,8 @@ async fn dry_run_answers_with_the_steps_and_does_nothing() {
     let s = serve().await;
     let (status, plan) = s.admin("POST", "/clusters?dry_run=true", json!({ "name": "abc", "engine": "ledger", "replicas": 2 })).await;
     assert_eq!(status, 200);
-    assert!(plan["steps"].as_array().unwrap().len() > 3 && plan["warnings"][0].is_string(), "{plan}");
+    assert!(plan["steps"].as_array().unwrap().len() > 3, "{plan}");
+    assert!(plan["warnings"][0].is_string(), "{plan}");
     assert_eq!(s.get("/operations").await["items"], json!([]));
     assert_eq!(s.get("/audit").await["items"], json!([]));
     let (status, code, _) = s.problem("POST", "/clusters?dry_run=true", json!({ "name": "a;id", "engine": "ledger" })).await;

@@ -25,7 +25,8 @@ async fn a_change_of_policy_is_shown_then_announced_and_can_be_undone() {
     assert_eq!(today, json!({ "cluster": "shop", "manual_keep_last": null, "manual_limit": false, "min_keep": 2, "from": "replica" }));
     let reason = |b: &Value| b["keep_reason"].as_str().unwrap().to_string();
     let first = s.get(&format!("/backups/{}", made[0])).await;
-    assert!(reason(&first).starts_with("7 days, until ") && first["expires_at"].is_string(), "{first}");
+    assert!(reason(&first).starts_with("7 days, until "), "{first}");
+    assert!(first["expires_at"].is_string(), "{first}");
     let asked = s.get(&format!("/backups/{kept}")).await;
     assert_eq!((reason(&asked), &asked["expires_at"]), ("kept until deleted".into(), &Value::Null));
 
@@ -33,10 +34,9 @@ async fn a_change_of_policy_is_shown_then_announced_and_can_be_undone() {
     let (status, plan) = s.admin("PUT", &format!("{policy}?dry_run=true"), change.clone()).await;
     assert_eq!(status, 200, "{plan}");
     let said = plan["summary"].to_string();
-    assert!(
-        said.contains("2 backups will be deleted, including 2 of 4 good ones") && said.contains(&made[0]) && said.contains(&made[1]),
-        "{said}"
-    );
+    assert!(said.contains("2 backups will be deleted, including 2 of 4 good ones"), "{said}");
+    assert!(said.contains(&made[0]), "{said}");
+    assert!(said.contains(&made[1]), "{said}");
     assert_eq!(s.get(policy).await, today);
     // Two of them would go, and nobody typed the name.
     assert_eq!(s.problem("PUT", policy, change.clone()).await.1, "confirmation_mismatch");
@@ -45,7 +45,8 @@ async fn a_change_of_policy_is_shown_then_announced_and_can_be_undone() {
 
     let gone = s.get(&format!("/backups/{}", made[0])).await;
     assert_eq!(gone["status"], "deleting");
-    assert!(gone["deleting_until"].is_string() && reason(&gone).contains("it is not one of the newest 2"), "{gone}");
+    assert!(gone["deleting_until"].is_string(), "{gone}");
+    assert!(reason(&gone).contains("it is not one of the newest 2"), "{gone}");
     assert_eq!(reason(&s.get(&format!("/backups/{}", made[2])).await), "one of the newest 2");
     assert_eq!(s.problem("POST", "/restores/plan", json!({ "backup": made[0], "new": "copy" })).await.1, "backup_not_restorable");
     let (status, back) = s.admin("POST", &format!("/backups/{}/undelete", made[0]), json!({})).await;
@@ -70,7 +71,8 @@ async fn one_backup_by_hand_an_hour() {
     let wait: u64 = refused.headers()["retry-after"].to_str().unwrap().parse().unwrap();
     assert!((3000..=3600).contains(&wait), "{wait}");
     let problem: Value = refused.json().await.unwrap();
-    assert!(problem["code"] == "manual_limit" && problem["detail"].to_string().contains(&first), "{problem}");
+    assert!(problem["code"] == "manual_limit", "{problem}");
+    assert!(problem["detail"].to_string().contains(&first), "{problem}");
     // It is lifted by deleting the one, which is the last good one, and says so.
     let plan = s.admin("DELETE", &format!("/backups/{first}?dry_run=true"), json!({})).await.1;
     assert!(plan["warnings"].to_string().contains("last good backup of shop"), "{plan}");
@@ -88,7 +90,8 @@ async fn a_deleted_cluster_comes_back_from_the_bin() {
     let schedule = s.get("/clusters/shop/schedules").await["items"][0]["id"].clone();
     s.does("DELETE", "/clusters/shop", json!({ "confirm": "shop" })).await;
     let deleted = s.get("/clusters?deleted=true").await["items"][0].clone();
-    assert!(deleted["deleted_until"].is_string() && deleted["status"] == "deleted", "{deleted}");
+    assert!(deleted["deleted_until"].is_string(), "{deleted}");
+    assert!(deleted["status"] == "deleted", "{deleted}");
     let last = s.get("/backups?kind=final").await["items"][0].clone();
     assert!(last["keep_reason"].as_str().unwrap().starts_with("final, until "), "{last}");
     assert_eq!(last["expires_at"], deleted["deleted_until"]);
@@ -97,11 +100,13 @@ async fn a_deleted_cluster_comes_back_from_the_bin() {
     s.does("POST", "/clusters", json!({ "name": "shop", "engine": "memo" })).await;
     let (status, code, problem) = s.problem("POST", &format!("/clusters/{}/undelete", before["id"].as_str().unwrap()), json!({})).await;
     assert_eq!((status, code.as_str()), (409, "name_taken"));
-    assert!(problem["detail"].as_str().unwrap().contains("choose another name") && problem["field"] == "as", "{problem}");
+    assert!(problem["detail"].as_str().unwrap().contains("choose another name"), "{problem}");
+    assert!(problem["field"] == "as", "{problem}");
     s.does("DELETE", "/clusters/shop", json!({ "confirm": "shop", "skip_final_backup": true })).await;
     // The namesake had no backup, so it is not in the recycle bin.
     let listed = s.get("/clusters?deleted=true").await["items"].clone();
-    assert!(listed[0]["id"] == last["cluster_id"] && listed[0]["in_recycle_bin"] == true, "{listed}");
+    assert!(listed[0]["id"] == last["cluster_id"], "{listed}");
+    assert!(listed[0]["in_recycle_bin"] == true, "{listed}");
     assert_eq!(listed[1]["in_recycle_bin"], false);
 
     s.does("POST", "/clusters/shop/undelete", json!({})).await;

@@ -36,7 +36,8 @@ async fn a_new_cluster_has_the_one_that_was_asked_for() {
     assert_eq!(s.problem("GET", "/clusters/shop", Value::Null).await.0, 404, "refused as a whole");
     assert_eq!(s.admin("POST", "/clusters", wanted("local")).await.0, 202);
     let all = s.get("/clusters/shop/schedules").await["items"].clone();
-    let (one, count) = (&all[0], all.as_array().unwrap().len());
+    let one = &all[0];
+    let count = all.as_array().unwrap().len();
     assert_eq!((count, &one["name"], &one["times"], &one["time_zone"]), (1, &json!("default"), &json!(["04:30"]), &json!("Asia/Tokyo")));
 }
 
@@ -91,7 +92,8 @@ async fn a_preview_sets_nothing() {
     assert_eq!(status, 200, "{preview}");
     assert_eq!((&preview["sentence"], &preview["cluster"]), (&json!("every day at 03:00 (Asia/Kolkata)"), &json!("shop")));
     let runs: Vec<Time> = serde_json::from_value(preview["next_runs"].clone()).unwrap();
-    assert!(runs.len() == 3 && runs.iter().all(|t| t.to_string().contains("T21:30:00")), "{runs:?}");
+    assert!(runs.len() == 3, "{runs:?}");
+    assert!(runs.iter().all(|t| t.to_string().contains("T21:30:00")), "{runs:?}");
     assert!(preview["on_the_wall"][0].as_str().unwrap().ends_with("03:00 +05:30"), "{preview}");
     assert_eq!(s.problem("POST", "/clusters/shop/schedules/preview?count=0", json!({})).await.2["field"], "count");
     assert_eq!(s.get("/clusters/shop/schedules").await, before);
@@ -126,7 +128,8 @@ async fn what_makes_no_sense_is_refused() {
     ];
     for (body, field) in bad {
         let (status, _, problem) = s.problem("POST", "/clusters/shop/schedules", body.clone()).await;
-        assert!((400..500).contains(&status) && problem["field"] == field, "{body}: {problem}");
+        assert!((400..500).contains(&status), "{body}: {problem}");
+        assert!(problem["field"] == field, "{body}: {problem}");
     }
     assert_eq!(s.get("/clusters/shop/schedules").await, before);
 }
@@ -186,11 +189,13 @@ async fn a_groups_schedule_and_its_members() {
     assert_eq!(stale.status(), 412);
     for (members, why) in [(json!(["shop"]), "2 to"), (json!(["shop", "shop"]), "twice"), (json!(["shop", "nobody"]), "nobody")] {
         let (_, _, problem) = s.problem("PATCH", "/groups/both", json!({ "members": members })).await;
-        assert!(problem["field"] == "members" && problem["detail"].as_str().unwrap().contains(why), "{problem}");
+        assert!(problem["field"] == "members", "{problem}");
+        assert!(problem["detail"].as_str().unwrap().contains(why), "{problem}");
     }
     let made = s.does("POST", "/groups/both/backups", json!({})).await.output["group_backup"].as_str().unwrap().to_string();
     let (_, pinned) = s.admin("POST", &format!("/group-backups/{made}/pin"), Value::Null).await;
-    assert!(pinned["pinned"] == json!(true) && pinned["parts"].as_array().unwrap().iter().all(|p| p["backup"]["pinned"] == json!(true)));
+    assert!(pinned["pinned"] == json!(true));
+    assert!(pinned["parts"].as_array().unwrap().iter().all(|p| p["backup"]["pinned"] == json!(true)));
     let part = pinned["parts"][0]["backup_id"].as_str().unwrap().to_string();
     assert_eq!(pinned["parts"][0]["backup"]["group_backup"], json!(made));
     assert_eq!(s.problem("DELETE", &format!("/backups/{part}?dry_run=true"), json!({})).await.1, "backup_pinned");

@@ -66,8 +66,10 @@ async fn a_setup_needs_the_password_and_counts_once_it_is_confirmed() {
     ada.json("DELETE", "/me/second-factor", json!({ "password": PASSWORD, "code": app.code(&s, 30) })).await;
     assert_eq!(attempt(&s, "ada", None).await, "200");
     let audit = s.get("/audit").await.to_string();
-    assert!(audit.contains("confirmSecondFactor") && audit.contains("disableSecondFactor"), "{audit}");
-    assert!(!audit.contains(app.0["secret"].as_str().unwrap()) && !audit.contains(PASSWORD), "{audit}");
+    assert!(audit.contains("confirmSecondFactor"), "{audit}");
+    assert!(audit.contains("disableSecondFactor"), "{audit}");
+    assert!(!audit.contains(app.0["secret"].as_str().unwrap()), "{audit}");
+    assert!(!audit.contains(PASSWORD), "{audit}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

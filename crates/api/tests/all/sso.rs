@@ -26,7 +26,8 @@ struct Reply {
 impl Reply {
     #[track_caller]
     fn expect_cookie(self) -> String {
-        assert!(self.status < 300 && !self.cookie.is_empty(), "{}", self.body);
+        assert!(self.status < 300, "{}", self.body);
+        assert!(!self.cookie.is_empty(), "{}", self.body);
         self.cookie
     }
 
@@ -126,7 +127,8 @@ async fn a_group_gives_a_role_and_its_loss_ends_sessions_and_tokens() {
     administer(&s, "DELETE", "/projects/default/members/bob", Value::Null).await;
     sign_in(&s, &p, "bob").await.expect_refusal(403, "no_project", "sales");
     let everything = format!("{} {}", s.get("/audit").await, s.get("/sso").await);
-    assert!(everything.contains("user:bob") && !everything.contains(CLIENT_SECRET), "{everything}");
+    assert!(everything.contains("user:bob"), "{everything}");
+    assert!(!everything.contains(CLIENT_SECRET), "{everything}");
 }
 
 #[tokio::test]

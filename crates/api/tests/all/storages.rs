@@ -55,7 +55,8 @@ async fn a_secret_goes_in_and_never_comes_out() {
             s.get("/audit").await.to_string(),
             serde_json::to_string(&row).unwrap(),
         ];
-        assert!(!seen.concat().contains("secret-indeed") && !seen.concat().contains("c2VjcmV0"), "{seen:?}");
+        assert!(!seen.concat().contains("secret-indeed"), "{seen:?}");
+        assert!(!seen.concat().contains("c2VjcmV0"), "{seen:?}");
         let (status, _) = s.admin("DELETE", &format!("/storages/{name}"), Value::Null).await;
         assert_eq!(status, 204);
         let kept =
@@ -197,7 +198,8 @@ async fn what_logs_in_is_changed_and_tried_first() {
     let new = json!({ "access_key": "new", "secret_key": "new-secret", "parallel": 3 });
     s.world.as_ref().unwrap().faults.fail("storage.check", 1, Error::unavailable("away".into(), "it refuses this key"));
     let (status, _, problem) = s.problem("PATCH", "/storages/cloud", new.clone()).await;
-    assert!(status == 503 && problem["detail"].as_str().unwrap().contains("refuses this key"), "{problem}");
+    assert!(status == 503, "{problem}");
+    assert!(problem["detail"].as_str().unwrap().contains("refuses this key"), "{problem}");
     let login = async || {
         let row = storages::resolve(&s.app, &s.project.id, "cloud").await.unwrap();
         let spec = storages::spec(&s.app.store, &row).await.unwrap();
@@ -231,7 +233,8 @@ async fn a_rekeyed_storage_is_two() {
     assert_eq!(s.get("/storages").await["items"].as_array().unwrap().len(), 1, "nothing was done");
 
     s.does("POST", "/storages/local/rekey", json!({})).await;
-    let (new, old) = (s.get("/storages/local").await, s.get("/storages/local-edition-1").await);
+    let new = s.get("/storages/local").await;
+    let old = s.get("/storages/local-edition-1").await;
     assert_eq!((&new["edition"], &new["rekeyed"], &old["edition"], &old["rekeyed"]), (&json!(2), &json!(false), &json!(1), &json!(true)));
     assert_eq!(new["location"], old["location"]);
     assert!(s.audit("action=rekeyStorage").await.iter().any(|r| r[3] == "local"));

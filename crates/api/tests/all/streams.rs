@@ -89,7 +89,8 @@ async fn monitoring_reads_what_there_is_with_a_token_or_from_here() {
     mainstay_control::tasks::supervisor::activate(&s.app, "tidy", async { Ok(()) }).await;
     let (status, media, text) = get(None, false).await;
     assert!(text.contains("mainstay_task_last_run_successful{task=\"tidy\"} 1.0\n"), "{text}");
-    assert!(status == 200 && media.starts_with("text/plain; version=0.0.4"), "{status} {media}");
+    assert!(status == 200, "{status} {media}");
+    assert!(media.starts_with("text/plain; version=0.0.4"), "{status} {media}");
     assert!(text.contains("# TYPE mainstay_task_panics_total counter\nmainstay_task_panics_total{"), "{text}");
     assert!(
         text.contains("mainstay_cluster_status{project=\"default\",cluster=\"shop\",engine=\"memo\",status=\"running\"} 1.0\n"),
@@ -99,10 +100,13 @@ async fn monitoring_reads_what_there_is_with_a_token_or_from_here() {
     let openmetrics = request.send().await.unwrap();
     assert!(openmetrics.headers()["content-type"].to_str().unwrap().starts_with("application/openmetrics-text"));
     assert!(openmetrics.text().await.unwrap().contains("# TYPE mainstay_task_panics counter\nmainstay_task_panics_total{"));
-    assert!(text.contains("mainstay_cluster_up{project=\"default\",cluster=\"shop\"} 1.0\n") && text.ends_with("# EOF\n"), "{text}");
+    assert!(text.contains("mainstay_cluster_up{project=\"default\",cluster=\"shop\"} 1.0\n"), "{text}");
+    assert!(text.ends_with("# EOF\n"), "{text}");
     assert_eq!(get(None, true).await.0, 401, "a proxy speaks for anybody");
     assert_eq!(get(Some("mst_wrong"), false).await.0, 401);
     let stranger = s.token("stranger", Role::Viewer, &other).await;
     let (status, _, text) = get(Some(&stranger), false).await;
-    assert!(status == 200 && text.contains("project=\"other\"") && !text.contains("default"), "{text}");
+    assert!(status == 200, "{text}");
+    assert!(text.contains("project=\"other\""), "{text}");
+    assert!(!text.contains("default"), "{text}");
 }

@@ -187,7 +187,8 @@ async fn over(performer: Arc<dyn Performer>, world: Option<FakeWorld>) -> Served
     let dir = tempfile::tempdir().unwrap();
     let stop = CancellationToken::new();
     let socket = dir.path().join("agent.sock");
-    let (path, ended) = (socket.clone(), stop.clone());
+    let path = socket.clone();
+    let ended = stop.clone();
     tokio::spawn(async move { mainstay_rpc::serve(&path, performer, ended.cancelled_owned()).await });
     let url = mainstay_store::sqlite_url(&dir.path().join("db")).unwrap();
     let store = Store::open(&url, Sealer::generate().unwrap()).await.unwrap();

@@ -125,12 +125,15 @@ async fn statements_go_through_and_are_counted_and_not_kept() {
     assert!(matches!(several.last(), Some(ConsoleSaid::Notice { text }) if text == "2 more of this line were not run"), "{several:?}");
     let many = ask(&mut terminal, "many 5000;").await;
     let Some(ConsoleSaid::Done(done)) = many.last() else { panic!("{many:?}") };
-    assert!(values(&many).len() == SHOWN_ROWS && done.rows == Some(5000) && done.cut.is_some(), "{done:?}");
+    assert!(values(&many).len() == SHOWN_ROWS, "{done:?}");
+    assert!(done.rows == Some(5000), "{done:?}");
+    assert!(done.cut.is_some(), "{done:?}");
     let mut script = client(&s, &token).terminal(&open_terminal("shop", "shop-1").with_query(&[("full", "true")])).await.unwrap();
     script.next().await.unwrap();
     script.next().await.unwrap();
     let all = ask(&mut script, "many 5000;").await;
-    assert!(values(&all).len() == 5000 && matches!(all.last(), Some(ConsoleSaid::Done(done)) if done.cut.is_none()), "in full");
+    assert!(values(&all).len() == 5000, "in full");
+    assert!(matches!(all.last(), Some(ConsoleSaid::Done(done)) if done.cut.is_none()), "in full");
     script.tell(&line("quit;")).await.unwrap();
     assert_eq!(ended(&mut script).await.code, "closed");
     // A transaction that is open ends with the terminal.
@@ -150,7 +153,8 @@ async fn statements_go_through_and_are_counted_and_not_kept() {
     assert!(rows.iter().all(|r| r[0] == "token:ada" && r[2] == "done" && r[4].contains("shop-1") && r[4].contains("seconds")), "{rows:?}");
     assert!(rows[1][4].ends_with("statements 8"), "{rows:?}");
     let opened = s.audit("object=shop&action=openTerminal").await;
-    assert!(opened.len() == 3 && opened.iter().all(|r| r[2] == "done" && r[4].contains("shop-1")), "{opened:?}");
+    assert!(opened.len() == 3, "{opened:?}");
+    assert!(opened.iter().all(|r| r[2] == "done" && r[4].contains("shop-1")), "{opened:?}");
     assert!(!s.get("/audit").await.to_string().contains("secret-"), "what was typed is in the audit");
 }
 
@@ -177,7 +181,8 @@ async fn only_those_who_may_get_one() {
     assert!(open(&s, &admin).await.is_ok());
     s.does("POST", "/clusters/shop/stop", json!({})).await;
     let stopped = open(&s, &admin).await.err().unwrap();
-    assert!(stopped.kind == Kind::Conflict && stopped.message.contains("start it first"), "{stopped}");
+    assert!(stopped.kind == Kind::Conflict, "{stopped}");
+    assert!(stopped.message.contains("start it first"), "{stopped}");
 }
 
 /// Another web site can make a browser open a WebSocket here with our cookie, but it cannot fake its origin.
@@ -185,7 +190,8 @@ async fn only_those_who_may_get_one() {
 async fn no_other_sites_page_gets_one() {
     let s = shop().await;
     let ada = first(&s).await;
-    let (cookie, token) = (("cookie", ada.cookie.as_str()), format!("Bearer {}", s.admin));
+    let cookie = ("cookie", ada.cookie.as_str());
+    let token = format!("Bearer {}", s.admin);
     let other_port = "http://127.0.0.1:1";
     for headers in [
         vec![cookie, ("origin", "https://evil.example")],
@@ -219,7 +225,8 @@ async fn it_ends_with_what_let_it_be_opened() {
     assert_eq!(bob.status("DELETE", "/session", Value::Null).await, 204);
     assert_eq!(page.ended().await, "not_allowed", "signed out, also while a statement runs");
 
-    let (one, two) = (sign_in(&s, "bob").await, sign_in(&s, "bob").await);
+    let one = sign_in(&s, "bob").await;
+    let two = sign_in(&s, "bob").await;
     let mut page = Page::open(&one, &s).await;
     two.json("POST", "/me/password", json!({ "current": "correct horse battery", "new": "correct horse battery" })).await;
     assert_eq!(page.ended().await, "not_allowed", "the password was changed elsewhere");
@@ -256,7 +263,8 @@ async fn it_ends_with_its_node_and_with_the_server() {
     let mut terminal = open(&s, &admin).await.unwrap();
     s.does("POST", "/clusters/shop/stop", json!({})).await;
     let end = ended(&mut terminal).await;
-    assert!(end.code == "node_gone" && end.reason.contains("shop-1"), "{end:?}");
+    assert!(end.code == "node_gone", "{end:?}");
+    assert!(end.reason.contains("shop-1"), "{end:?}");
     s.does("POST", "/clusters/shop/start", json!({})).await;
     let mut terminal = open(&s, &admin).await.unwrap();
     terminal.tell(&line("sleep;")).await.unwrap();
@@ -276,14 +284,16 @@ async fn there_are_so_many_and_no_more() {
         mine.push(open(&s, &token).await.unwrap());
     }
     let e = open(&s, &token).await.err().expect("one too many");
-    assert!(e.kind == Kind::TooMany && e.message.contains("5 terminals"), "{e}");
+    assert!(e.kind == Kind::TooMany, "{e}");
+    assert!(e.message.contains("5 terminals"), "{e}");
     let other = s.token("two", Role::Admin, &s.project).await;
     for _ in 0..5 {
         mine.push(open(&s, &other).await.unwrap());
     }
     let third = s.token("three", Role::Admin, &s.project).await;
     let e = open(&s, &third).await.err().expect("the node is full");
-    assert!(e.kind == Kind::TooMany && e.message.contains("shop-1"), "{e}");
+    assert!(e.kind == Kind::TooMany, "{e}");
+    assert!(e.message.contains("shop-1"), "{e}");
     // What ends makes room.
     mine.clear();
     mainstay_testkit::eventually("there is room", async || open(&s, &token).await).await;
@@ -340,7 +350,8 @@ async fn what_is_no_line_is_refused_and_what_is_too_large_ends_it() {
     let long = json!({ "type": "line", "text": "x".repeat(70_000) }).to_string();
     page.say(&long).await;
     let said = page.next().await;
-    assert!(said["code"] == "refused" && said["message"].as_str().unwrap().contains("64 KiB"), "{said}");
+    assert!(said["code"] == "refused", "{said}");
+    assert!(said["message"].as_str().unwrap().contains("64 KiB"), "{said}");
     assert_eq!(page.next().await["type"], "prompt");
     let huge = json!({ "type": "line", "text": "x".repeat(2_000_000) }).to_string();
     let _ = page.0.send(Message::text(huge)).await;
@@ -353,7 +364,9 @@ async fn a_replica_says_that_it_is_one() {
     let s = shop().await;
     let mut terminal = client(&s, &s.admin).terminal(&open_terminal("shop", "shop-2")).await.unwrap();
     let Some(ConsoleSaid::Opened(opened)) = terminal.next().await.unwrap() else { panic!("not opened") };
-    assert!(!opened.writable && opened.node == "shop-2" && opened.user == "default", "{opened:?}");
+    assert!(!opened.writable, "{opened:?}");
+    assert!(opened.node == "shop-2", "{opened:?}");
+    assert!(opened.user == "default", "{opened:?}");
     terminal.next().await.unwrap();
     let refused = ask(&mut terminal, "write x;").await;
     assert!(matches!(&refused[..], [ConsoleSaid::Error(e)] if e.message.contains("takes no writes")), "{refused:?}");

@@ -123,7 +123,8 @@ impl Agents {
     /// Updates the cached row of a host. Call it whenever a host's row was stored.
     pub(crate) fn remember(&self, host: &Host) -> Result<()> {
         let Some(id) = host.key() else { return Ok(()) };
-        let (network, mut known) = (self.network()?, self.known.lock());
+        let network = self.network()?;
+        let mut known = self.known.lock();
         match known.get_mut(&id) {
             Some(same) if (same.host.address, &same.host.name) == (host.address, &host.name) => same.host = host.clone(),
             _ => {

@@ -53,7 +53,8 @@ mod tests {
     use super::*;
 
     fn host(busy: u64, total: u64, used: Option<u64>) -> HostFacts {
-        let (disk_total_bytes, disk_free_bytes) = (1, 1);
+        let disk_total_bytes = 1;
+        let disk_free_bytes = 1;
         let processors = Some(ProcessorTime { busy, total });
         HostFacts {
             cpus: 2,
@@ -69,7 +70,8 @@ mod tests {
 
     #[test]
     fn it_is_known_after_a_minute_and_no_longer_than_it_is_measured() {
-        let (machine, at) = (Machines::default(), |seconds| Time::from_micros(0).plus_seconds(seconds));
+        let machine = Machines::default();
+        let at = |seconds| Time::from_micros(0).plus_seconds(seconds);
         for i in 0..=20 {
             // Busy for three quarters of the time.
             machine.note(None, at(i * 5), Some(host(30 * i as u64, 40 * i as u64, Some(55))));

@@ -60,7 +60,8 @@ pub struct Sample {
 impl Sample {
     /// Builds a sample from the agent's measurement and the node's latest probe.
     pub fn of(at: Time, found: &NodeMeasured, seen: &Observed) -> Self {
-        let (usage, host) = (&found.usage, &found.host);
+        let usage = &found.usage;
+        let host = &found.host;
         let used = host.disk_total_bytes.saturating_sub(host.disk_free_bytes);
         let known = |n: Option<f64>| n.unwrap_or(f64::NAN) as f32;
         let values = [
@@ -155,7 +156,8 @@ impl Measures {
 
     /// Whether to measure at this step, given the number of nodes. If so, it records `now` as the time of the last measurement.
     pub fn is_due(&self, nodes: usize, now: Time) -> bool {
-        let (skipped, now) = (skipped(nodes), now.micros().div_euclid(1_000_000));
+        let skipped = skipped(nodes);
+        let now = now.micros().div_euclid(1_000_000);
         self.skipped.store(skipped, Ordering::Relaxed);
         let is_due = skipped == 0 || !(0..=skipped * STEP_SECONDS + 1).contains(&(now - self.measured_at.load(Ordering::Relaxed)));
         if is_due {
@@ -271,13 +273,16 @@ impl Measures {
 /// Days until a file system is full, by linear regression over points of seconds and percent used. `None` if it does
 /// not fill, or if the points do not show a trend.
 pub(crate) fn days_to_full(points: &[(f64, f64)]) -> Option<f64> {
-    let (first, last) = (points.first()?, points.last()?);
+    let first = points.first()?;
+    let last = points.last()?;
     if last.0 - first.0 < TREND_SECONDS {
         return None;
     }
     let n = points.len() as f64;
     let (mid_x, mid_y) = points.iter().fold((0.0, 0.0), |(x, y), p| (x + p.0 / n, y + p.1 / n));
-    let (mut xx, mut xy, mut yy) = (0.0, 0.0, 0.0);
+    let mut xx = 0.0;
+    let mut xy = 0.0;
+    let mut yy = 0.0;
     for (x, y) in points {
         xx += (x - mid_x).powi(2);
         xy += (x - mid_x) * (y - mid_y);
@@ -359,7 +364,8 @@ mod tests {
 
     #[test]
     fn very_many_nodes_are_measured_less_often_and_have_no_gaps() {
-        let (m, node) = (Measures::default(), NodeId::new());
+        let m = Measures::default();
+        let node = NodeId::new();
         let due: Vec<i64> = (1000..=1070).step_by(5).filter(|second| m.is_due(17_500, Time::from_micros(second * 1_000_000))).collect();
         assert_eq!(due, [1000, 1035, 1070]);
         due.iter().for_each(|second| m.note(node.clone(), at(*second, *second as f64, None)));
@@ -369,7 +375,8 @@ mod tests {
 
     #[test]
     fn rates_come_of_two_measurements_and_the_unknown_is_a_gap() {
-        let (m, node) = (Measures::default(), NodeId::new());
+        let m = Measures::default();
+        let node = NodeId::new();
         for s in [at(1000, 10.0, Some(0)), at(1005, 15.0, Some(50)), at(1010, 2.0, Some(60)), at(1060, 30.0, None), at(1065, 31.0, Some(1))]
         {
             m.note(node.clone(), s);
@@ -386,13 +393,15 @@ mod tests {
         assert!(tail("connections").iter().chain(&tail("lag_bytes")).all(Option::is_none));
         assert_eq!(tail("disk_percent")[13], Some(75.0));
         let newest = |second: i64| m.newest(&node, Time::from_micros(second * 1_000_000));
-        assert!(newest(1066).contains(&("cpu_percent", 10.0)) && !newest(1066).iter().any(|(name, _)| *name == "connections"));
+        assert!(newest(1066).contains(&("cpu_percent", 10.0)));
+        assert!(!newest(1066).iter().any(|(name, _)| *name == "connections"));
         assert_eq!(newest(1200), [], "what was measured long ago is not now");
     }
 
     #[test]
     fn an_hour_is_kept_and_a_clock_set_back_begins_anew() {
-        let (m, node) = (Measures::default(), NodeId::new());
+        let m = Measures::default();
+        let node = NodeId::new();
         for i in 0..2000 {
             m.note(node.clone(), at(i * 5, 0.0, None));
         }
@@ -405,7 +414,8 @@ mod tests {
 
     #[test]
     fn what_is_not_stored_yet_is_in_buckets_and_after_a_restart_what_was_stored_is_known() {
-        let (m, node) = (Measures::default(), NodeId::new());
+        let m = Measures::default();
+        let node = NodeId::new();
         for second in (600..1000).step_by(5).chain([1700]) {
             m.note(node.clone(), at(second, 0.0, None));
         }
@@ -440,7 +450,8 @@ mod tests {
         let (to, times) = range.times(1_000_000);
         let hour = times[10];
         let (average, maximum) = stored_curves(&[bucket(hour, 1.0), bucket(hour + 300, 3.0)], &node, &range, to);
-        let (cpu, most) = (&average["cpu_percent"], &maximum["cpu_percent"]);
+        let cpu = &average["cpu_percent"];
+        let most = &maximum["cpu_percent"];
         assert_eq!((cpu.len(), cpu[9], cpu[10], cpu[11], most[10]), (168, None, Some(2.0), None, Some(6.0)));
         assert!(average["lag_seconds"].iter().chain(&maximum["memory_percent"]).all(Option::is_none));
     }

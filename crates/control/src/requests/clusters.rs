@@ -306,7 +306,8 @@ pub(crate) fn node_view(app: &App, cluster: &Cluster, node: Node) -> NodeView {
     let observed = app.observed(&node.id);
     let (status, status_reason) = status::node_status(&node, role, cluster.wanted, &observed, app.now());
     let size = cluster.setup.size_of(&node.id).cloned();
-    let (shard, receives_clients) = (cluster.shard_of(&node.id).map(|shard| shard.number), cluster.primary_of(&node.id) == Some(&node.id));
+    let shard = cluster.shard_of(&node.id).map(|shard| shard.number);
+    let receives_clients = cluster.primary_of(&node.id) == Some(&node.id);
     let is_recent = app.now().seconds_since(observed.at) <= status::STALE_SECONDS;
     let limits = observed.health.all_limits().filter(|_| is_recent).cloned().chain(app.disks.limit_of(&node.id)).collect();
     NodeView { size, shard, receives_clients, node, role, status, status_reason, observed, limits }

@@ -209,7 +209,8 @@ async fn drain_to(app: &App, by: &Actor, host: &Host, to: Option<&str>) -> Resul
     change(app, host, Change { drained: Some(true), ..Change::default() }).await?;
     let mut begun = vec![];
     for there in nodes_on(app, host).await?.chunk_by(|a, b| a.0.id == b.0.id) {
-        let (cluster, names) = (&there[0].0, there.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>());
+        let cluster = &there[0].0;
+        let names = there.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>();
         begun.push((cluster.clone(), nodes::move_away(app, by, cluster, &names, to).await));
     }
     Ok(begun)

@@ -227,7 +227,8 @@ async fn new_node(
     shard: Option<u32>,
     size: Option<NodeSize>,
 ) -> Result<add_node::State> {
-    let (shard, topology) = (shard_for(cluster, shard)?, topology::load(app, &cluster.id).await?);
+    let shard = shard_for(cluster, shard)?;
+    let topology = topology::load(app, &cluster.id).await?;
     if shard.map_or(topology.nodes.len(), |shard| shard.nodes.len()) as u32 > state::clusters::MAX_REPLICAS {
         return Err(Error::conflict(
             ErrorCode::TooManyNodes,
@@ -260,7 +261,8 @@ pub async fn plan_move(app: &App, topology: &Topology, nodes: &[String], to: Opt
     for node in nodes {
         multi_primary::may_move(app, topology, find(topology, node)?).await?;
     }
-    let (named, mut all) = (Vec::from_iter(to.map(String::from)), Placement { hosts: vec![], names: vec![], warnings: vec![] });
+    let named = Vec::from_iter(to.map(String::from));
+    let mut all = Placement { hosts: vec![], names: vec![], warnings: vec![] };
     // The nodes of each shard are kept apart by themselves.
     for some in nodes.chunks(if cluster.is_sharded() { 1 } else { nodes.len().max(1) }) {
         let placed = placement::choose(app, cluster, some.len(), &named, Some(find(topology, &some[0])?)).await?;
@@ -326,7 +328,8 @@ pub async fn remove_with(app: &App, by: &Actor, cluster: &Cluster, node: &str, h
     let topology = shards::load(app, &cluster.id).await?;
     let node = removable(app, &topology, node).await?;
     app::confirmed(how.confirm, &node.name)?;
-    let (peer, accepts_loss) = (topology.peer(node)?, how.allow_data_loss);
+    let peer = topology.peer(node)?;
+    let accepts_loss = how.allow_data_loss;
     let state = remove_node::State { cluster: cluster.id.clone(), node: node.id.clone(), peer, ends_read_only: false, accepts_loss };
     let instead = multi_primary::instead_of(app, &topology, &node.id);
     let Some(machines) = how.machines else { return submit_to::<remove_node::RemoveNode>(app, by, cluster, &state, instead).await };

@@ -87,7 +87,8 @@ pub async fn admit(app: &App, by: &Actor, project: &ProjectId, place: &Place) ->
     // Without a path, the storage gets its own directory.
     let Some(path) = place.directory().filter(|path| !path.as_os_str().is_empty()) else { return Ok(()) };
     places::admit_directory(places::field(place), path)?;
-    let (mut roots, mut taken) = (vec![], vec![]);
+    let mut roots = vec![];
+    let mut taken = vec![];
     if !by.administrator {
         let options = &app.options;
         roots = options.storage_roots.clone();
@@ -104,7 +105,9 @@ pub async fn admit(app: &App, by: &Actor, project: &ProjectId, place: &Place) ->
 pub fn unlisted(new: &NewStorage) -> Result<StorageSpec> {
     places::admit(&new.place, new.secret.as_ref())?;
     fits(&new.place, &new.limits)?;
-    let (name, place, secret) = (new.name.clone(), new.place.clone(), new.secret.clone());
+    let name = new.name.clone();
+    let place = new.place.clone();
+    let secret = new.secret.clone();
     Ok(StorageSpec { id: StorageId::new(), name, place, secret, limits: new.limits, edition: 1, holds_backups: false })
 }
 

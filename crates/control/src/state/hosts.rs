@@ -147,7 +147,8 @@ pub(crate) async fn measure(app: &App, nodes: Vec<&Node>) -> Result<(Measured, V
         let verb = Measure { nodes: nodes.iter().map(|n| n.id.clone()).collect(), with_traffic: true };
         asked.push(async move { (app.agent.on(host.as_ref()).look(&verb).await, host) });
     }
-    let (mut all, mut traffic) = (Measured::default(), vec![]);
+    let mut all = Measured::default();
+    let mut traffic = vec![];
     for (measured, host) in join_all(asked).await {
         let measured = if host.is_none() { measured? } else { measured.unwrap_or_default() };
         all.nodes.extend(measured.nodes);

@@ -59,7 +59,8 @@ pub fn start_replaced(app: &Arc<App>, shutdown: &CancellationToken) {
 
 /// The first ones also run when they are woken, so they have their own loops around [`supervisor::activate`].
 fn spawn_all(tasks: &mut Tasks<'_>) {
-    let (app, shutdown) = (tasks.app, tasks.shutdown);
+    let app = tasks.app;
+    let shutdown = tasks.shutdown;
     tasks.spawn(clusters::keep_running::NAME, clusters::keep_running::run(app.clone(), shutdown.clone()));
     tasks.spawn(backups::expire::NAME, backups::expire::run(app.clone(), shutdown.clone()));
     tasks.spawn(monitoring::deliver::NAME, monitoring::deliver::run(app.clone(), shutdown.clone()));

@@ -60,7 +60,8 @@ pub async fn catch_panic<T>(app: &App, task: &'static str, work: impl Future<Out
 }
 
 pub async fn settle_alerts(app: &App) -> Result<()> {
-    let (project, now) = (projects::resolve(app, projects::DEFAULT).await?.id, app.now());
+    let project = projects::resolve(app, projects::DEFAULT).await?.id;
+    let now = app.now();
     let condition = |task: &str| {
         let sentence = format!(
             "the background task {task} crashed and was started again; some of its work may not be done. This is a bug in Mainstay: \

@@ -38,7 +38,8 @@ async fn ask(app: &App, verb: &str, shop: &Cluster) -> Result<OperationId> {
         "pitr on" => pitr::set(app, &by, shop, &pitr::Wanted { on: true, ..Default::default() }).await,
         "pitr off" | "pitr off again" => pitr::set(app, &by, shop, &pitr::Wanted::default()).await,
         "restore to a moment" => {
-            let (to, until) = (Some("shop".into()), Some(app.now().to_string()));
+            let to = Some("shop".into());
+            let until = Some(app.now().to_string());
             let request = RestoreRequest { to, until, from_cluster: Some("shop".into()), ..RestoreRequest::default() };
             let hash = restores::plan(app, &shop.project, &request).await?.hash;
             let request = RestoreRequest { confirm: Some("shop".into()), ..request };

@@ -73,7 +73,8 @@ impl Story for Purge {
         recycle_bin::purge(app, &somebody(), &thrown_away(app).await?, Some("shop")).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
-        let (all, published) = (world.backups().await?, world.outside.storages.published());
+        let all = world.backups().await?;
+        let published = world.outside.storages.published();
         if succeeded && all.is_empty() && published.is_empty() {
             return Ok(());
         }

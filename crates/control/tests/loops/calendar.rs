@@ -132,7 +132,8 @@ impl Stand {
     }
 
     pub async fn holds(&self, when: &str) {
-        let (all, now) = (self.all().await, self.clock.now());
+        let all = self.all().await;
+        let now = self.clock.now();
         let good: Vec<&Backup> = all.iter().filter(|b| b.is_good()).collect();
         assert!(good.len() >= self.promised.len().min(2), "{when}: {good:?}");
         let newest = self.promised.keys().next_back();

@@ -10,20 +10,24 @@ use std::sync::Arc;
 async fn it_follows_every_change_and_reads_nothing_else_again() {
     let world = World::new().await.unwrap();
     let desk = world.desk().await.unwrap();
-    let (app, quiet) = (&desk.app, desk.deploy("quiet", "memo", 0).await.unwrap());
+    let app = &desk.app;
+    let quiet = desk.deploy("quiet", "memo", 0).await.unwrap();
     let first = census(app).await.unwrap();
     let shop = desk.deploy("shop", "memo", 1).await.unwrap();
     let stored = topology::load(app, &shop.id).await.unwrap();
     let second = census(app).await.unwrap();
-    assert!(second.get(&shop.id) == Some(&stored) && second.nodes_version > first.nodes_version);
+    assert!(second.get(&shop.id) == Some(&stored));
+    assert!(second.nodes_version > first.nodes_version);
     let is_same = |known: &Arc<Topology>| first.all().any(|before| Arc::ptr_eq(before, known));
     assert!(second.all().all(|known| is_same(known) == (known.cluster.id == quiet.id)));
 
-    let (accounts, mut tx) = (Accounts { replication: Secret::new("another"), ..stored.accounts }, app.store.begin_write().await.unwrap());
+    let accounts = Accounts { replication: Secret::new("another"), ..stored.accounts };
+    let mut tx = app.store.begin_write().await.unwrap();
     store::accounts::put(&mut tx, app.store.sealer(), &shop.id, &accounts).await.unwrap();
     store::commit(tx).await.unwrap();
     let third = census(app).await.unwrap();
-    assert!(third.get(&shop.id).unwrap().accounts == accounts && third.nodes_version == second.nodes_version);
+    assert!(third.get(&shop.id).unwrap().accounts == accounts);
+    assert!(third.nodes_version == second.nodes_version);
 
     let mut tx = app.store.begin_write().await.unwrap();
     store::clusters::update(&mut tx, &mainstay_model::cluster::Cluster { deleted_at: Some(app.now()), ..stored.cluster }).await.unwrap();

@@ -203,7 +203,8 @@ async fn no_final_backup_is_begun_without_data() {
     world.start_agent().await.unwrap();
     let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
     let refused = clusters::delete(&desk.app, &somebody(), &shop, how).await.unwrap_err();
-    assert!(refused.code == "no_final_backup" && refused.message.contains("--skip-final-backup"), "{refused:?}");
+    assert!(refused.code == "no_final_backup", "{refused:?}");
+    assert!(refused.message.contains("--skip-final-backup"), "{refused:?}");
     desk.close().await;
 }
 
@@ -213,7 +214,8 @@ async fn a_backup_keeps_out_only_what_would_disturb_it() {
     let world = World::new().await.unwrap();
     let desk = world.desk().await.unwrap();
     let shop = desk.deploy("shop", "memo", 0).await.unwrap();
-    let (app, by) = (&desk.app, somebody());
+    let app = &desk.app;
+    let by = somebody();
     world.outside.faults.hold("engine.capture");
     let (_, backup) = backups::create(app, &by, &shop, NewBackup::default()).await.unwrap();
     world.outside.faults.reached("engine.capture").await;

@@ -50,7 +50,8 @@ async fn a_start_with_other_rules_is_an_alert_until_the_indexes_are_rebuilt() {
     world.outside.faults.switch(CHANGED, true);
     desk.done(&clusters::restart(app, &somebody(), &shop).await.unwrap()).await.unwrap();
     let (status, alerts) = status_and_alerts(&desk).await;
-    assert!(status == ClusterStatus::Degraded && alerts[0].ends_with("run `mainstay cluster reindex shop`"), "{status:?} {alerts:?}");
+    assert!(status == ClusterStatus::Degraded, "{status:?} {alerts:?}");
+    assert!(alerts[0].ends_with("run `mainstay cluster reindex shop`"), "{status:?} {alerts:?}");
 
     desk.done(&clusters::stop(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap()).await.unwrap();
     assert_eq!(status_and_alerts(&desk).await.1, alerts, "a stop resolves nothing");

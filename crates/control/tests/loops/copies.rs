@@ -163,13 +163,15 @@ async fn what_a_verification_finds_is_kept_where_another_copy_cannot_be_read() {
         let id = requests::backups::verify(s.app(), &somebody(), &s.look(&backup).await).await.unwrap();
         s.end(&id).await
     };
-    let (only_away, found) = (verify().await, s.look(&backup).await);
+    let only_away = verify().await;
+    let found = s.look(&backup).await;
     assert_eq!((only_away.status, only_away.error.unwrap().code.as_str()), (Status::Failed, "copy_unreadable"));
     assert_eq!((found.status, found.copies.iter().filter(|c| c.is_good()).count()), (BackupStatus::Completed, 2), "nothing is known of it");
     assert!(found.checks.iter().any(|c| c.name == "verify" && c.optional && c.detail.starts_with("second: it could not be read")));
 
     s.world.outside.storages.damage_in("local", found.copies[0].snapshot.as_ref().unwrap());
-    let (both, found) = (verify().await, s.look(&backup).await);
+    let both = verify().await;
+    let found = s.look(&backup).await;
     assert_eq!((both.status, both.error.unwrap().kind), (Status::Failed, mainstay_model::Kind::Integrity));
     let good: Vec<_> = found.copies.iter().filter(|c| c.is_good()).map(|c| c.storage_name.as_str()).collect();
     assert_eq!((found.status, good), (BackupStatus::Partial, vec!["second"]));
@@ -225,7 +227,8 @@ async fn a_storage_without_room_is_not_written_to_and_without_any_the_engine_is_
     let backup = into_both(&s.desk, &cluster).await.unwrap();
     let said = backup.copies.iter().find(|c| c.storage_name == "second").unwrap().error.clone().unwrap();
     assert_eq!((backup.status, s.world.rows_in(&backup)), (BackupStatus::Partial, vec!["a".to_string()]));
-    assert!(said.starts_with("storage second has 1 MiB free, but at least ") && said.contains("Delete backups there"), "{said}");
+    assert!(said.starts_with("storage second has 1 MiB free, but at least "), "{said}");
+    assert!(said.contains("Delete backups there"), "{said}");
 
     faults.switch("storage.full.local", true);
     let captures = faults.visits("engine.capture");

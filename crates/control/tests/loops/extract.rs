@@ -77,7 +77,8 @@ async fn an_opened_backup_is_read_until_it_is_closed() {
     let desk = world.desk().await.unwrap();
     world.clients.stay_away(true);
     let (_, made) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
-    let (app, project) = (&desk.app, project(&desk.app).await.unwrap().id);
+    let app = &desk.app;
+    let project = project(&desk.app).await.unwrap().id;
     let (_, id) = open(app, &somebody(), &project, &backup(made.id.as_str()), None, 600).await.unwrap();
     let look = async || opened(app, &project, id.as_str(), None).await.unwrap();
 
@@ -118,8 +119,10 @@ async fn what_cannot_be_copied_changes_nothing() {
     // Written after the backup.
     let (_, id) = run(&desk.app, &somebody(), &project, &request(backup.id.as_str(), "b")).await.unwrap();
     let end = ended(&desk.app.runner, &id).await.unwrap();
-    assert!(end.status == Status::Failed && end.error.as_ref().is_some_and(|e| e.message.contains("not found")), "{end:?}");
+    assert!(end.status == Status::Failed, "{end:?}");
+    assert!(end.error.as_ref().is_some_and(|e| e.message.contains("not found")), "{end:?}");
     let rows = world.rows(&topology(&desk.app, "shop").await.unwrap().primary().unwrap().id);
-    assert!(rows.starts_with(&["a".into(), "b".into()]) && !rows.iter().any(|row| row == COPY), "{rows:?}");
+    assert!(rows.starts_with(&["a".into(), "b".into()]), "{rows:?}");
+    assert!(!rows.iter().any(|row| row == COPY), "{rows:?}");
     assert!(world.faults(|_| false).await.unwrap().is_empty());
 }

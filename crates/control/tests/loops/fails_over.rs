@@ -89,7 +89,8 @@ async fn a_replica_takes_over_once_and_the_old_data_stays() {
         assert!(s.world.rows(&old).contains(&"b".to_string()), "its data stay");
         s.is_sound().await;
         let said = told(&desk).await;
-        assert!(said.len() == 1 && said[0].contains("shop-2 is now the primary of shop"), "{said:?}");
+        assert!(said.len() == 1, "{said:?}");
+        assert!(said[0].contains("shop-2 is now the primary of shop"), "{said:?}");
         assert_eq!(events(&desk).await, 1);
 
         // It is told of until the old primary is a replica again, and the next one is a person's to decide.
@@ -98,7 +99,8 @@ async fn a_replica_takes_over_once_and_the_old_data_stays() {
         s.lose_primary(&desk).await;
         desk.run_task("fail_over").await.unwrap();
         let said = told(&desk).await;
-        assert!(said.len() == 1 && said[0].contains("less than 10 minutes ago"), "{said:?}");
+        assert!(said.len() == 1, "{said:?}");
+        assert!(said[0].contains("less than 10 minutes ago"), "{said:?}");
         assert_eq!((s.settled(&desk).await.primary, events(&desk).await), (now.primary, 1));
         desk.close().await;
     }
@@ -130,7 +132,8 @@ async fn switched_off_it_says_what_to_type() {
         desk.run_task("fail_over").await.unwrap();
     }
     let said = told(&desk).await;
-    assert!(said.len() == 1 && said[0].contains("`mainstay cluster repair shop`"), "{said:?}");
+    assert!(said.len() == 1, "{said:?}");
+    assert!(said[0].contains("`mainstay cluster repair shop`"), "{said:?}");
     assert_eq!(s.settled(&desk).await.primary, Some(old));
     let id = nodes::promote(&desk.app, &somebody(), &s.shop, "shop-2", true, Some("shop-2")).await.unwrap();
     desk.done(&id).await.unwrap();

@@ -88,7 +88,8 @@ impl Story for Restore {
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let (from, project) = (newest(app).await?, project(app).await?.id);
+        let from = newest(app).await?;
+        let project = project(app).await?.id;
         let plans = groups::plan_restore(app, &project, &from, &Into::Members).await?;
         groups::restore(app, &somebody(), &from, plans).await
     }

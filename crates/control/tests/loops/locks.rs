@@ -40,7 +40,8 @@ struct Stand {
 
 impl Stand {
     async fn new() -> Stand {
-        let (world, clock) = (World::new().await.unwrap(), Arc::new(Later::default()));
+        let world = World::new().await.unwrap();
+        let clock = Arc::new(Later::default());
         world.set_clock(clock.clone());
         world.clients.stay_away(true);
         world.outside.faults.switch("storage.locks.local", true);
@@ -132,7 +133,8 @@ async fn a_storage_that_does_not_lock_now_is_asked_again() {
     s.world.outside.faults.fail("storage.lock", 1, mainstay_model::Error::unavailable("away".into(), "it does not answer"));
     object_lock::all(s.app()).await.unwrap();
     let seen = state::backups::get(s.app(), &kept.id).await.unwrap().copies[0].lock.clone().unwrap();
-    assert!(seen.until.is_none() && seen.error.is_some(), "{seen:?}");
+    assert!(seen.until.is_none(), "{seen:?}");
+    assert!(seen.error.is_some(), "{seen:?}");
     assert_eq!(s.look(&kept).await.0, 0, "not at once");
     s.pass(1);
     assert_eq!(s.look(&kept).await, (1, Some(72)));
@@ -145,7 +147,8 @@ async fn parts_of_the_log_are_locked_too() {
     let base = s.back_up(NewBackup::default()).await;
     let base = state::backups::get(s.app(), &base.id).await.unwrap();
     s.look(&base).await;
-    let (storage, snapshot) = (base.copies[0].storage.clone(), base.copies[0].snapshot.clone().unwrap());
+    let storage = base.copies[0].storage.clone();
+    let snapshot = base.copies[0].snapshot.clone().unwrap();
     let mut tx = s.app().store.begin_write().await.unwrap();
     let cluster = store::clusters::get(&mut tx, &s.cluster.id).await.unwrap();
     let log = Some(Keeping { storages: vec![storage.clone()], keep_days: 7 });
@@ -170,7 +173,8 @@ async fn parts_of_the_log_are_locked_too() {
         lock: None,
         damage: None,
     };
-    let (grown, growing) = (part(32), part(3));
+    let grown = part(32);
+    let growing = part(3);
     store::log::put_part(&mut tx, &grown).await.unwrap();
     store::log::put_part(&mut tx, &growing).await.unwrap();
     store::commit(tx).await.unwrap();

@@ -194,7 +194,10 @@ async fn a_plan_says_what_there_is_and_refuses_what_there_is_not() {
     let plan = async |until: Time| restores::plan(&desk.app, &project, &request(Some(until), "shop")).await;
     let planned = plan(until).await.unwrap().plan;
     let window = planned.window.unwrap();
-    assert!(planned.until == Some(until) && window.from < until && until < window.to && planned.gaps.is_empty(), "{planned:?}");
+    assert!(planned.until == Some(until), "{planned:?}");
+    assert!(window.from < until, "{planned:?}");
+    assert!(until < window.to, "{planned:?}");
+    assert!(planned.gaps.is_empty(), "{planned:?}");
     assert_eq!(planned.recovery_point, until);
     for (moment, code) in [(desk.app.now().plus_days(1), "until_in_future"), (window.from.plus_seconds(-60), "until_before_window")] {
         let e = plan(moment).await.unwrap_err();
@@ -284,12 +287,14 @@ async fn log_goes_on_where_nobody_may_delete() {
         stored(&desk.app).await.unwrap();
     }
     let view = pitr::view(&desk.app, &shop).await.unwrap();
-    assert!(view.places.iter().all(|p| p.trouble.is_none()) && view.gaps().is_empty(), "{view:?}");
+    assert!(view.places.iter().all(|p| p.trouble.is_none()), "{view:?}");
+    assert!(view.gaps().is_empty(), "{view:?}");
     let mut conn = desk.app.store.read().await.unwrap();
     let left = store::left_behind::of_cluster(&mut conn, &shop.id).await.unwrap();
     let archive = store::log::archive(&mut conn, &shop.id).await.unwrap().unwrap();
     let waiting: usize = archive.places.values().map(|p| p.garbage.len()).sum();
-    assert!(!left.is_empty() && waiting <= 1, "{left:?} {archive:?}");
+    assert!(!left.is_empty(), "{left:?} {archive:?}");
+    assert!(waiting <= 1, "{left:?} {archive:?}");
     desk.close().await;
 }
 
@@ -341,10 +346,12 @@ async fn a_storage_stays_while_a_log_needs_it() {
     }
     store::commit(tx).await.unwrap();
     let e = refused().await;
-    assert!(e.code == "storage_in_use" && e.message.contains("the WAL archive of cluster shop is stored in"), "{e}");
+    assert!(e.code == "storage_in_use", "{e}");
+    assert!(e.message.contains("the WAL archive of cluster shop is stored in"), "{e}");
     to("local").await;
     let e = refused().await;
-    assert!(e.code == "storage_in_use" && e.message.contains("has parts of the WAL archive"), "{e}");
+    assert!(e.code == "storage_in_use", "{e}");
+    assert!(e.message.contains("has parts of the WAL archive"), "{e}");
 
     let mut tx = desk.app.store.begin_write().await.unwrap();
     store::storages::delete(&mut tx, &far.id).await.unwrap();

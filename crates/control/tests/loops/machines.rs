@@ -60,8 +60,9 @@ async fn destroy(app: &App) -> Result<OperationId> {
 
 /// Machines that run, their rows and their hosts. None was created twice.
 async fn has(world: &World, app: &App, allowed: &[usize]) -> Result<()> {
-    let (running, rows, hosts) =
-        (world.cloud.running().len(), state::hosts::providers::machines(app).await?.len(), state::hosts::all(app).await?);
+    let running = world.cloud.running().len();
+    let rows = state::hosts::providers::machines(app).await?.len();
+    let hosts = state::hosts::all(app).await?;
     let ready = hosts.iter().filter(|host| host.ssh.is_some() && !host.drained).count();
     let created = world.cloud.account.lock().machines.len();
     let is_exact = allowed.contains(&running) && [rows, ready, hosts.len() - 1] == [running; 3] && allowed.iter().max() >= Some(&created);
@@ -109,7 +110,8 @@ impl Story for Rented {
     }
 
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let (by, project) = (somebody(), project(app).await?);
+        let by = somebody();
+        let project = project(app).await?;
         match self {
             Rented::Host => add_host(app).await,
             Rented::Upgrade => upgrade::upgrade(app, &by, &project.id, &upgrade::plan(app, &[]).await?).await,
@@ -121,7 +123,8 @@ impl Story for Rented {
                 Ok(create::submit_planned(app, &by, &project, new, planned).await?.1)
             }
             Rented::Node => {
-                let (shop, hosts) = (cluster(app, "shop").await?, order(app, 1).await?.hosts);
+                let shop = cluster(app, "shop").await?;
+                let hosts = order(app, 1).await?.hosts;
                 let then = add_node::State {
                     cluster: shop.id.clone(),
                     node: NodeId::new(),
@@ -291,14 +294,16 @@ async fn a_host_whose_restart_fails_gets_its_previous_program_again() {
 #[tokio::test]
 async fn if_one_machine_is_refused_the_others_are_destroyed() {
     let (world, desk) = opened().await;
-    let (app, new) = (&*desk.app, wish("shop", "memo", 2));
+    let app = &*desk.app;
+    let new = wish("shop", "memo", 2);
     world.outside.faults.fail("provider.create", 1, Error::conflict(ErrorCode::ProviderQuota, "no more"));
     let project = project(app).await.unwrap();
     let planned = (create::plan_create(app, &project, &new).await.unwrap().0, Some(order(app, 3).await.unwrap()));
     let view = ended(&app.runner, &create::submit_planned(app, &somebody(), &project, new, planned).await.unwrap().1).await.unwrap();
     assert_eq!((view.status, view.error.unwrap().code), (Status::Failed, ErrorCode::ProviderQuota));
     has(&world, app, &[0, 2]).await.unwrap();
-    assert!(world.cloud.running().is_empty() && cluster(app, "shop").await.is_err());
+    assert!(world.cloud.running().is_empty());
+    assert!(cluster(app, "shop").await.is_err());
 }
 
 #[tokio::test]
@@ -324,9 +329,11 @@ async fn a_row_stays_unless_the_right_account_says_that_the_machine_is_gone() {
 #[tokio::test]
 async fn the_firewall_opens_endpoints_only_to_their_allow_lists() {
     let (_world, desk) = opened().await;
-    let (app, mut shop) = (&*desk.app, desk.deploy("shop", "memo", 0).await.unwrap());
+    let app = &*desk.app;
+    let mut shop = desk.deploy("shop", "memo", 0).await.unwrap();
     desk.done(&add_host(app).await.unwrap()).await.unwrap();
-    let (hosts, machines) = (state::hosts::all(app).await.unwrap(), state::hosts::providers::machines(app).await.unwrap());
+    let hosts = state::hosts::all(app).await.unwrap();
+    let machines = state::hosts::providers::machines(app).await.unwrap();
     let rules = |shop: &_| {
         let all = plan::hosts::machines::firewall(&hosts, &machines, [shop].into_iter());
         all.iter().map(|rule| format!("{:?} {}", rule.ports, rule.sources.join(" "))).collect::<Vec<_>>()

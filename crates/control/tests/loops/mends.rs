@@ -85,7 +85,8 @@ async fn nothing_is_deleted_when_the_final_backup_fails() {
     let how = Deletion { confirm: Some("shop".into()), ..Deletion::default() };
     let id = clusters::delete(s.app(), &somebody(), &s.cluster, how).await.unwrap();
     let ended = s.end(&id).await;
-    assert!(ended.status == Status::Failed && ended.error.unwrap().message.contains("--skip-final-backup"));
+    assert!(ended.status == Status::Failed);
+    assert!(ended.error.unwrap().message.contains("--skip-final-backup"));
     s.is_sound().await;
     let all = s.world.backups().await.unwrap();
     assert_eq!(
@@ -104,7 +105,8 @@ async fn a_backup_that_failed_within_an_operation_has_a_successor() {
     assert_eq!(s.end(&id).await.status, Status::Succeeded);
     s.is_sound().await;
     let made: Vec<_> = s.world.backups().await.unwrap().into_iter().filter(|b| b.kind == BackupKind::Promotion).collect();
-    assert!(made.last().unwrap().is_good() && made.iter().rev().skip(1).all(|b| b.status == BackupStatus::Failed), "{made:?}");
+    assert!(made.last().unwrap().is_good(), "{made:?}");
+    assert!(made.iter().rev().skip(1).all(|b| b.status == BackupStatus::Failed), "{made:?}");
 }
 
 async fn add_second(s: &Stand) {
@@ -164,7 +166,8 @@ async fn the_final_backup_goes_everywhere_or_nothing_is_deleted() {
     };
     s.world.outside.faults.switch("storage.gone.second", true);
     let refused = delete().await;
-    assert!(refused.status == Status::Failed && refused.error.unwrap().message.contains("second"));
+    assert!(refused.status == Status::Failed);
+    assert!(refused.error.unwrap().message.contains("second"));
     s.is_sound().await;
     s.world.outside.faults.switch("storage.gone.second", false);
     assert_eq!(delete().await.status, Status::Succeeded);
@@ -222,7 +225,8 @@ async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
     assert!(row.error.unwrap().contains("row_counts"));
     // It counts no more, without a drill of its own, until one passes.
     let refused = s.look(&s.backup).await;
-    assert!(!refused.is_restorable() && refused.error.unwrap().contains("row_counts"));
+    assert!(!refused.is_restorable());
+    assert!(refused.error.unwrap().contains("row_counts"));
     let record = restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
     assert_eq!((record.result, record.backup), (DrillResult::Failed, s.backup.id.clone()));
 
@@ -256,7 +260,8 @@ async fn a_plan_that_cannot_be_carried_out_is_refused_as_a_plan() {
     s.world.outside.runtime.set_disk_free(100 << 30);
     s.world.outside.faults.fail("storage.facts", 1, Error::unavailable("storage_away".into(), "it is away"));
     let away = plan().await.unwrap_err();
-    assert!(away.code == "no_readable_copy" && away.message.contains("storage local: it is away"), "{away:?}");
+    assert!(away.code == "no_readable_copy", "{away:?}");
+    assert!(away.message.contains("storage local: it is away"), "{away:?}");
     plan().await.unwrap();
     let both = RestoreRequest { to: Some("shop".into()), ..request.clone() };
     assert_eq!(restores::plan(s.app(), &project, &both).await.unwrap_err().field.as_deref(), Some("to"));
@@ -289,7 +294,8 @@ async fn an_engine_that_forgets_its_pause_takes_no_clients_writes() {
     assert_eq!(topology(s.app(), "shop").await.unwrap().primary().unwrap().name, "shop-2");
     // Both would take writes for a while; only the new one is asked to.
     let faults = s.world.faults(|_| false).await.unwrap();
-    assert!(!faults.is_empty() && faults.iter().all(|f| f.contains("take writes at promote")), "{faults:?}");
+    assert!(!faults.is_empty(), "{faults:?}");
+    assert!(faults.iter().all(|f| f.contains("take writes at promote")), "{faults:?}");
 }
 
 #[tokio::test]
@@ -327,20 +333,25 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
         std::fs::write(&log, held + "only here\n").unwrap();
         assert!(s.world.rows(&old).contains(&"only here".to_string()));
         let refused = nodes::promote(s.app(), &somebody(), &s.cluster, "shop-2", false, Some("shop-2")).await.unwrap_err();
-        assert!(refused.code == "primary_unreachable" && refused.message.contains("--allow-data-loss"), "{refused:?}");
+        assert!(refused.code == "primary_unreachable", "{refused:?}");
+        assert!(refused.message.contains("--allow-data-loss"), "{refused:?}");
         let typed = nodes::promote(s.app(), &somebody(), &s.cluster, "shop-2", true, Some("shop")).await.unwrap_err();
         assert_eq!(typed.code, "confirmation_mismatch");
 
         let node = nodes::find(&shop, "shop-2").unwrap();
         let Promotion::Forced(loss) = nodes::promotion(s.app(), &shop, node, true).await.unwrap() else { panic!("it was handed over") };
-        assert!(loss.seconds.is_some() && loss.primary.is_some() && loss.node.is_some(), "{loss:?}");
+        assert!(loss.seconds.is_some(), "{loss:?}");
+        assert!(loss.primary.is_some(), "{loss:?}");
+        assert!(loss.node.is_some(), "{loss:?}");
         let id = nodes::promote(s.app(), &somebody(), &s.cluster, "shop-2", true, Some("shop-2")).await.unwrap();
         let done = s.end(&id).await;
         assert_eq!(done.status, Status::Succeeded, "{done:?}");
-        assert!(done.output["lost"]["seconds"].is_number() && done.output["fenced"][0] == old.as_str(), "{}", done.output);
+        assert!(done.output["lost"]["seconds"].is_number(), "{}", done.output);
+        assert!(done.output["fenced"][0] == old.as_str(), "{}", done.output);
         s.is_sound().await;
         let shop = topology(s.app(), "shop").await.unwrap();
-        assert!(shop.primary().unwrap().name == "shop-2" && nodes::find(&shop, "shop-1").unwrap().is_fenced());
+        assert!(shop.primary().unwrap().name == "shop-2");
+        assert!(nodes::find(&shop, "shop-1").unwrap().is_fenced());
         // An engine whose log can be read loses nothing that is in it.
         let is_taken = s.world.rows(&shop.primary().unwrap().id).contains(&"only here".to_string());
         assert_eq!((is_taken, &done.output["lost"]["log_taken"]), (engine == "ledger", &is_taken.into()), "{}", done.output);
@@ -389,7 +400,8 @@ async fn a_replica_that_cannot_bear_it_is_left_alone() {
     let (backup, id) = requests::backups::create(s.app(), &somebody(), &s.cluster, NewBackup::default()).await.unwrap();
     assert_eq!(s.end(&id).await.status, Status::Succeeded);
     let made = s.look(&backup).await;
-    assert!(made.is_good() && read_from(&made) == "shop-1", "{made:?}");
+    assert!(made.is_good(), "{made:?}");
+    assert!(read_from(&made) == "shop-1", "{made:?}");
     s.is_sound().await;
 }
 
@@ -406,5 +418,6 @@ async fn what_is_stuck_is_tried_three_times() {
     let view = ended(&desk.app.runner, &id).await.unwrap();
     assert_eq!((view.status, s.world.outside.faults.visits("storage.put") - before), (Status::Failed, 3));
     let made = state::backups::get(&desk.app, &backup.id).await.unwrap();
-    assert!(made.status == BackupStatus::Failed && made.error.as_ref().unwrap().contains("3 times"), "{made:?}");
+    assert!(made.status == BackupStatus::Failed, "{made:?}");
+    assert!(made.error.as_ref().unwrap().contains("3 times"), "{made:?}");
 }

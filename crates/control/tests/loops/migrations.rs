@@ -56,7 +56,8 @@ impl Story for Migration {
     }
 
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let (project, request) = (project(app).await?.id, request(&place(app), self.1));
+        let project = project(app).await?.id;
+        let request = request(&place(app), self.1);
         let hash = migrations::check(app, &project, &request).await?.hash;
         Ok(migrations::start(app, &somebody(), &project, &request, &hash).await?.1)
     }
@@ -104,9 +105,11 @@ async fn a_cutover_that_fails_says_why_and_does_not_come_later() {
     let world = World::new().await.unwrap();
     let desk = world.desk().await.unwrap();
     world.clients.stay_away(true);
-    let (app, story) = (&desk.app, Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Live));
+    let app = &desk.app;
+    let story = Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Live);
     story.prepare(&world, &desk).await.unwrap();
-    let (project, request) = (project(app).await.unwrap().id, MigrationRequest { cuts_over: false, ..request(&place(app), story.1) });
+    let project = project(app).await.unwrap().id;
+    let request = MigrationRequest { cuts_over: false, ..request(&place(app), story.1) };
     let hash = migrations::check(app, &project, &request).await.unwrap().hash;
     let (shop, id) = migrations::start(app, &somebody(), &project, &request, &hash).await.unwrap();
     let says = async |words: &str| {
@@ -124,7 +127,9 @@ async fn a_cutover_that_fails_says_why_and_does_not_come_later() {
     migrations::cut_over(app, &shop).await.unwrap();
     let sentence = says("somebody is in the way; now the cluster follows").await;
     let facts = app.runner.get(&id).await.unwrap().facts;
-    assert!(facts["failed_at"].is_string() && facts["is_offered"] == true && sentence.starts_with("the cutover at "), "{facts}");
+    assert!(facts["failed_at"].is_string(), "{facts}");
+    assert!(facts["is_offered"] == true, "{facts}");
+    assert!(sentence.starts_with("the cutover at "), "{facts}");
     assert!(!place(app).join(READ_ONLY).exists(), "{sentence}");
     migrations::cut_over(app, &shop).await.unwrap();
     assert_eq!(ended(&app.runner, &id).await.unwrap().status, Status::Succeeded);

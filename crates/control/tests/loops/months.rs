@@ -67,7 +67,8 @@ async fn four_months_of_backups() {
         s.clock.pass(DAY);
         s.holds("at the end").await;
     }
-    let (all, pinned) = (s.all().await, s.all().await.iter().filter(|b| b.pinned).count());
+    let all = s.all().await;
+    let pinned = s.all().await.iter().filter(|b| b.pinned).count();
     let left = all.iter().filter(|b| !b.pinned && b.is_good()).count();
     assert!((3..=8).contains(&left), "{left} beside {pinned} pinned");
     assert!(all.iter().all(|b| b.deleting.is_none()), "{all:?}");
@@ -91,7 +92,8 @@ async fn what_nobody_knows_or_somebody_took_suspends_deletions() {
     s.look().await;
     assert!(s.all().await.iter().all(Backup::is_good));
     let said = s.warnings().await;
-    assert!(said.len() == 1 && said[0].contains("1 snapshot that Mainstay does not know"), "{said:?}");
+    assert!(said.len() == 1, "{said:?}");
+    assert!(said[0].contains("1 snapshot that Mainstay does not know"), "{said:?}");
 
     // An attacker deletes it, and a good one next to it.
     let repository = repositories::repository(s.app(), &s.shop, &made[0].copies[0].storage).await.unwrap();
@@ -101,7 +103,8 @@ async fn what_nobody_knows_or_somebody_took_suspends_deletions() {
     s.clock.pass(HOUR);
     s.look().await;
     let said = s.warnings().await;
-    assert!(said[0].contains("should be there are missing") && said[0].contains(made[1].id.as_str()), "{said:?}");
+    assert!(said[0].contains("should be there are missing"), "{said:?}");
+    assert!(said[0].contains(made[1].id.as_str()), "{said:?}");
     let took = state::backups::get(s.app(), &made[1].id).await.unwrap();
     assert_eq!((took.status, took.copies[0].status), (BackupStatus::Failed, BackupStatus::Failed));
     assert!(took.error.unwrap().contains("missing in the storage"));
@@ -128,7 +131,8 @@ async fn much_at_once_waits_for_a_person() {
     s.look().await;
     assert_eq!(s.all().await.iter().filter(|b| b.is_good()).count(), 8);
     let said = s.warnings().await;
-    assert!(said[0].contains("6 of 8 good backups at once") && said[0].contains("--apply"), "{said:?}");
+    assert!(said[0].contains("6 of 8 good backups at once"), "{said:?}");
+    assert!(said[0].contains("--apply"), "{said:?}");
     assert_eq!(retention::apply(s.app(), &s.shop).await.unwrap().backups, 6);
     assert_eq!(s.all().await.iter().filter(|b| b.is_good()).count(), 2);
 }
@@ -148,9 +152,11 @@ async fn an_unreachable_storage_keeps_what_waits_to_be_removed() {
         s.world.outside.faults.fail("storage.list", 1, away.clone());
         s.look().await;
     }
-    let (all, said) = (s.all().await, s.warnings().await);
+    let all = s.all().await;
+    let said = s.warnings().await;
     assert_eq!(all.iter().filter(|b| b.status == BackupStatus::Deleting).count(), 1, "{all:?}");
-    assert!(said.iter().any(|w| w.contains("does not answer")) && said.iter().any(|w| w.contains("1 backup is waiting")), "{said:?}");
+    assert!(said.iter().any(|w| w.contains("does not answer")), "{said:?}");
+    assert!(said.iter().any(|w| w.contains("1 backup is waiting")), "{said:?}");
     s.clock.pass(HOUR);
     s.look().await;
     assert_eq!((s.all().await.len(), s.warnings().await), (2, vec![]));
@@ -176,7 +182,8 @@ async fn the_bin_is_emptied_when_its_time_is_over() {
     requests::backups::set_pinned(s.app(), &pinned, false).await.unwrap();
     s.clock.pass(HOUR);
     s.look().await;
-    assert!(s.all().await.is_empty() && s.world.outside.storages.published().is_empty());
+    assert!(s.all().await.is_empty());
+    assert!(s.world.outside.storages.published().is_empty());
     let gone = recycle_bin::resolve(s.app(), &deleted.project, "shop").await.unwrap_err();
     assert_eq!(gone.kind, mainstay_model::Kind::NotFound);
 }
@@ -328,7 +335,8 @@ async fn storages_that_let_nobody_delete_hold_up_nothing() {
     }
     assert_eq!(s.published().len(), made.len() + 1, "all of it stays");
     let said = s.left_behind().await.unwrap();
-    assert!(said.contains("4 snapshots") && said.contains("may not do this"), "{said}");
+    assert!(said.contains("4 snapshots"), "{said}");
+    assert!(said.contains("may not do this"), "{said}");
 
     // A storage that does not answer is asked again.
     s.world.outside.faults.fail("storage.delete", 1, Error::unavailable("away".into(), "it does not answer"));
@@ -344,7 +352,8 @@ async fn storages_that_let_nobody_delete_hold_up_nothing() {
 #[tokio::test]
 async fn what_a_person_deletes_there_is_given_up_too() {
     let mut s = stand().await;
-    let (kept, gone) = (s.scheduled(&Retention::days(9)).await, s.scheduled(&Retention::days(9)).await);
+    let kept = s.scheduled(&Retention::days(9)).await;
+    let gone = s.scheduled(&Retention::days(9)).await;
     s.world.outside.faults.switch("storage.append_only.local", true);
     let deleted = s.desk.done(&requests::backups::delete(s.app(), &somebody(), &gone).await.unwrap()).await.unwrap();
     assert!(deleted.output.to_string().contains("append-only"));
@@ -353,7 +362,8 @@ async fn what_a_person_deletes_there_is_given_up_too() {
     // And a cluster with all its backups; whoever is let in again removes the rest.
     let how = clusters::Deletion { confirm: Some("shop".into()), skip_final_backup: true, delete_backups: true, ..Default::default() };
     s.desk.done(&clusters::delete(s.app(), &somebody(), &s.shop, how).await.unwrap()).await.unwrap();
-    assert!(s.all().await.is_empty() && s.published().len() == 2);
+    assert!(s.all().await.is_empty());
+    assert!(s.published().len() == 2);
     let said = s.left_behind().await.unwrap();
     assert!(said.contains("all backups of the deleted cluster shop"), "{said}");
     s.world.outside.faults.switch("storage.append_only.local", false);

@@ -87,7 +87,8 @@ impl Story for Promote {
         Some(BackupKind::Promotion)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
-        let (primary, wanted) = (topology(app, "shop").await?.primary()?.name.clone(), if succeeded { "shop-2" } else { "shop-1" });
+        let primary = topology(app, "shop").await?.primary()?.name.clone();
+        let wanted = if succeeded { "shop-2" } else { "shop-1" };
         let made = world.backups().await?.iter().filter(|b| b.kind == BackupKind::Promotion && b.is_good()).count();
         if primary != wanted || made != usize::from(succeeded) {
             let all = world.backups().await?;
@@ -111,9 +112,11 @@ impl Story for Move {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = topology(app, "shop").await?;
-        let (cluster, primary) = (&shop.cluster, shop.primary()?.id.clone());
+        let cluster = &shop.cluster;
+        let primary = shop.primary()?.id.clone();
         let moves = vec![move_node::Move { old: primary.clone(), new: NodeId::new(), to: None }];
-        let (mode, default_port) = (cluster.mode, cluster.read_write.port);
+        let mode = cluster.mode;
+        let default_port = cluster.read_write.port;
         let state = move_node::State { cluster: cluster.id.clone(), moves, primary, mode, had_read_only: false, default_port };
         app.runner.submit(submit::submission::<move_node::MoveNode>(&state, Some(submit::subject(cluster)), Lock::Exclusive, "test")?).await
     }
@@ -152,7 +155,8 @@ impl Story for Force {
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = topology(app, "shop").await?;
-        let (primary, wanted) = (shop.primary()?.name.as_str(), if succeeded { "shop-2" } else { "shop-1" });
+        let primary = shop.primary()?.name.as_str();
+        let wanted = if succeeded { "shop-2" } else { "shop-1" };
         let fenced = nodes::find(&shop, "shop-1")?.is_fenced();
         if primary != wanted || fenced != succeeded {
             return wrong(format!("{primary} leads, and shop-1 is fenced: {fenced}"));

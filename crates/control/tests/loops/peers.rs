@@ -175,7 +175,8 @@ async fn a_node_that_cannot_be_asked_is_named() {
     s.world.outside.faults.fail("engine.last_position", 1, Error::failed(ErrorCode::Io, "its disk is missing"));
     let id = clusters::start(s.app(), &somebody(), &s.now().await).await.unwrap();
     let refused = s.desk.done(&id).await.unwrap_err();
-    assert!(refused.message.contains("its disk is missing") && refused.message.contains("shop-1"), "{refused}");
+    assert!(refused.message.contains("its disk is missing"), "{refused}");
+    assert!(refused.message.contains("shop-1"), "{refused}");
     let unasked = nodes::remove(s.app(), &somebody(), &s.now().await, "shop-1", Some("shop-1")).await.unwrap_err();
     assert_eq!(unasked.code, ErrorCode::CoverageUnknown);
     let how = nodes::Removal { confirm: Some("shop-1"), allow_data_loss: true, machines: None };
@@ -191,7 +192,8 @@ async fn a_node_that_cannot_be_asked_is_named() {
 async fn what_does_not_apply_says_what_to_do() {
     let s = Stand::new().await;
     let refused = nodes::promote(s.app(), &somebody(), &s.shop, "shop-2", false, Some("shop-2")).await.unwrap_err();
-    assert!(refused.code == "multi_primary" && refused.message.contains("`mainstay node remove shop NODE`"), "{refused}");
+    assert!(refused.code == "multi_primary", "{refused}");
+    assert!(refused.message.contains("`mainstay node remove shop NODE`"), "{refused}");
     let wanted = pitr::Wanted { on: true, ..pitr::Wanted::default() };
     assert_eq!(pitr::wanted(s.app(), &s.shop, &wanted).await.unwrap_err().code, "no_point_in_time");
     let all = ["shop-1", "shop-2", "shop-3"].map(String::from);

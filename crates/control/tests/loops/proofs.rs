@@ -45,14 +45,17 @@ async fn a_failed_drill_is_told_replaced_at_once_and_freezes_until_one_passes() 
     s.look().await;
     assert!(s.all().await.iter().all(|b| b.deleting.is_none()), "all that might restore stays");
     let said = s.warnings().await;
-    assert!(said.len() == 1 && said[0].contains("until a restore test passes"), "{said:?}");
+    assert!(said.len() == 1, "{said:?}");
+    assert!(said[0].contains("until a restore test passes"), "{said:?}");
     assert_eq!(retention::apply(s.app(), &s.shop).await.unwrap().backups, 0, "not even at a person's word");
 
     s.drill(&new, Status::Succeeded).await;
     s.clock.pass(HOUR);
     s.look().await;
     let going: Vec<BackupId> = s.all().await.into_iter().filter(|b| b.deleting.is_some()).map(|b| b.id).collect();
-    assert!(going.contains(&made[0].id) && going.contains(&made[1].id) && !going.contains(&made[2].id), "{going:?}");
+    assert!(going.contains(&made[0].id), "{going:?}");
+    assert!(going.contains(&made[1].id), "{going:?}");
+    assert!(!going.contains(&made[2].id), "{going:?}");
     assert_eq!((s.warnings().await, s.alerts().await.contains(&AlertKind::DrillFailed)), (vec![], false));
 }
 
@@ -122,7 +125,9 @@ async fn a_failed_drill_casts_doubt_on_what_was_built_on_it() {
     s.calm().await;
     let all = s.all().await;
     let new = all.last().unwrap();
-    assert!(all.len() == 4 && new.is_good() && base(new).is_none(), "{new:?}");
+    assert!(all.len() == 4, "{new:?}");
+    assert!(new.is_good(), "{new:?}");
+    assert!(base(new).is_none(), "{new:?}");
     let id = requests::backups::drill(s.app(), &somebody(), &all[1]).await.unwrap();
     s.desk.done(&id).await.unwrap();
     assert_eq!(state::backups::get(s.app(), &made[1].id).await.unwrap().proof, Proof::Drilled);

@@ -71,7 +71,8 @@ async fn tests_read_the_free_copy_and_the_other_is_scrubbed_once_a_month() {
     assert_eq!(tested_storages(&s).await, ["local"; 5]);
     assert_eq!(readers(&s).await, [Reader::Scrub]);
     let report = report(&s).await;
-    assert!(expected > 0 && report.expected_bytes == report.last_month[0].bytes, "{expected}, {report:?}");
+    assert!(expected > 0, "{expected}, {report:?}");
+    assert!(report.expected_bytes == report.last_month[0].bytes, "{expected}, {report:?}");
     assert_eq!(report.postponed.iter().map(|read| read.reader).collect::<Vec<_>>(), [Reader::Scrub]);
 }
 

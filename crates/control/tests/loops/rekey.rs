@@ -46,7 +46,8 @@ impl Story for Rekey {
     /// All or nothing: the old repositories under another name with all they have, the new ones under the
     /// old name with all that goes there.
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
-        let (rows, shop) = (state::storages::list(app, &project(app).await?.id).await?, cluster(app, "shop").await?);
+        let rows = state::storages::list(app, &project(app).await?.id).await?;
+        let shop = cluster(app, "shop").await?;
         let local = named(app, "local").await?;
         let mut conn = app.store.read().await?;
         let schedules = store::schedules::of_cluster(&mut conn, &shop.id).await?;
@@ -127,7 +128,8 @@ async fn nothing_new_goes_to_the_old_repositories_and_they_go_when_they_are_empt
     let (s, new) = Stand::rekeyed().await;
     let into = NewBackup { storages: vec!["local-edition-1".into()], ..NewBackup::default() };
     let e = requests::backups::create(s.app(), &somebody(), &s.shop, into).await.unwrap_err();
-    assert!(e.code == "storage_rekeyed" && e.message.contains("new backups go to local"), "{e:?}");
+    assert!(e.code == "storage_rekeyed", "{e:?}");
+    assert!(e.message.contains("new backups go to local"), "{e:?}");
     assert_eq!(copy_to_storage::add(s.app(), &somebody(), &new, "local-edition-1").await.unwrap_err().code, "storage_rekeyed");
     let old = named(s.app(), "local-edition-1").await.unwrap();
     assert_eq!(requests::storages::rekey(s.app(), &somebody(), &old).await.unwrap_err().code, "storage_rekeyed");
@@ -187,7 +189,8 @@ async fn a_repository_that_cannot_be_read_is_neither_locked_nor_passed_over() {
     s.world.outside.faults.switch("storage.gone.local", true);
     let unread = recovery::list(s.app(), &from, &key).await.unwrap();
     let refusal = recovery::choose(&unread, "shop", None).unwrap_err().message;
-    assert!(refusal.contains("could not be checked: storage local does not answer") && !refusal.contains("this key"), "{refusal}");
+    assert!(refusal.contains("could not be checked: storage local does not answer"), "{refusal}");
+    assert!(!refusal.contains("this key"), "{refusal}");
 
     for backup in found.iter_mut().filter(|r| r.edition == 2).flat_map(|r| &mut r.backups) {
         backup.error = Some("a pack is missing".into());

@@ -153,7 +153,8 @@ async fn request(app: &App, shop: &Cluster, backup: &Backup, choice: usize) -> O
 }
 
 async fn restore(app: &App, shop: &Cluster, backup: &Backup, delta: bool) -> Result<OperationId> {
-    let (backup, name) = (Some(backup.id.to_string()), Some(shop.name.to_string()));
+    let backup = Some(backup.id.to_string());
+    let name = Some(shop.name.to_string());
     let request = RestoreRequest { backup, to: name.clone(), confirm: name, delta, ..RestoreRequest::default() };
     let hash = restores::plan(app, &shop.project, &request).await?.hash;
     Ok(restores::run(app, &somebody(), &shop.project, &request, &hash).await?.1)

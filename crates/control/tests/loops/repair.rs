@@ -64,7 +64,9 @@ async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
         s.world.outside.storages.damage_shared_in("local", backup.copies[0].snapshot.as_ref().unwrap());
     }
     let e = repair().await.error.unwrap();
-    assert!(e.kind == Kind::Integrity && e.message.contains(alone.id.as_str()) && !e.message.contains(twice.id.as_str()), "{e}");
+    assert!(e.kind == Kind::Integrity, "{e}");
+    assert!(e.message.contains(alone.id.as_str()), "{e}");
+    assert!(!e.message.contains(twice.id.as_str()), "{e}");
     assert_eq!((s.look(&alone).await.status, s.look(&twice).await.status), (BackupStatus::Failed, BackupStatus::Completed));
     assert!(!is_healthy().await);
     storages::check(s.app(), &local(s.app()).await.unwrap()).await.unwrap();

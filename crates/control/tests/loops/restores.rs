@@ -75,7 +75,8 @@ impl Story for InPlaceStopped {
             return wrong(format!("wanted {:?}", shop.cluster.wanted));
         }
         let primary = &shop.primary()?.id;
-        let (rows, acks) = (world.rows(primary), world.clients.acks(&shop.cluster.id));
+        let rows = world.rows(primary);
+        let acks = world.clients.acks(&shop.cluster.id);
         let (new, old): (Vec<_>, Vec<_>) = acks.into_iter().partition(|a| world.is_live(a));
         if !succeeded {
             return if is(&rows, &["a", "b"], old.into_iter().chain(new)) { Ok(()) } else { wrong(format!("not undone: {rows:?}")) };
@@ -114,7 +115,8 @@ impl Story for InPlace {
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let target = topology(app, self.1).await?;
-        let (primary, acks) = (target.primary()?.id.clone(), world.clients.acks(&target.cluster.id));
+        let primary = target.primary()?.id.clone();
+        let acks = world.clients.acks(&target.cluster.id);
         let rows = world.rows(&primary);
         if !succeeded {
             return if is(&rows, &["a", "b"], acks.into_iter()) { Ok(()) } else { wrong(format!("not undone: {rows:?}")) };
@@ -223,10 +225,12 @@ impl Story for Undo {
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = topology(app, "shop").await?;
-        let (primary, acks) = (shop.primary()?.id.clone(), world.clients.acks(&shop.cluster.id));
+        let primary = shop.primary()?.id.clone();
+        let acks = world.clients.acks(&shop.cluster.id);
         let (new, old): (Vec<_>, Vec<_>) = acks.into_iter().partition(|a| world.is_live(a));
         let (live, set_aside): (&[&str], &[&str]) = if succeeded { (&["a", "b"], &["a", "c"]) } else { (&["a", "c"], &["a", "b"]) };
-        let (rows, label) = (world.rows(&primary), latest(app).await?.and_then(|r| r.previous_label).unwrap_or_default());
+        let rows = world.rows(&primary);
+        let label = latest(app).await?.and_then(|r| r.previous_label).unwrap_or_default();
         let aside = world.rows_aside(&primary, &label);
         if is(&rows, live, new.into_iter()) && is(&aside, set_aside, old.into_iter()) {
             return Ok(());
@@ -284,7 +288,9 @@ async fn a_backup_is_not_deleted_while_it_is_restored() {
     world.clients.stay_away(true);
     let desk = world.desk().await.unwrap();
     let (shop, backup) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
-    let (app, by, other) = (&desk.app, somebody(), desk.deploy("other", "memo", 0).await.unwrap());
+    let app = &desk.app;
+    let by = somebody();
+    let other = desk.deploy("other", "memo", 0).await.unwrap();
     // In the safety backup, nothing has opened the backup yet.
     world.outside.faults.hold("engine.capture");
     let restore = request(app, into("other")).await.unwrap();

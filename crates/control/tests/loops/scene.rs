@@ -117,7 +117,8 @@ impl Scenario for Scene {
         let Made { world, begin } = self.made.get_or_try_init(|| self.make()).await?;
         world.put_back(begin).await?;
         let backups = world.backups().await?.into_iter().map(|b| b.id).collect();
-        let (story, world) = (self.story.clone(), world.clone());
+        let story = self.story.clone();
+        let world = world.clone();
         let pauses = Arc::new(Pauses::new(world.clone()));
         Ok(Box::new(Set { story, world, backups, boots: AtomicUsize::new(0), pauses, app: Mutex::default(), operation: Mutex::default() }))
     }

@@ -95,7 +95,8 @@ impl Story for RequireTls {
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = cluster(app, "shop").await?;
-        let (saved, applied) = (shop.setup.require_tls, world.outside.endpoint.routes()[&shop.id].require_tls);
+        let saved = shop.setup.require_tls;
+        let applied = world.outside.endpoint.routes()[&shop.id].require_tls;
         if saved == succeeded && applied == succeeded { Ok(()) } else { wrong(format!("required TLS: saved {saved}, applied {applied}")) }
     }
 }
@@ -232,7 +233,8 @@ impl Story for Keys {
         for key in state::restores::recovery_keys::all(app, &project).await? {
             all.push(opens(app, &key).await?);
         }
-        let (view, old) = (requests::restores::recovery_keys::view(app, &project).await?, opens(app, &Secret::new(old)).await?);
+        let view = requests::restores::recovery_keys::view(app, &project).await?;
+        let old = opens(app, &Secret::new(old)).await?;
         let wrongly = match succeeded {
             true => all != [true, true] || old || !view.in_place,
             // What was done of it stays done; that it is not everywhere is known.

@@ -138,7 +138,8 @@ impl Story for RestoreAnew {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let (project, backup) = (project(app).await?.id, Some(oldest(app).await?.id.to_string()));
+        let project = project(app).await?.id;
+        let backup = Some(oldest(app).await?.id.to_string());
         let request = RestoreRequest { backup, new: Some("copy".into()), shards: Some(3), ..RestoreRequest::default() };
         let hash = restores::plan(app, &project, &request).await?.hash;
         Ok(restores::run(app, &somebody(), &project, &request, &hash).await?.1)

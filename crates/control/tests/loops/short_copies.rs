@@ -192,7 +192,9 @@ async fn a_week_here_and_the_rest_elsewhere() {
     let id = copy_to_storage::add(s.app(), &somebody(), &all[0], "local").await.unwrap();
     let _ = ended(&s.app().runner, &id).await.unwrap();
     let again = s.fresh(&all[0]).await;
-    assert!(here(&again).is_good() && here(&again).expires_at.is_none() && again.status == BackupStatus::Completed, "{again:?}");
+    assert!(here(&again).is_good(), "{again:?}");
+    assert!(here(&again).expires_at.is_none(), "{again:?}");
+    assert!(again.status == BackupStatus::Completed, "{again:?}");
     s.days(4).await;
     assert!(here(&s.fresh(&all[0]).await).is_good());
 }
@@ -210,7 +212,9 @@ async fn what_was_announced_is_brought_back_by_hand_by_a_pin_and_where_the_other
     let refused = copy_to_storage::add(s.app(), &somebody(), &s.fresh(&made[0]).await, "local").await.unwrap_err();
     assert_eq!(refused.code, "copy_deleting");
     let back = retention::undelete(s.app(), &made[0]).await.unwrap();
-    assert!(here(&back).is_good() && here(&back).expires_at.is_none() && !back.pinned, "{back:?}");
+    assert!(here(&back).is_good(), "{back:?}");
+    assert!(here(&back).expires_at.is_none(), "{back:?}");
+    assert!(!back.pinned, "{back:?}");
     assert_eq!(retention::undelete(s.app(), &made[0]).await.unwrap_err().code, "nothing_to_undelete");
     let pinned = requests::backups::set_pinned(s.app(), &made[1], true).await.unwrap();
     assert!(here(&pinned).is_good(), "{pinned:?}");
@@ -236,7 +240,8 @@ async fn nothing_goes_while_the_other_storage_is_away_or_much_would_go_at_once()
     }
     s.days(8).await;
     let said = s.warnings().await;
-    assert!(said.len() == 1 && said[0].contains("6 of 8 good copies from storage local at once"), "{said:?}");
+    assert!(said.len() == 1, "{said:?}");
+    assert!(said[0].contains("6 of 8 good copies from storage local at once"), "{said:?}");
     s.world.outside.faults.switch("storage.gone.second", true);
     assert_eq!(retention::apply(s.app(), &s.shop).await.unwrap().copies, 0, "nobody knows whether the others are there");
     s.world.outside.faults.switch("storage.gone.second", false);

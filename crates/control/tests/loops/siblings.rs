@@ -16,7 +16,8 @@ async fn damage_found_for_one_is_told_of_all_that_need_the_data() {
     let cluster = s.desk.deploy("shop", "memo", 0).await.unwrap();
     add_second(&s.desk, None).await.unwrap();
     s.world.write(&cluster, "a").unwrap();
-    let (one, two) = (into_both(&s.desk, &cluster).await.unwrap(), into_both(&s.desk, &cluster).await.unwrap());
+    let one = into_both(&s.desk, &cluster).await.unwrap();
+    let two = into_both(&s.desk, &cluster).await.unwrap();
     s.world.write(&cluster, "b").unwrap();
     let other = into_both(&s.desk, &cluster).await.unwrap();
     let local = one.copies.iter().find(|c| c.storage_name == "local").unwrap();

@@ -197,8 +197,10 @@ impl Soak {
     }
 
     async fn verb(&mut self, verb: &str) -> Result<Option<OperationId>> {
-        let (app, by) = (self.desk.app.clone(), somebody());
-        let (all, project) = (self.clusters().await?, project(&app).await?);
+        let app = self.desk.app.clone();
+        let by = somebody();
+        let all = self.clusters().await?;
+        let project = project(&app).await?;
         let backups: Vec<Backup> = self.world.backups().await?;
         let name = NAMES[self.dice.below(NAMES.len())];
         if verb == "create" {
@@ -307,7 +309,8 @@ impl Soak {
 
     /// Everything serves again, every backup that counts can be read, and nothing is wrong.
     async fn judge(&mut self) -> Result<()> {
-        let (app, by) = (self.desk.app.clone(), somebody());
+        let app = self.desk.app.clone();
+        let by = somebody();
         for cluster in self.clusters().await?.iter().filter(|c| c.wanted == Wanted::Stopped) {
             self.desk.done(&clusters::start(&app, &by, cluster).await?).await?;
         }

@@ -112,7 +112,8 @@ impl Story for RefreshUpgraded {
         !world.is_live(ack)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
-        let (version, rows) = (cluster(app, "staging").await?.version, rows(world, app, "staging").await);
+        let version = cluster(app, "staging").await?.version;
+        let rows = rows(world, app, "staging").await;
         let is_new = (version.starts_with('4'), rows.contains(&"b".to_string()));
         if is_new == (succeeded, succeeded) { Ok(()) } else { wrong(format!("version {version} has {rows:?}")) }
     }

@@ -99,7 +99,8 @@ async fn a_primary_does_not_restart_with_a_raised_limit_before_its_replicas() {
     let shop = cluster(&desk.app, "shop").await.unwrap();
     let restart_node = async |name| mainstay_control::requests::nodes::reboot(&desk.app, &somebody(), &shop, name).await;
     let refusal = restart_node("shop-1").await.unwrap_err();
-    assert!(refusal.message.contains("shop-2") && refusal.message.contains("shelves"), "{refusal:?}");
+    assert!(refusal.message.contains("shop-2"), "{refusal:?}");
+    assert!(refusal.message.contains("shelves"), "{refusal:?}");
     for name in ["shop-2", "shop-1"] {
         desk.done(&restart_node(name).await.unwrap()).await.unwrap();
     }
@@ -119,7 +120,8 @@ async fn settings_that_a_server_does_not_start_with_are_taken_back() {
         let failed = restart(&desk).await;
         assert_eq!(failed.status, Status::Failed, "{failed:?}");
         let why = failed.error.unwrap().message;
-        assert!(why.contains("shelves=900000") && why.contains("no room for 900000 shelves"), "{why}");
+        assert!(why.contains("shelves=900000"), "{why}");
+        assert!(why.contains("no room for 900000 shelves"), "{why}");
         let shop = topology(&desk.app, "shop").await.unwrap();
         world.write(&shop.cluster, "still served").unwrap();
 

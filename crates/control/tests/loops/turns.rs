@@ -80,7 +80,8 @@ async fn ends(s: &Stand, desk: &Desk, all: &[OperationId]) {
         desk.done(id).await.unwrap();
     }
     let made = s.world.backups().await.unwrap();
-    assert!(made.len() == MANY && made.iter().all(|b| b.status == BackupStatus::Completed), "{made:?}");
+    assert!(made.len() == MANY, "{made:?}");
+    assert!(made.iter().all(|b| b.status == BackupStatus::Completed), "{made:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

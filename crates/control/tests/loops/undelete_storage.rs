@@ -29,7 +29,8 @@ impl Story for Undelete {
         let place = serde_json::json!({
             "kind": "s3", "endpoint": "https://192.0.2.7", "bucket": "backups", "access_key": "AK", "as_of": "2026-01-01T00:00:00Z",
         });
-        let (place, secret) = (serde_json::from_value(place).unwrap(), Some(Secret::new("secret")));
+        let place = serde_json::from_value(place).unwrap();
+        let secret = Some(Secret::new("secret"));
         let new = NewStorage { name: "cloud".into(), place, region: None, secret, limits: Default::default(), offsite: None };
         storages::add(&desk.app, &project(&desk.app).await?.id, new).await.map(drop)
     }

@@ -55,7 +55,8 @@ async fn an_upgrade_to_the_same_version_names_a_newer_one() {
     let desk = world.desk().await.unwrap();
     desk.deploy("shop", "memo", 0).await.unwrap();
     let refusal = upgrade(&desk.app, Some(OLD)).await.unwrap_err();
-    assert!(refusal.code == "same_version" && refusal.message.contains(&format!("`--to {NEW}`")), "{refusal}");
+    assert!(refusal.code == "same_version", "{refusal}");
+    assert!(refusal.message.contains(&format!("`--to {NEW}`")), "{refusal}");
     desk.close().await;
 }
 
@@ -154,7 +155,8 @@ impl Story for Update {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let notes = version_notes::notes(&cluster(app, "shop").await?, &[OLD.into(), NEW.into()], app.now());
-        assert!(notes.len() == 1 && notes[0].ends_with("mainstay cluster upgrade shop"), "{notes:?}");
+        assert!(notes.len() == 1, "{notes:?}");
+        assert!(notes[0].ends_with("mainstay cluster upgrade shop"), "{notes:?}");
         upgrade(app, None).await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {

@@ -30,7 +30,8 @@ async fn shop(s: &Stand) -> Cluster {
 }
 
 async fn set(s: &Stand, auto_upgrade: bool, weekly_restart: bool) {
-    let (window, time_zone) = (Some(WINDOW.into()), Some("UTC".into()));
+    let window = Some(WINDOW.into());
+    let time_zone = Some("UTC".into());
     let change = WindowChange { window, time_zone, auto_upgrade: Some(auto_upgrade), weekly_restart: Some(weekly_restart) };
     maintenance_window::set(s.app(), &shop(s).await, &change).await.unwrap();
 }

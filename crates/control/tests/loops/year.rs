@@ -165,7 +165,10 @@ async fn seasons_of_schedules_and_retention() {
     let mut y = begin().await;
     let mut dice = Dice(42);
     let end = y.clock.now().plus_days(days());
-    let (mut steps, mut kills, mut back, mut leaps) = (0, 0, 0, 0);
+    let mut steps = 0;
+    let mut kills = 0;
+    let mut back = 0;
+    let mut leaps = 0;
     let away = Error::unavailable("away".into(), "it does not answer");
     while y.clock.now() < end {
         let now = y.clock.now();

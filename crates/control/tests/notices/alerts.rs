@@ -163,6 +163,7 @@ async fn what_the_store_cannot_say_is_not_good() {
     store::commit(tx).await.unwrap();
     overdue::all(&desk.app).await.unwrap();
     let open = all(&desk.app, Some(true)).await;
-    assert!(open.len() == 1 && open[0].condition.sentence.contains("unknown"), "{open:?}");
+    assert!(open.len() == 1, "{open:?}");
+    assert!(open[0].condition.sentence.contains("unknown"), "{open:?}");
     desk.close().await;
 }

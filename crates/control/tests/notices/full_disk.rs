@@ -39,7 +39,8 @@ async fn the_data_before_a_restore_stays_on_a_disk_that_fills() {
     let cluster = desk.deploy("shop", "ledger", 0).await.unwrap();
     let backup = desk.back_up(&cluster).await.unwrap();
     let project = project(&desk.app).await.unwrap().id;
-    let (backup, to) = (Some(backup.id.to_string()), Some("shop".to_string()));
+    let backup = Some(backup.id.to_string());
+    let to = Some("shop".to_string());
     let request = restores::RestoreRequest { backup, confirm: to.clone(), to, ..Default::default() };
     let planned = restores::plan(&desk.app, &project, &request).await.unwrap();
     let (restore, operation) = restores::run(&desk.app, &somebody(), &project, &request, &planned.hash).await.unwrap();

@@ -39,7 +39,8 @@ async fn open(desk: &Desk) -> Vec<AlertKind> {
 
 #[tokio::test]
 async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
-    let (world, clock) = (World::new().await.unwrap(), Arc::new(Ahead::default()));
+    let world = World::new().await.unwrap();
+    let clock = Arc::new(Ahead::default());
     world.set_clock(clock.clone());
     let desk = world.desk().await.unwrap();
     notifier(&desk.app, "ops", "ok", &["alert_raised", "alert_cleared"]).await;
@@ -62,10 +63,8 @@ async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
     assert_eq!(looks, [vec![], vec![AlertKind::NodeDown], vec![AlertKind::NodeDown], vec![]]);
     assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::AlertRaised, NoticeKind::AlertCleared]);
     let mail = &world.notifiers.sent("ops")[0];
-    assert!(
-        mail.title == "shop-2: node down" && mail.text.contains("exit code 1; for details, run `mainstay node logs shop shop-2`"),
-        "{mail:?}"
-    );
+    assert!(mail.title == "shop-2: node down", "{mail:?}");
+    assert!(mail.text.contains("exit code 1; for details, run `mainstay node logs shop shop-2`"), "{mail:?}");
     desk.close().await;
 }
 
@@ -78,8 +77,11 @@ async fn an_operation_that_needs_a_decision_is_told_of_until_there_is_one() {
     let id = nodes::reboot(&desk.app, &somebody(), &cluster, "shop-1").await.unwrap();
     assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
     let alert = conditions(&desk).await.remove(0);
-    assert!(alert.kind == AlertKind::OperationStuck && alert.object == id.as_str() && alert.cluster == Some(cluster.id), "{alert:?}");
-    assert!(alert.sentence.contains("it does not start") && alert.sentence.contains("`mainstay operation retry "), "{alert:?}");
+    assert!(alert.kind == AlertKind::OperationStuck, "{alert:?}");
+    assert!(alert.object == id.as_str(), "{alert:?}");
+    assert!(alert.cluster == Some(cluster.id), "{alert:?}");
+    assert!(alert.sentence.contains("it does not start"), "{alert:?}");
+    assert!(alert.sentence.contains("`mainstay operation retry "), "{alert:?}");
     desk.app.runner.abandon(&id, "token:test").await.unwrap();
     assert_eq!(open(&desk).await, []);
     desk.close().await;
@@ -96,17 +98,21 @@ async fn a_full_disk_is_named_by_status_and_alert_and_has_space_kept_aside() {
     assert!(reserve.exists());
     world.outside.runtime.set_disk_free(1 << 20);
     let alert = conditions(&desk).await.remove(0);
-    assert!(alert.kind == AlertKind::DiskFull && alert.clusters == [cluster.id.clone()], "{alert:?}");
+    assert!(alert.kind == AlertKind::DiskFull, "{alert:?}");
+    assert!(alert.clusters == [cluster.id.clone()], "{alert:?}");
     assert!(alert.sentence.contains("`mainstay disk release`"), "{alert:?}");
     let full = status().await;
-    assert!(full.status == ClusterStatus::Degraded && full.status_reason.unwrap().contains("is full"));
+    assert!(full.status == ClusterStatus::Degraded);
+    assert!(full.status_reason.unwrap().contains("is full"));
     assert_eq!(full.alerts.len(), 1, "it is the cluster's too");
-    assert!(disks::release(&desk.app, None).await.unwrap() > 0 && !reserve.exists());
+    assert!(disks::release(&desk.app, None).await.unwrap() > 0);
+    assert!(!reserve.exists());
     assert_eq!(open(&desk).await, [AlertKind::DiskFull]);
     assert!(!reserve.exists(), "it is not taken again while there is no space");
     world.outside.runtime.set_disk_free(150 << 30);
     assert_eq!(open(&desk).await, []);
-    assert!(reserve.exists() && status().await.status == ClusterStatus::Running);
+    assert!(reserve.exists());
+    assert!(status().await.status == ClusterStatus::Running);
     desk.close().await;
 }
 
@@ -126,7 +132,8 @@ async fn a_crash_that_was_over_before_anybody_looked_is_an_event_once() {
     world.outside.runtime.crash(&InstanceId(cluster.primary.as_ref().unwrap().to_string()));
     for _ in 0..2 {
         let told = crashes(&desk).await;
-        assert!(told.len() == 1 && told[0].starts_with("shop-1 signal 9; running again within"), "{told:?}");
+        assert!(told.len() == 1, "{told:?}");
+        assert!(told[0].starts_with("shop-1 signal 9; running again within"), "{told:?}");
     }
     desk.close().await;
     // Another process knows it from the audit.

@@ -47,7 +47,8 @@ async fn a_backup_that_fails_is_told_with_its_reason() {
     assert_eq!(state::backups::get(&desk.app, &backup.id).await.unwrap().status, BackupStatus::Failed);
     assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::BackupFailed]);
     let notice = world.notifiers.sent("ops").remove(0);
-    assert!(!notice.good && notice.text.contains("the disk is full"), "{notice:?}");
+    assert!(!notice.good, "{notice:?}");
+    assert!(notice.text.contains("the disk is full"), "{notice:?}");
     desk.close().await;
 }
 
@@ -83,7 +84,8 @@ async fn a_restore_is_told_once() {
     let backup = desk.back_up(&cluster).await.unwrap();
     notifier(&desk.app, "ops", "ok", &["restore_done"]).await;
     let project = project(&desk.app).await.unwrap().id;
-    let (backup, to) = (Some(backup.id.to_string()), Some("shop".to_string()));
+    let backup = Some(backup.id.to_string());
+    let to = Some("shop".to_string());
     let wish = restores::RestoreRequest { backup, confirm: to.clone(), to, ..Default::default() };
     let planned = restores::plan(&desk.app, &project, &wish).await.unwrap();
     let begun = restores::run(&desk.app, &somebody(), &project, &wish, &planned.hash).await.unwrap();
@@ -156,7 +158,8 @@ async fn what_was_committed_is_delivered_after_a_death() {
     // At least once: twice, under one id, by which it can be dropped.
     let sent = world.notifiers.sent("ops");
     let ids = ids(&sent);
-    assert!(ids.len() == 2 && ids[0] == ids[1], "{ids:?}");
+    assert!(ids.len() == 2, "{ids:?}");
+    assert!(ids[0] == ids[1], "{ids:?}");
     desk.deliver().await.unwrap();
     assert_eq!(world.notifiers.sent("ops").len(), 2, "and never again");
     assert_eq!(view(&desk.app, &ops).await.counts.pending, 0);

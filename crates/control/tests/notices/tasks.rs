@@ -15,7 +15,8 @@ async fn panics() -> Result<()> {
 
 #[tokio::test]
 async fn a_panic_is_an_alert_until_the_task_has_worked_again() {
-    let (world, clock) = (World::new().await.unwrap(), Arc::new(Ahead::default()));
+    let world = World::new().await.unwrap();
+    let clock = Arc::new(Ahead::default());
     world.set_clock(clock.clone());
     let desk = world.desk().await.unwrap();
     let app = &desk.app;

@@ -87,8 +87,10 @@ async fn one_that_finds_damage_and_one_that_has_no_room() {
     let history = scene.history().await;
     assert_eq!((history.len(), history[0].result), (1, DrillResult::NotDone));
     let why = history[0].reason.clone().unwrap();
-    assert!(why.contains("not enough disk space") && why.contains("no restore test of this cluster has passed yet"), "{why}");
-    assert!(scene.once().await.is_none() && scene.history().await.len() == 1, "it is said once a day");
+    assert!(why.contains("not enough disk space"), "{why}");
+    assert!(why.contains("no restore test of this cluster has passed yet"), "{why}");
+    assert!(scene.once().await.is_none(), "it is said once a day");
+    assert!(scene.history().await.len() == 1, "it is said once a day");
 }
 
 fn backup() -> Backup {
@@ -125,28 +127,37 @@ fn record(when: Time, result: DrillResult, version: &str) -> DrillRecord {
 #[test]
 fn when_it_is_due() {
     use DrillResult::*;
-    let (now, b) = (at("2026-11-20T12:00:00Z"), backup());
+    let now = at("2026-11-20T12:00:00Z");
+    let b = backup();
     let is_due = |history: &[DrillRecord]| due(now, &b, history, None, RULES).is_some();
     let ago = |days: i64, result, version| record(now.plus_seconds(-days * DAY), result, version);
     assert!(is_due(&[]), "the first");
-    assert!(!is_due(&[ago(6, Passed, "15.4")]) && is_due(&[ago(7, Passed, "15.4")]), "weekly");
-    assert!(is_due(&[ago(2, Passed, "15.3")]) && !is_due(&[ago(0, Passed, "15.3")]), "after an upgrade");
-    assert!(!is_due(&[ago(0, NotDone, "15.4")]) && is_due(&[ago(1, NotDone, "15.4"), ago(2, Passed, "15.4")]), "tried again the next day");
-    assert!(is_due(&[ago(1, Failed, "15.4")]) && !is_due(&[ago(0, Failed, "15.4")]), "until one passes nothing is known");
+    assert!(!is_due(&[ago(6, Passed, "15.4")]), "weekly");
+    assert!(is_due(&[ago(7, Passed, "15.4")]), "weekly");
+    assert!(is_due(&[ago(2, Passed, "15.3")]), "after an upgrade");
+    assert!(!is_due(&[ago(0, Passed, "15.3")]), "after an upgrade");
+    assert!(!is_due(&[ago(0, NotDone, "15.4")]), "tried again the next day");
+    assert!(is_due(&[ago(1, NotDone, "15.4"), ago(2, Passed, "15.4")]), "tried again the next day");
+    assert!(is_due(&[ago(1, Failed, "15.4")]), "until one passes nothing is known");
+    assert!(!is_due(&[ago(0, Failed, "15.4")]), "until one passes nothing is known");
     assert!(is_due(&[ago(-400, Passed, "15.4"), ago(8, Passed, "15.4")]), "what a wrong clock dated is not believed");
     assert_eq!(due(now, &b, &[], None, Rules { interval_days: 0, ..RULES }), None, "switched off");
     let keys = |hours: i64, last: DrillRecord| due(now, &b, &[last], Some(now.plus_seconds(-hours * 3600)), RULES).is_some();
-    assert!(keys(1, ago(1, Passed, "15.4")) && !keys(30, ago(1, Passed, "15.4")), "after other keys, once");
+    assert!(keys(1, ago(1, Passed, "15.4")), "after other keys, once");
+    assert!(!keys(30, ago(1, Passed, "15.4")), "after other keys, once");
     assert!(keys(1, record(now.plus_seconds(-7200), Passed, "15.4")), "and at once");
 }
 
 #[test]
 fn a_suspicious_one_is_due_at_once_and_tried_again_the_next_day() {
-    let (now, b) = (at("2026-11-20T12:00:00Z"), Backup { proof: Proof::Suspicious, ..backup() });
+    let now = at("2026-11-20T12:00:00Z");
+    let b = Backup { proof: Proof::Suspicious, ..backup() };
     let of = |hours: i64, result| DrillRecord { backup: b.id.clone(), ..record(now.plus_seconds(-hours * 3600), result, "15.4") };
     let is_due = |history: &[DrillRecord]| due(now, &b, history, None, RULES).is_some();
-    assert!(is_due(&[]) && is_due(&[record(now.plus_seconds(-60), DrillResult::Passed, "15.4")]), "whatever was drilled before");
-    assert!(!is_due(&[of(1, DrillResult::NotDone)]) && is_due(&[of(24, DrillResult::NotDone)]));
+    assert!(is_due(&[]), "whatever was drilled before");
+    assert!(is_due(&[record(now.plus_seconds(-60), DrillResult::Passed, "15.4")]), "whatever was drilled before");
+    assert!(!is_due(&[of(1, DrillResult::NotDone)]));
+    assert!(is_due(&[of(24, DrillResult::NotDone)]));
     assert_eq!(due(now, &b, &[], None, Rules { interval_days: 0, ..RULES }), None, "switched off");
 }
 
@@ -170,7 +181,8 @@ async fn a_suspicious_backup_is_drilled_and_becomes_the_measure() {
 }
 
 fn found(snapshot: &Snapshot, described: Result<Described>, _: &ClusterId, _: Time) -> FoundBackup {
-    let (label, described) = (snapshot.label.clone(), described.unwrap());
+    let label = snapshot.label.clone();
+    let described = described.unwrap();
     FoundBackup {
         snapshot: snapshot.id.clone(),
         backup: label.backup,

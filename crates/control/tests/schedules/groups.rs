@@ -32,7 +32,8 @@ async fn scene() -> Scene {
     let world = World::at(at("2026-11-20T12:00:00Z")).await;
     let members = vec![world.cluster("shop").await, world.cluster("store").await];
     let ids = members.iter().map(|c| c.id.clone()).collect();
-    let (project, name) = (members[0].project.clone(), Name::parse("both").unwrap());
+    let project = members[0].project.clone();
+    let name = Name::parse("both").unwrap();
     let group = Group { id: GroupId::new(), project, name, members: ids, created_at: world.app.now() };
     let mut tx = world.app.store.begin_write().await.unwrap();
     store::groups::insert(&mut tx, &group).await.unwrap();
@@ -78,7 +79,8 @@ async fn each_time_is_one_backup_of_all_members() {
         s.world.restart().await;
         s.at("2026-11-21T03:00:02Z").await;
     }
-    let (runs, wholes) = (s.runs().await, s.wholes().await);
+    let runs = s.runs().await;
+    let wholes = s.wholes().await;
     assert_eq!((runs.len(), wholes.len()), (1, 1));
     let whole = &wholes[0].whole;
     assert_eq!((runs[0].status, &runs[0].group_backup, &runs[0].backup), (RunStatus::Started, &Some(whole.id.clone()), &None));
@@ -86,7 +88,8 @@ async fn each_time_is_one_backup_of_all_members() {
     for member in &s.members {
         let all = s.world.backups(member).await;
         assert_eq!(all.len(), 1, "the same point is not made twice");
-        let (of, by) = (all[0].part_of.as_ref(), all[0].schedule.as_ref());
+        let of = all[0].part_of.as_ref();
+        let by = all[0].schedule.as_ref();
         assert_eq!(
             (all[0].kind, of, by, all[0].retention.as_ref()),
             (BackupKind::Scheduled, Some(&whole.id), Some(&s.schedule.id), Some(&s.schedule.retention))
@@ -95,7 +98,8 @@ async fn each_time_is_one_backup_of_all_members() {
     // Still being made, it is not overtaken; ended, the next time is used.
     s.at("2026-11-22T03:00:00Z").await;
     let skipped = s.runs().await.remove(0);
-    assert!(skipped.status == RunStatus::Skipped && skipped.reason.as_ref().unwrap().contains(whole.id.as_str()), "{skipped:?}");
+    assert!(skipped.status == RunStatus::Skipped, "{skipped:?}");
+    assert!(skipped.reason.as_ref().unwrap().contains(whole.id.as_str()), "{skipped:?}");
     // Ended, but nobody has let go of the group yet: the next time waits, and says for whom.
     s.end().await;
     s.at("2026-11-23T03:00:00Z").await;
@@ -116,7 +120,8 @@ async fn a_groups_time_waits_too_where_it_is_set_to() {
     s.at("2026-11-22T03:00:00Z").await;
     let shown = schedules::resolve(&s.world.app, &s.group.project, s.schedule.id.as_str()).await.unwrap();
     let whole = s.wholes().await.remove(0).whole.id;
-    assert!(shown.waiting.is_some_and(|why| why.contains(whole.as_str())) && s.runs().await.len() == 1);
+    assert!(shown.waiting.is_some_and(|why| why.contains(whole.as_str())));
+    assert!(s.runs().await.len() == 1);
 }
 
 #[tokio::test]
@@ -137,7 +142,8 @@ async fn a_member_that_is_held_is_waited_for_and_nothing_of_the_others_is_begun(
     let hold = submit::submission::<start::StartCluster>(&state, Some(submit::subject(held)), Lock::Exclusive, "test").unwrap();
     let holder = s.world.app.runner.submit(hold).await.unwrap();
     s.at("2026-11-21T03:00:00Z").await;
-    assert!(s.runs().await.is_empty() && s.wholes().await.is_empty());
+    assert!(s.runs().await.is_empty());
+    assert!(s.wholes().await.is_empty());
     for member in &s.members {
         assert!(s.world.backups(member).await.is_empty(), "one write, or none");
     }
@@ -145,7 +151,8 @@ async fn a_member_that_is_held_is_waited_for_and_nothing_of_the_others_is_begun(
     assert!(waiting.contains(holder.as_str()), "{waiting}");
     s.at("2026-11-21T09:30:00Z").await;
     let missed = s.runs().await.remove(0);
-    assert!(missed.status == RunStatus::Missed && missed.reason.unwrap().contains(holder.as_str()));
+    assert!(missed.status == RunStatus::Missed);
+    assert!(missed.reason.unwrap().contains(holder.as_str()));
 }
 
 #[tokio::test]
@@ -155,7 +162,8 @@ async fn a_member_that_is_stopped_or_gone_is_named() {
         s.world.want(&s.members[1], wanted).await;
         s.at(&format!("2026-11-{day}T03:00:00Z")).await;
         let run = s.runs().await.remove(0);
-        assert!(run.status == RunStatus::Skipped && run.reason.as_ref().unwrap().starts_with(said), "{run:?}");
+        assert!(run.status == RunStatus::Skipped, "{run:?}");
+        assert!(run.reason.as_ref().unwrap().starts_with(said), "{run:?}");
     }
     assert!(s.wholes().await.is_empty());
 }

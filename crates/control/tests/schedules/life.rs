@@ -54,7 +54,8 @@ async fn a_scheduled_backup_is_a_good_one() {
         (backup.kind, backup.status, backup.schedule.as_ref()),
         (BackupKind::Scheduled, BackupStatus::Completed, Some(&schedule.id))
     );
-    assert!(backup.is_good() && world.rows_in(&backup).contains(&"a".into()), "{backup:?} {:?}", world.rows_in(&backup));
+    assert!(backup.is_good(), "{backup:?} {:?}", world.rows_in(&backup));
+    assert!(world.rows_in(&backup).contains(&"a".into()), "{backup:?} {:?}", world.rows_in(&backup));
 }
 
 /// As if it had been set two hours ago, and the clock came to its time.
@@ -71,7 +72,8 @@ async fn comes_due(desk: &Desk, schedule: &Schedule) {
 async fn what_is_asked_of_a_backup_waits_for_a_verification_that_nobody_asked_for() {
     use mainstay_control::{Actor, requests::backups};
     let (world, desk, cluster) = scene().await;
-    let (backup, by) = (desk.back_up(&cluster).await.unwrap(), somebody());
+    let backup = desk.back_up(&cluster).await.unwrap();
+    let by = somebody();
     for verb in ["verify", "test", "delete"] {
         world.outside.faults.hold("storage.verify");
         backups::verify(&desk.app, &Actor::mainstay(), &backup).await.unwrap();
@@ -177,9 +179,11 @@ async fn a_groups_schedule_makes_one_point_of_all_members() {
     let holder = desk.app.runner.holder(group.id.as_str()).await.unwrap().expect("it is begun");
     assert_eq!(ended(&desk.app.runner, &holder.id).await.unwrap().status, mainstay_operations::Status::Succeeded);
     let made = groups::backups(&desk.app, &project, Some(&group.id), &store::Paging::default()).await.unwrap().items.remove(0);
-    assert!(made.is_restorable() && made.whole.schedule.as_ref() == Some(&schedule.id), "{made:?}");
+    assert!(made.is_restorable(), "{made:?}");
+    assert!(made.whole.schedule.as_ref() == Some(&schedule.id), "{made:?}");
     let rows: Vec<Vec<String>> = made.parts.iter().map(|(_, b)| world.rows_in(b.as_ref().unwrap())).collect();
-    assert!(rows[0].contains(&"a".into()) && rows[1].contains(&"b".into()), "{rows:?}");
+    assert!(rows[0].contains(&"a".into()), "{rows:?}");
+    assert!(rows[1].contains(&"b".into()), "{rows:?}");
     // The same time is not used again.
     comes_due(&desk, &schedule).await;
     let runs = store::schedules::runs(&mut desk.app.store.read().await.unwrap(), &schedule.id, 10).await.unwrap();
@@ -199,7 +203,8 @@ async fn they_are_born_copied_and_gone_with_their_cluster() {
     let copied = restore(&desk, backup.id.as_str(), "copy").await;
     let copies = of(&desk, &copied).await;
     assert_eq!((copies.len(), &copies[0].timing, copies[0].enabled, copies[0].next_at), (1, &born[0].timing, false, None));
-    assert!(copies[0].id != born[0].id && copies[0].owner.name() == "copy");
+    assert!(copies[0].id != born[0].id);
+    assert!(copies[0].owner.name() == "copy");
 
     let how = Deletion { skip_final_backup: true, confirm: Some("shop".into()), ..Deletion::default() };
     desk.done(&clusters::delete(app, &somebody(), &cluster, how).await.unwrap()).await.unwrap();
@@ -214,7 +219,8 @@ async fn they_are_born_copied_and_gone_with_their_cluster() {
 }
 
 async fn restore(desk: &Desk, backup: &str, new: &str) -> Cluster {
-    let (app, project) = (&desk.app, project(&desk.app).await.unwrap().id);
+    let app = &desk.app;
+    let project = project(&desk.app).await.unwrap().id;
     let request = RestoreRequest { backup: Some(backup.into()), new: Some(new.into()), ..RestoreRequest::default() };
     let hash = restores::plan(app, &project, &request).await.unwrap().hash;
     let (_, id) = restores::run(app, &somebody(), &project, &request, &hash).await.unwrap();
@@ -243,7 +249,8 @@ async fn a_storage_that_a_schedule_goes_to_stays() {
     let there = schedules::SetSchedule { storages: Some(vec!["local".into(), "second".into()]), ..Default::default() };
     schedules::set(&desk.app, &cluster, there).await.unwrap();
     let refused = storages::remove(&desk.app, &second).await.unwrap_err();
-    assert!(refused.code == "storage_in_use" && refused.message.contains("schedule default of cluster shop"), "{refused:?}");
+    assert!(refused.code == "storage_in_use", "{refused:?}");
+    assert!(refused.message.contains("schedule default of cluster shop"), "{refused:?}");
     let back = schedules::SetSchedule { storages: Some(vec!["local".into()]), ..Default::default() };
     schedules::set(&desk.app, &cluster, back).await.unwrap();
     storages::remove(&desk.app, &second).await.unwrap();

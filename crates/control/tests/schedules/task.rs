@@ -99,7 +99,10 @@ async fn two_control_planes_and_restarts_make_one() {
         async move { schedule::tick(&app).await }
     };
     let both = tokio::join!(tick(&world.app), tick(&other), tick(&world.app), tick(&other));
-    assert!(both.0.is_ok() && both.1.is_ok() && both.2.is_ok() && both.3.is_ok(), "{both:?}");
+    assert!(both.0.is_ok(), "{both:?}");
+    assert!(both.1.is_ok(), "{both:?}");
+    assert!(both.2.is_ok(), "{both:?}");
+    assert!(both.3.is_ok(), "{both:?}");
     other.store.close().await;
     for _ in 0..3 {
         world.restart().await;
@@ -222,7 +225,8 @@ async fn a_held_cluster_is_waited_for() {
     let hold = submit::submission::<start::StartCluster>(&state, Some(submit::subject(&cluster)), Lock::Exclusive, "test").unwrap();
     let holder = world.app.runner.submit(hold).await.unwrap();
     assert_eq!(at_tick(&world, "2026-11-21T03:00:00Z").await, Some(at("2026-11-21T03:00:30Z")));
-    assert!(runs(&world, &schedule).await.is_empty() && world.backups(&cluster).await.is_empty());
+    assert!(runs(&world, &schedule).await.is_empty());
+    assert!(world.backups(&cluster).await.is_empty());
     let waiting = schedules::resolve(&world.app, &cluster.project, schedule.id.as_str()).await.unwrap().waiting.unwrap();
     assert!(waiting.contains(holder.as_str()), "{waiting}");
     world.app.runner.cancel(&holder, "test").await.unwrap();
@@ -254,7 +258,8 @@ async fn paused_it_does_nothing_and_resumed_it_makes_up_for_nothing() {
     let (world, cluster) = world().await;
     let schedule = set(&world, &cluster, "nightly", &daily()).await;
     let paused = schedules::set_enabled(&world.app, &schedule, false).await.unwrap();
-    assert!(!paused.schedule.enabled && paused.next_runs.is_empty());
+    assert!(!paused.schedule.enabled);
+    assert!(paused.next_runs.is_empty());
     assert_eq!(at_tick(&world, "2026-11-23T03:30:00Z").await, None);
     let resumed = schedules::set_enabled(&world.app, &schedule, true).await.unwrap();
     assert_eq!(resumed.next_runs[0], at("2026-11-24T03:00:00Z"));
@@ -340,7 +345,8 @@ async fn what_is_set_is_checked_and_changed_by_name() {
         (&[("local", 91)], "kept 90 days"),
     ] {
         let e = schedules::set(&world.app, &cluster, short(days)).await.unwrap_err();
-        assert!(e.field.as_deref() == Some("copy_retention") && e.message.contains(why), "{e:?}");
+        assert!(e.field.as_deref() == Some("copy_retention"), "{e:?}");
+        assert!(e.message.contains(why), "{e:?}");
     }
     let same = schedules::set(&world.app, &cluster, short(&[("local", 90)])).await.unwrap();
     assert!(same.copy_retention.is_empty(), "as long as the backup is nothing of its own");

@@ -62,14 +62,16 @@ async fn a_dead_scheduler_is_noticed_by_what_is_missing() {
     world.set(last.plus_seconds(48 * HOUR + 2));
     assert_eq!(world.watchdog().await, [AlertKind::BackupOverdue], "two intervals without a good one");
     let runs = store::schedules::runs(&mut world.app.store.read().await.unwrap(), &schedule.id, 10).await.unwrap();
-    assert!(runs.len() == 3 && runs.iter().all(|r| r.status == RunStatus::Started), "no row says that anything is wrong");
+    assert!(runs.len() == 3, "no row says that anything is wrong");
+    assert!(runs.iter().all(|r| r.status == RunStatus::Started), "no row says that anything is wrong");
 
     // One that is begun is none yet; one that failed is none either; a good one ends it.
     world.tick().await;
     assert!(world.watchdog().await.contains(&AlertKind::BackupOverdue));
     world.end_backups(BackupStatus::Failed).await;
     let open = world.watchdog().await;
-    assert!(open.contains(&AlertKind::BackupOverdue) && open.contains(&AlertKind::BackupFailed), "{open:?}");
+    assert!(open.contains(&AlertKind::BackupOverdue), "{open:?}");
+    assert!(open.contains(&AlertKind::BackupFailed), "{open:?}");
     world.set(last.plus_seconds(72 * HOUR));
     world.tick().await;
     world.end_well().await;
@@ -81,7 +83,8 @@ async fn a_dead_scheduler_is_noticed_by_what_is_missing() {
 async fn one_schedule_hides_no_other() {
     let world = World::at(at("2026-03-01T00:00:00Z")).await;
     let cluster = world.cluster("shop").await;
-    let (hours, nights) = (timing(&[], &[], "UTC"), timing(&[], &[3], "UTC"));
+    let hours = timing(&[], &[], "UTC");
+    let nights = timing(&[], &[3], "UTC");
     schedules::set(&world.app, &cluster, wish("hourly", &hours)).await.unwrap();
     let nightly = schedules::set(&world.app, &cluster, wish("nightly", &nights)).await.unwrap().schedule;
     for hour in 1..=52 {
@@ -99,7 +102,8 @@ async fn one_schedule_hides_no_other() {
     }
     let open = store::alerts::all_open(&mut world.app.store.read().await.unwrap()).await.unwrap();
     let overdue = open.iter().find(|a| a.condition.kind == AlertKind::BackupOverdue).unwrap();
-    assert!(overdue.condition.object == nightly.id.as_str() && overdue.condition.sentence.contains("nightly"), "{overdue:?}");
+    assert!(overdue.condition.object == nightly.id.as_str(), "{overdue:?}");
+    assert!(overdue.condition.sentence.contains("nightly"), "{overdue:?}");
 }
 
 /// A scheduler that marks its times as used and makes nothing of them.

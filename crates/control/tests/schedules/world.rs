@@ -40,7 +40,8 @@ fn scratch() -> tempfile::TempDir {
 
 impl World {
     pub async fn at(now: Time) -> World {
-        let (dir, clock) = (scratch(), Arc::new(Hand::default()));
+        let dir = scratch();
+        let clock = Arc::new(Hand::default());
         clock.0.store(now.micros(), Ordering::SeqCst);
         let url = store::sqlite_url(&dir.path().join("db")).unwrap();
         World { app: open(&url, dir.path(), &clock).await, clock, url, dir }

@@ -69,7 +69,8 @@ async fn a_year_of_exactly_the_runs_promised() {
         }
     }
     let mut dice = Dice(2026);
-    let (mut now, end) = (at(BEGIN), at(BEGIN).plus_days(days()));
+    let mut now = at(BEGIN);
+    let end = at(BEGIN).plus_days(days());
     while now < end {
         now = match dice.below(100) {
             // Down for some hours or days.
@@ -108,7 +109,10 @@ async fn a_year_of_times_that_wait() {
     let schedule = schedules::set(&world.app, &cluster, queue).await.unwrap().schedule;
     let mut promise = Promise { looked: at(BEGIN), ..Promise::default() };
     let mut dice = Dice(7);
-    let (mut now, end, mut busy, mut waited) = (at(BEGIN), at(BEGIN).plus_days(days()), None::<Time>, 0);
+    let mut now = at(BEGIN);
+    let end = at(BEGIN).plus_days(days());
+    let mut busy = None::<Time>;
+    let mut waited = 0;
     while now < end {
         let hours = now.plus_seconds(3600 * (1 + dice.below(5)));
         now = match (dice.below(40), busy) {
@@ -161,7 +165,8 @@ async fn kept(world: &World, schedule: &Schedule, promise: &Promise) {
     let of_this = of_this.iter().filter(|b| b.schedule.as_ref() == Some(&schedule.id)).count();
     let promised = promise.runs.values().filter(|s| **s == RunStatus::Started).count();
     assert_eq!(of_this, promised, "{}: as many backups as runs", schedule.timing);
-    assert!(begun.len() <= of_this && promised as i64 > days() * 2 / 5, "{}: {promised}", schedule.timing);
+    assert!(begun.len() <= of_this, "{}: {promised}", schedule.timing);
+    assert!(promised as i64 > days() * 2 / 5, "{}: {promised}", schedule.timing);
 }
 
 /// The planner's times against the wall clock itself, gone through half an hour by half an hour: an hour of
@@ -172,7 +177,8 @@ fn a_year_by_the_wall_clock() {
     for zone in ZONES {
         let tz = jiff::tz::TimeZone::get(zone).unwrap();
         let wall = |t: Time| tz.to_datetime(jiff::Timestamp::from_microsecond(t.micros()).unwrap());
-        let (begin, end) = (at(BEGIN), at(BEGIN).plus_days(days()));
+        let begin = at(BEGIN);
+        let end = at(BEGIN).plus_days(days());
         let half_hours: Vec<Time> = (0..days() * 48).map(|i| begin.plus_seconds(1800 * i)).collect();
         let mut expected: Vec<Time> = Vec::new();
         for day in wall(begin).date().series(jiff::Span::new().days(1)).take(days() as usize) {
@@ -229,5 +235,6 @@ async fn ten_thousand_schedules_run_on_time() {
         due += 1;
     }
     let made = world.backups(&cluster).await.len();
-    assert!(due == 167 && made > 250, "{made} of {}", AT_ONCE * 12);
+    assert!(due == 167, "{made} of {}", AT_ONCE * 12);
+    assert!(made > 250, "{made} of {}", AT_ONCE * 12);
 }

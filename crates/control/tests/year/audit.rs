@@ -77,7 +77,8 @@ pub async fn known_damaged(scene: &Scene, place: &Place) -> BTreeSet<BackupId> {
 pub async fn read_all(scene: &mut Scene, number: usize) -> usize {
     let place = &scene.places[number];
     let id = &place.repository.storage.id;
-    let (storage, backups) = (open_copy(scene, place).await, scene.backups().await);
+    let storage = open_copy(scene, place).await;
+    let backups = scene.backups().await;
     let mut unreadable = vec![];
     for backup in backups.iter().filter(|backup| backup.is_good()) {
         let Some(copy) = backup.copies.iter().find(|copy| &copy.storage == id && copy.is_good()) else { continue };
@@ -98,7 +99,8 @@ pub async fn read_all(scene: &mut Scene, number: usize) -> usize {
     if !unreadable.is_empty() {
         let shown = format!("shown as good in storage {}, but unreadable: {unreadable:#?}", place.name());
         let flip = place.flip.as_ref().unwrap_or_else(|| panic!("{shown}"));
-        let (file, days) = (flip.file.display(), now().seconds_since(flip.at) / DAY as f64);
+        let file = flip.file.display();
+        let days = now().seconds_since(flip.at) / DAY as f64;
         assert!(now() <= flip.deadline, "{days:.1} days after a bit flipped in {file}, {shown}");
         assert!(known_damaged(scene, place).await.is_subset(&flip.damaged_before), "after the damage in {file} was found, {shown}");
     }

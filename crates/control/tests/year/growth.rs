@@ -57,7 +57,8 @@ pub async fn sample(scene: &mut Scene, before: Option<&Sample>) -> Sample {
     let requests = scene.s3.requests();
     let kib = |sizes: &[u64]| sizes.iter().sum::<u64>() / 1024;
     let sizes = |dir: &std::path::Path| files::sizes(dir).into_values().collect::<Vec<u64>>();
-    let (on_s3, local) = (sizes(&scene.places[S3].directory()), sizes(&scene.places[1 - S3].directory()));
+    let on_s3 = sizes(&scene.places[S3].directory());
+    let local = sizes(&scene.places[1 - S3].directory());
     let all: Vec<u64> = scene.places.iter().flat_map(|place| sizes(&place.root)).collect();
     let database = |suffix: &str| scene.world.outside.scratch().join(format!("mainstay.db{suffix}")).metadata().map_or(0, |m| m.len());
     // The cluster's own rows grow, and the reserve for a full disk depends on the machine.

@@ -66,7 +66,10 @@ async fn backups_stay_good_and_nothing_grows() {
         audit::check_with_restic(&scene, place).await;
     }
     let counts = &scene.counts;
-    assert!(counts.restarts > 0 && counts.outages > 0 && counts.harmful_flips > 0 && counts.restores > 0, "{counts:?}");
+    assert!(counts.restarts > 0, "{counts:?}");
+    assert!(counts.outages > 0, "{counts:?}");
+    assert!(counts.harmful_flips > 0, "{counts:?}");
+    assert!(counts.restores > 0, "{counts:?}");
     growth::assert_bounded(&samples);
 }
 

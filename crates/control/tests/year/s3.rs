@@ -93,14 +93,17 @@ impl Disk {
     fn list(&self, input: &dto::ListObjectsV2Input) -> dto::ListObjectsV2Output {
         let prefix = input.prefix.as_deref().unwrap_or_default();
         let after = input.continuation_token.as_deref().or(input.start_after.as_deref()).unwrap_or_default();
-        let (mut objects, mut folders) = (vec![], BTreeSet::new());
+        let mut objects = vec![];
+        let mut folders = BTreeSet::new();
         for (path, size) in files::sizes(&self.bucket.join(prefix.rsplit_once('/').map_or("", |(dir, _)| dir))) {
             let key = path.strip_prefix(&self.bucket).unwrap().to_str().unwrap();
             let Some(rest) = key.strip_prefix(prefix).filter(|_| key > after) else { continue };
             if let Some((folder, _)) = rest.split_once('/').filter(|_| input.delimiter.is_some()) {
                 folders.insert(format!("{prefix}{folder}/"));
             } else if let Ok(modified) = path.metadata().and_then(|meta| meta.modified()) {
-                let (key, size, last_modified) = (Some(key.into()), Some(size as i64), Some(modified.into()));
+                let key = Some(key.into());
+                let size = Some(size as i64);
+                let last_modified = Some(modified.into());
                 objects.push(dto::Object { key, size, last_modified, ..Default::default() });
             }
         }

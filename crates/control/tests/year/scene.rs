@@ -178,7 +178,8 @@ impl Scene {
             let repository = repositories::repository(&desk.app, &shop, &row.id).await.unwrap();
             places.push(Place { repository, root, down_until: None, flip: None, has_unreadable: false });
         }
-        let (data, counts) = (Data::new(), Counts::default());
+        let data = Data::new();
+        let counts = Counts::default();
         let scene = Scene { world, desk, s3, shop, data, places, start, counts, uploads: vec![] };
         scene.settle().await;
         scene

@@ -56,7 +56,8 @@ impl State {
 
 impl Lead {
     pub(super) fn note_look(&mut self, look: &Look, now: u64) {
-        let (serves, state) = (look.engine == Engine::Primary && self.may_run(now), &mut self.primary);
+        let serves = look.engine == Engine::Primary && self.may_run(now);
+        let state = &mut self.primary;
         state.ill_since = matches!(look.engine, Engine::Down | Engine::Starting).then(|| state.ill_since.unwrap_or(now));
         if self.kept.led.is_none() && !matches!(look.engine, Engine::Primary | Engine::Unknown) {
             // It may come back with other data, or as the primary of other replicas.

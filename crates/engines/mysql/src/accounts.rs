@@ -114,7 +114,8 @@ pub(super) fn administrator(node: &Node) -> Vec<String> {
 
 fn others(node: &Node) -> Vec<String> {
     let accounts = &node.plan.accounts;
-    let (user, replication) = (literal(&accounts.user.user), literal(REPLICATION));
+    let user = literal(&accounts.user.user);
+    let replication = literal(REPLICATION);
     let mut statements = account(REPLICATION, "%", &accounts.replication).to_vec();
     statements.push(format!("GRANT {REPLICATION_RIGHTS} ON *.* TO {replication}@'%'"));
     statements.extend(account(&accounts.user.user, "%", &accounts.user.password));

@@ -83,7 +83,8 @@ async fn answer(conn: &mut MySqlConnection, question: &str, within: Duration) ->
         return Err(Error::invalid("query", "parameters (?) are not supported here"));
     }
     let mut found = raw_sql(question).fetch(conn);
-    let (mut lines, mut bytes) = (Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut bytes = 0;
     while let Some(row) = found.try_next().await.map_err(refused)? {
         let line = cells(&row).into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>().join("\t");
         bytes += line.len() + 1;

@@ -24,14 +24,16 @@ const TIME_IS_UP: [u16; 2] = [1969, 3024];
 
 /// All databases, and the one that is meant.
 async fn databases(session: &mut Session, request: &PageRequest) -> Result<(Vec<String>, String)> {
-    let (all, database) = (names(session).await?, request.database.clone().unwrap_or_else(|| USER.into()));
+    let all = names(session).await?;
+    let database = request.database.clone().unwrap_or_else(|| USER.into());
     if all.contains(&database) { Ok((all, database)) } else { Err(Error::not_found("database", &database)) }
 }
 
 #[async_trait]
 impl Browse for MariaDb {
     async fn items(&self, node: &Node, request: &PageRequest) -> Result<DataItems> {
-        let (offset, mut session) = (request.offset()?, for_sizes(node).await?);
+        let offset = request.offset()?;
+        let mut session = for_sizes(node).await?;
         let (databases, database) = databases(&mut session, request).await?;
         let page = format!(
             "SELECT TABLE_NAME, IF(TABLE_TYPE = 'VIEW', 'view', 'table'), TABLE_ROWS, DATA_LENGTH + INDEX_LENGTH FROM information_schema.TABLES
@@ -50,8 +52,11 @@ impl Browse for MariaDb {
     }
 
     async fn rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
-        let (offset, doing, mut session) = (request.offset()?, "reading the table", connect::user(node, LIMITS).await?);
-        let ((_, database), table) = (databases(&mut session, request).await?, &request.name);
+        let offset = request.offset()?;
+        let doing = "reading the table";
+        let mut session = connect::user(node, LIMITS).await?;
+        let (_, database) = databases(&mut session, request).await?;
+        let table = &request.name;
         let columns = columns(&mut session, &database, table).await?;
         if columns.is_empty() {
             return Err(

@@ -181,7 +181,8 @@ impl Reading {
         let path = self.parts.node.paths.run.join("backup.rest");
         let mut file = files::create(&path)?;
         files::remove_file(&path)?;
-        let (mut piece, mut size) = (vec![0; 1 << 20], 0);
+        let mut piece = vec![0; 1 << 20];
+        let mut size = 0;
         while size < ASIDE {
             let read = self.pipe.read(&mut piece)?;
             if read == 0 {

@@ -28,7 +28,8 @@ pub(super) async fn names(session: &mut Session) -> Result<Vec<String>> {
 #[async_trait]
 impl Databases for MariaDb {
     async fn list(&self, node: &Node) -> Result<Vec<Database>> {
-        let (mut session, mut all) = (for_sizes(node).await?, vec![]);
+        let mut session = for_sizes(node).await?;
+        let mut all = vec![];
         for name in names(&mut session).await? {
             let size = format!(
                 "SELECT COALESCE(SUM(DATA_LENGTH + INDEX_LENGTH), 0) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}",

@@ -124,7 +124,8 @@ pub(super) async fn refuse_writes(node: &Node, session: &mut Session) -> Result<
 
 /// Returns when the replica has applied all that it has received.
 async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
-    let (mut last, mut moved) = (None, Instant::now());
+    let mut last = None;
+    let mut moved = Instant::now();
     while let Some(status) = status(session).await? {
         let text = |key: &str| status.get(key).cloned().unwrap_or_default();
         let applied = (text("Relay_Master_Log_File"), text("Exec_Master_Log_Pos"));

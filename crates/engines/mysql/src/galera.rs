@@ -146,7 +146,8 @@ impl State {
 
     /// Which node begins the cluster is decided elsewhere, so each may.
     fn text(&self) -> String {
-        let (history, number) = (&self.history, self.number);
+        let history = &self.history;
+        let number = self.number;
         format!("# GALERA saved state\nversion: 2.1\nuuid:    {history}\nseqno:   {number}\nsafe_to_bootstrap: 1\n")
     }
 
@@ -247,7 +248,8 @@ mod tests {
         let known = |number| State { history: HISTORY.into(), number };
         let crashed = State { history: NO_HISTORY.into(), number: -1 };
         let bytes = |noted, number| last(noted, &known(number)).unwrap().bytes;
-        assert!(bytes(None, 16) < bytes(Some(&crashed), 17) && bytes(Some(&crashed), 17) < bytes(Some(&known(-1)), 17));
+        assert!(bytes(None, 16) < bytes(Some(&crashed), 17));
+        assert!(bytes(Some(&crashed), 17) < bytes(Some(&known(-1)), 17));
     }
 
     #[test]
@@ -256,11 +258,14 @@ mod tests {
         let write = |name: &str| std::fs::write(dir.path().join(name), "").unwrap();
         let [clean, running] = [17, -1].map(|number| State { history: HISTORY.into(), number });
         let is_partial = |noted| is_partial(dir.path(), noted);
-        assert!(is_partial(None) && is_partial(Some(&running)), "it is empty");
+        assert!(is_partial(None), "it is empty");
+        assert!(is_partial(Some(&running)), "it is empty");
         write(TABLES);
-        assert!(!is_partial(None) && !is_partial(Some(&running)));
+        assert!(!is_partial(None));
+        assert!(!is_partial(Some(&running)));
         write(COPYING);
-        assert!(is_partial(Some(&running)) && !is_partial(Some(&clean)));
+        assert!(is_partial(Some(&running)));
+        assert!(!is_partial(Some(&clean)));
     }
 
     #[test]

@@ -32,7 +32,8 @@ pub(super) fn provider(node: &Node) -> Result<PathBuf> {
 
 pub(super) fn lines(node: &Node, peers: &[Upstream]) -> Vec<Line> {
     let at = |address: IpAddr, port: u16| SocketAddr::new(address, port).to_string();
-    let (own, plan) = (node.plan.address, &node.plan);
+    let own = node.plan.address;
+    let plan = &node.plan;
     let all: Vec<String> = std::iter::once(own).chain(peers.iter().map(|peer| peer.address)).map(|a| at(a, GROUP_PORT)).collect();
     let options = format!("gmcast.listen_addr=tcp://{};ist.recv_addr={}", at(own, GROUP_PORT), at(own, CHANGES_PORT));
     vec![

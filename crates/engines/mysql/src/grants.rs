@@ -32,7 +32,8 @@ pub(super) async fn ensure_all(node: &Node, session: &mut Session, login: &(dyn 
 }
 
 pub(super) async fn ensure(node: &Node, session: &mut Session, user: &DbUser, login: Login) -> Result<()> {
-    let (doing, who) = (format!("setting up user {}", shown(&user.name)), format!("{}@'%'", literal(&user.name)));
+    let doing = format!("setting up user {}", shown(&user.name));
+    let who = format!("{}@'%'", literal(&user.name));
     let log_rights = match dialect(node).vendor {
         Vendor::MariaDb => "REPLICATION SLAVE, BINLOG MONITOR",
         // Debezium locks the tables for its snapshot. In MariaDB that takes RELOAD, which can also delete the binary log.
@@ -82,7 +83,8 @@ fn patterns(user: &DbUser) -> Vec<String> {
 
 /// As a user of the same name in restored data may. Revoking takes effect in open sessions, so it is not done every time.
 async fn has_other_rights(session: &mut Session, user: &DbUser) -> Result<bool> {
-    let (doing, of_user) = ("reading the rights of a user", format!("WHERE User = {} AND Host = '%'", literal(&user.name)));
+    let doing = "reading the rights of a user";
+    let of_user = format!("WHERE User = {} AND Host = '%'", literal(&user.name));
     let flag = |is_set: bool| if is_set { "Y" } else { "N" };
     let flags = [matches!(user.access, DbAccess::ReadWrite | DbAccess::Owner), user.access == DbAccess::Owner].map(flag);
     let expected: Vec<_> = patterns(user).iter().map(|pattern| [pattern, flags[0], flags[1]].map(|text| Some(text.to_string()))).collect();

@@ -71,7 +71,8 @@ mod tests {
             "WHERE secret",
         ] {
             let left = MariaDb.without_queries(entry);
-            assert!(left.ends_with(HIDDEN) && !left.contains("secret"), "{left}");
+            assert!(left.ends_with(HIDDEN), "{left}");
+            assert!(!left.contains("secret"), "{left}");
         }
     }
 }

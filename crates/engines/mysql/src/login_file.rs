@@ -26,7 +26,9 @@ impl LoginFile {
         // The tools of MySQL do not know this any more.
         let tls = if dialect(node).needs_tls { "" } else { "skip-ssl\n" };
         let database = database.map(|name| format!("database = {}\n", quoted(name))).unwrap_or_default();
-        let (user, password, socket) = (quoted(user), quoted(password.reveal()), quoted(&text(&socket(node))));
+        let user = quoted(user);
+        let password = quoted(password.reveal());
+        let socket = quoted(&text(&socket(node)));
         LoginFile::with(node, format!("[client]\n{tls}{database}user = {user}\npassword = {password}\nsocket = {socket}\n")).await
     }
 

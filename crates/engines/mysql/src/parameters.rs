@@ -169,7 +169,8 @@ impl Wanted {
     /// Where it is not what `now` says: that it waits.
     pub fn waiting(&self, now: &BTreeMap<String, String>) -> Option<WaitingSetting> {
         let reported = now.get(self.name).filter(|reported| **reported != self.value)?;
-        let (value, in_force) = (self.in_words(&self.value), self.in_words(reported));
+        let value = self.in_words(&self.value);
+        let in_force = self.in_words(reported);
         Some(WaitingSetting { name: self.name.into(), value, in_force, primary_first: false, replicas_first: false })
     }
 }

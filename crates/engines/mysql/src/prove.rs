@@ -13,7 +13,9 @@ SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES
 pub(super) async fn read_all(node: &Node) -> Result<Vec<Check>> {
     const DOING: &str = "checking its tables";
     let mut session = admin(node).await?.patient();
-    let (mut tables, mut rows, mut wrong) = (0u64, 0u64, vec![]);
+    let mut tables = 0u64;
+    let mut rows = 0u64;
+    let mut wrong = vec![];
     for table in session.rows(DOING, TABLES).await? {
         let [Some(database), Some(name)] = table.as_slice() else { continue };
         let table = format!("{}.{}", ident(database), ident(name));

@@ -29,7 +29,8 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     }
     let fresh = sibling(data, ".new");
     remove_dir(&fresh).await?;
-    let (config, accounts) = (node.paths.run.join("bootstrap.cnf"), node.paths.run.join("bootstrap.sql"));
+    let config = node.paths.run.join("bootstrap.cnf");
+    let accounts = node.paths.run.join("bootstrap.sql");
     let lines = format!("[mysqld]\ndatadir = {}\ncharacter_set_server = utf8mb4\ndebug_no_sync = ON\n", text(&fresh));
     // A server that starts deletes all temporary tables that it finds, also those of another one.
     let lines = format!("{lines}tmpdir = {}\n", text(&node.paths.run));

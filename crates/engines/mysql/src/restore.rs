@@ -116,7 +116,8 @@ pub(super) fn series(version: &str) -> String {
 }
 
 pub(super) fn same_series(node: &Node, facts: &Facts) -> Result<()> {
-    let (theirs, ours) = (&facts.engine_version, &node.installed.version);
+    let theirs = &facts.engine_version;
+    let ours = &node.installed.version;
     if series(theirs) == series(ours) && version_key(theirs) <= version_key(ours) {
         return Ok(());
     }
@@ -148,7 +149,8 @@ impl Restore for StreamedRestore {
     }
 
     async fn prepare(&self, facts: &Facts) -> Result<Vec<Check>> {
-        let (node, data) = (&self.node, &self.node.paths.data);
+        let node = &self.node;
+        let data = &self.node.paths.data;
         same_series(node, facts)?;
         let begun = self.unpacking.lock().take();
         let unpacking = match begun {

@@ -175,7 +175,8 @@ mod tests {
         for piece in [1, 7, 1000] {
             let files = passed(&stream, piece);
             assert_eq!(files.tables().iter().collect::<Vec<_>>(), ["shop/a", "shop/b", "shop/new"], "{piece}");
-            assert!(!files.has_definitions() && files.ended_with().is_none());
+            assert!(!files.has_definitions());
+            assert!(files.ended_with().is_none());
         }
     }
 

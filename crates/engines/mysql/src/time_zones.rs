@@ -81,7 +81,9 @@ impl Zones {
     /// What a server needs that has these names with these ids. The names come last.
     fn statements(mut self, known: &BTreeMap<String, String>) -> Vec<String> {
         self.ids.retain(|name, id| known.get(name) != Some(&id.to_string()));
-        let (mut zones, mut kinds, mut changes) = (vec![], vec![], vec![]);
+        let mut zones = vec![];
+        let mut kinds = vec![];
+        let mut changes = vec![];
         for id in self.ids.values().collect::<BTreeSet<_>>() {
             let rules = &self.rules[id];
             zones.push(format!("({id},'N')"));
@@ -123,6 +125,7 @@ mod tests {
         let known = zones("CET-1CEST,M3.5.0,M10.5.0/3").ids.into_iter().map(|(name, id)| (name, id.to_string())).collect();
         assert_eq!(zones("CET-1CEST,M3.5.0,M10.5.0/3").statements(&known), [""; 0]);
         let changed = zones("CET-1").statements(&known);
-        assert!(changed[3].contains("time_zone_name VALUES ('Here',") && !changed[3].contains("UTC"), "{changed:?}");
+        assert!(changed[3].contains("time_zone_name VALUES ('Here',"), "{changed:?}");
+        assert!(!changed[3].contains("UTC"), "{changed:?}");
     }
 }

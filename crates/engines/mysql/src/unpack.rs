@@ -31,7 +31,8 @@ pub(super) struct Unpacking(JoinHandle<Result<ExecOutput>>);
 impl Unpacking {
     /// With where the stream goes.
     pub fn start(node: &Node, handle: &Handle) -> Result<(Unpacking, Feed<PipeWriter>)> {
-        let (exec, runtime) = (tool(node, "mbstream", vec!["-x".into(), "-C".into(), arg(&node.paths.data)])?, node.runtime.clone());
+        let exec = tool(node, "mbstream", vec!["-x".into(), "-C".into(), arg(&node.paths.data)])?;
+        let runtime = node.runtime.clone();
         let (input, to) = large_pipe()?;
         let streams = Streams { input: Some(File::from(OwnedFd::from(input))), output: None };
         Ok((Unpacking(handle.spawn(async move { runtime.exec_on(exec, streams).await })), Feed { to, files: StreamFiles::new() }))
@@ -49,7 +50,8 @@ impl Unpacking {
         let mut stream = files::edit(&path).map_err(unreadable)?;
         let (unpacking, mut feed) = Unpacking::start(node, &Handle::current())?;
         let feeding = tokio::task::spawn_blocking(move || {
-            let (mut buffer, mut at) = (vec![0; 1 << 20], 0);
+            let mut buffer = vec![0; 1 << 20];
+            let mut at = 0;
             while let read @ 1.. = stream.read(&mut buffer)? {
                 // A file system that cannot do this needs the space.
                 let _ = fallocate(&stream, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, at, read as u64);

@@ -54,7 +54,8 @@ impl Upgrades for MariaDb {
 
 /// The server's first errors in what the tool prints. Those about a table follow a line with its name, and do not fail the tool.
 fn complaints(printed: &str) -> Option<String> {
-    let (mut table, mut found) = ("", vec![]);
+    let mut table = "";
+    let mut found = vec![];
     for line in printed.lines().map(str::trim) {
         let complaint = match line.split_once(':').map(|(kind, words)| (kind.trim(), words.trim())) {
             Some(("error" | "Error", words)) => format!("{table}: {words}"),

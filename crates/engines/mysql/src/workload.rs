@@ -61,7 +61,8 @@ impl Workload for MariaDb {
                FROM information_schema.PROCESSLIST LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID WHERE {OF_CLIENTS}"
         );
         let mut admin = admin(node).await?;
-        let (rows, waits) = (admin.rows("listing the sessions", &all).await?, waits(node, &mut admin).await?);
+        let rows = admin.rows("listing the sessions", &all).await?;
+        let waits = waits(node, &mut admin).await?;
         let session = |row: Vec<Option<String>>| {
             let [id, user, database, command, seconds, doing, query, transaction, host] = <[_; 9]>::try_from(row).ok()?;
             let id = number(&id)?;
@@ -107,7 +108,8 @@ impl Workload for MariaDb {
     }
 
     async fn statements(&self, node: &Node) -> Result<Statements> {
-        let (mut session, doing) = (admin(node).await?, "reading the statistics of queries");
+        let mut session = admin(node).await?;
+        let doing = "reading the statistics of queries";
         if session.one(doing, "SELECT @@performance_schema").await? != "1" {
             return Ok(Statements::Off { setting: "performance_schema=on" });
         }

@@ -79,7 +79,8 @@ async fn look_through(node: &Node, session: &Session, database: &Name, found: &m
     let mut path: Vec<u8> = vec![];
     let mut others = vec![];
     for row in session.query(RELATIONS, &[]).await.map_err(sql(&format!("listing the tables of {database}")))? {
-        let (oid, name): (u32, String) = (row.cell("oid")?, format!("{database}.{}", Name::new(row.cell("name")?)));
+        let oid: u32 = row.cell("oid")?;
+        let name: String = format!("{database}.{}", Name::new(row.cell("name")?));
         if row.cell("is_index")? {
             if path != row.cell::<&[u8]>("path")? {
                 path = row.cell("path")?;
@@ -180,9 +181,12 @@ mod tests {
     #[test]
     fn what_could_not_be_evaluated_fails_nothing() {
         let unknown = Found { whole: 2, unknown: vec!["a.b: function f(text) does not exist".into()], ..Found::default() };
-        assert!(!unknown.told().failed() && !unknown.told().ok && unknown.told().detail.contains("does not exist"));
+        assert!(!unknown.told().failed());
+        assert!(!unknown.told().ok);
+        assert!(unknown.told().detail.contains("does not exist"));
         let damaged = Found { damaged: vec!["a.c: item order invariant violated".into()], ..unknown };
-        assert!(damaged.told().failed() && damaged.told().detail.ends_with("item order invariant violated"));
+        assert!(damaged.told().failed());
+        assert!(damaged.told().detail.ends_with("item order invariant violated"));
         assert!(Found::default().told().ok);
     }
 }

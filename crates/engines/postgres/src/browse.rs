@@ -30,7 +30,8 @@ fn database<'a>(node: &'a Node, request: &'a PageRequest) -> &'a str {
 #[async_trait]
 impl Browse for Postgres {
     async fn items(&self, node: &Node, request: &PageRequest) -> Result<DataItems> {
-        let (database, offset) = (database(node, request), request.offset()?);
+        let database = database(node, request);
+        let offset = request.offset()?;
         let page = format!(
             "SELECT {NAME}, c.relkind = 'v', c.reltuples::bigint, {TABLE_BYTES} {TABLES}
                 AND strpos(lower(n.nspname || '.' || c.relname), lower($1)) > 0 ORDER BY n.nspname, c.relname LIMIT {ITEMS} + 1 OFFSET {offset}"
@@ -47,7 +48,9 @@ impl Browse for Postgres {
     }
 
     async fn rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
-        let (database, offset, doing) = (database(node, request), request.offset()?, "reading the table");
+        let database = database(node, request);
+        let offset = request.offset()?;
+        let doing = "reading the table";
         let catalogue = admin_named(node, database).await?;
         let find = format!(
             "SELECT c.oid, {NAME} {TABLES} AND $1::text IN ({NAME}, n.nspname || '.' || c.relname, c.relname::text)

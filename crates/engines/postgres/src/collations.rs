@@ -76,7 +76,9 @@ pub(super) async fn changed(node: &Node) -> Result<Vec<String>> {
         let Some(session) = admin_in(node, &database).await? else { continue };
         let versions = format!("{CHANGED} SELECT textsend(name), recorded, actual FROM changed");
         for row in session.query(&versions, &[]).await.map_err(sql("comparing the versions of collations"))? {
-            let (name, recorded, actual): (_, &str, &str) = (shown(&Name::new(row.cell(0)?).to_string()), row.cell(1)?, row.cell(2)?);
+            let name = shown(&Name::new(row.cell(0)?).to_string());
+            let recorded: &str = row.cell(1)?;
+            let actual: &str = row.cell(2)?;
             all.insert(format!("collation {name} was version {} and is {}", shown(recorded), shown(actual)));
         }
     }
@@ -99,11 +101,13 @@ pub(super) async fn check(node: &Node) -> Result<Option<Check>> {
 
 /// Returns how many indexes were rebuilt. One that fails does not stop the others, but its database keeps the old version.
 pub(super) async fn reindex(node: &Node, scope: Scope, progress: &Progress) -> Result<u64> {
-    let (mut rebuilt, mut failures) = (0, vec![]);
+    let mut rebuilt = 0;
+    let mut failures = vec![];
     for database in databases(node).await? {
         let Some(session) = admin_in(node, &database).await? else { continue };
         session.batch_execute(LIMITS).await.map_err(sql("preparing to rebuild indexes"))?;
-        let (affected, failed_before) = (format!("{CHANGED} {AFFECTED}"), failures.len());
+        let affected = format!("{CHANGED} {AFFECTED}");
+        let failed_before = failures.len();
         for row in session.query(&affected, &[&(scope == Scope::AfterUpgrade)]).await.map_err(sql("listing the indexes of text"))? {
             if progress.is_cancelled() {
                 return Err(Error::conflict(ErrorCode::Cancelled, "rebuilding the indexes was cancelled"));
@@ -122,7 +126,8 @@ pub(super) async fn reindex(node: &Node, scope: Scope, progress: &Progress) -> R
     if failures.is_empty() {
         return Ok(rebuilt);
     }
-    let (count, named) = (failures.len(), failures[..failures.len().min(NAMED)].join(". "));
+    let count = failures.len();
+    let named = failures[..failures.len().min(NAMED)].join(". ");
     Err(Error::failed(
         ErrorCode::ReindexFailed,
         format!("{count} of the indexes could not be rebuilt; correct that and try again. {named}"),

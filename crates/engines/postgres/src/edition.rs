@@ -109,7 +109,8 @@ pub(super) fn control(bin_dir: &Path, extension: &str) -> Option<PathBuf> {
     if is_build(bin_dir) {
         return Some(bin_dir.with_file_name("share").join(format!("extension/{extension}.control")));
     }
-    let (home, root) = (bin_dir.parent()?, bin_dir.ancestors().nth(4)?);
+    let home = bin_dir.parent()?;
+    let root = bin_dir.ancestors().nth(4)?;
     Some(root.join("share/postgresql").join(home.file_name()?).join(format!("extension/{extension}.control")))
 }
 

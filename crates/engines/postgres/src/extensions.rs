@@ -105,7 +105,9 @@ SELECT e.name::text, e.default_version, e.installed_version, coalesce(e.comment,
     let rows = session.query(AVAILABLE, &[]).await.map_err(sql("reading the available extensions"))?;
     let one = |row: tokio_postgres::Row| {
         let version = row.cell::<Option<String>>("default_version")?.unwrap_or_default();
-        let (created, about, is_trusted) = (row.cell("installed_version")?, row.cell("about")?, row.cell::<bool>("trusted")?);
+        let created = row.cell("installed_version")?;
+        let about = row.cell("about")?;
+        let is_trusted = row.cell::<bool>("trusted")?;
         let name: String = row.cell("name")?;
         let is_trusted = is_trusted && !trusted::MARKED.contains(&name.as_str());
         Ok((name, Found { version, created, about, is_trusted }))
@@ -189,9 +191,12 @@ pub(super) fn is_offered(name: &str) -> bool {
 pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<()> {
     const PLACE: &str = "SELECT n.nspname = $2::text, e.extrelocatable FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace
         WHERE e.extname = $1::text";
-    let (session, doing) = (session(node, None).await?, format!("creating extension {}", shown(name)));
+    let session = session(node, None).await?;
+    let doing = format!("creating extension {}", shown(name));
     let found = found(&session).await?.remove(name).filter(|_| is_offered(name)).ok_or_else(|| not_installed(name))?;
-    let (user, extension, place) = (ident(&node.plan.accounts.user.user), ident(name), ident(schema));
+    let user = ident(&node.plan.accounts.user.user);
+    let extension = ident(name);
+    let place = ident(schema);
     let row = session.query_opt(PLACE, &[&name, &schema]).await.map_err(sql(&doing))?;
     let create = format!("CREATE EXTENSION {extension} SCHEMA {place} CASCADE");
     let create = if found.is_trusted { format!("SET LOCAL ROLE {user}; {create}; RESET ROLE") } else { create };

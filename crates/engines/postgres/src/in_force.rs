@@ -143,9 +143,8 @@ mod tests {
     fn amounts_are_compared_in_the_servers_unit() {
         let memory = ParameterKind::Size { min: 0, max: u64::MAX };
         assert!(is_same(&memory, "128MB", &reported("16384", "8kB", true)));
-        assert!(
-            is_same(&memory, "134217729B", &reported("16384", "8kB", true)) && !is_same(&memory, "64MB", &reported("16384", "8kB", true))
-        );
+        assert!(is_same(&memory, "134217729B", &reported("16384", "8kB", true)));
+        assert!(!is_same(&memory, "64MB", &reported("16384", "8kB", true)));
         assert_eq!(in_words(&memory, &reported("16384", "8kB", true)), "128MB");
         let time = ParameterKind::Duration { min: 0, max: u64::MAX };
         assert!(is_same(&time, "5min", &reported("300", "s", true)));
@@ -155,7 +154,8 @@ mod tests {
     #[test]
     fn a_lowered_limit_goes_to_the_primary_first() {
         let lowered = wait_of(&limit(Some("50")), &reported("100", "", false)).unwrap();
-        assert!(lowered.primary_first && lowered.in_force == "100");
+        assert!(lowered.primary_first);
+        assert!(lowered.in_force == "100");
         assert!(!wait_of(&limit(Some("200")), &reported("100", "", false)).unwrap().primary_first);
         assert_eq!(wait_of(&limit(Some("100")), &reported("100", "", true)), None);
     }

@@ -71,7 +71,9 @@ mod tests {
             "LOG:  server process (PID 5) was terminated by signal 9\nDETAIL:  Failed process was running: secret",
         ] {
             let left = Postgres::PLAIN.without_queries(&format!("{HEAD}{entry}"));
-            assert!(left.starts_with(HEAD) && left.ends_with(HIDDEN) && !left.contains("secret"), "{left}");
+            assert!(left.starts_with(HEAD), "{left}");
+            assert!(left.ends_with(HIDDEN), "{left}");
+            assert!(!left.contains("secret"), "{left}");
         }
         assert_eq!(Postgres::PLAIN.without_queries("\tWHERE secret"), HIDDEN);
         let plain = format!("{HEAD}LOG:  checkpoint starting: time");

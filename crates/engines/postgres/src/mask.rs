@@ -67,7 +67,8 @@ async fn roll_back_prepared(node: &Node) -> Result<()> {
 async fn drop_databases(node: &Node, masked: &[String], keep: &[String]) -> Result<Vec<String>> {
     const OTHERS: &str =
         "SELECT textsend(datname::text), oid FROM pg_database WHERE datname NOT IN ('postgres', 'template0', 'template1') ORDER BY 1";
-    let (session, doing) = (admin(node).await?, "deleting the other databases");
+    let session = admin(node).await?;
+    let doing = "deleting the other databases";
     let all = session.query(OTHERS, &[]).await.map_err(sql(doing))?;
     let is = |row: &tokio_postgres::Row, name: &str| row.cell::<&[u8]>(0).is_ok_and(|found| found == name.as_bytes());
     if let Some(name) = masked.iter().find(|name| *name != own_database(node) && !all.iter().any(|row| is(row, name))) {
@@ -85,7 +86,8 @@ async fn drop_databases(node: &Node, masked: &[String], keep: &[String]) -> Resu
     let others: Vec<_> = all.into_iter().filter(|row| !masked.iter().chain(keep).any(|name| is(row, name))).collect();
     for row in &others {
         // A name need not be valid text, and DROP DATABASE cannot run in a block.
-        let (oid, stand_in) = (row.cell::<u32>(1)?, format!("mainstay_dropped_{}", row.cell::<u32>(1)?));
+        let oid = row.cell::<u32>(1)?;
+        let stand_in = format!("mainstay_dropped_{}", row.cell::<u32>(1)?);
         let rename = format!("UPDATE pg_database SET datname = '{stand_in}', datistemplate = false WHERE oid = {oid}");
         for statement in [rename, format!("DROP DATABASE {stand_in} WITH (FORCE)")] {
             session.batch_execute(&statement).await.map_err(sql(doing))?;
@@ -105,7 +107,8 @@ async fn disable_logins(node: &Node) -> Result<Option<String>> {
     let user = literal(&node.plan.accounts.user.user);
     let others =
         format!("FROM pg_authid WHERE (rolcanlogin OR rolpassword IS NOT NULL) AND rolname NOT IN ({user}, '{ADMIN}', '{REPLICATION}')");
-    let (session, doing) = (admin(node).await?, "disabling the other logins");
+    let session = admin(node).await?;
+    let doing = "disabling the other logins";
     let roles = session.query(&format!("SELECT textsend(rolname::text) {others} ORDER BY 1"), &[]).await.map_err(sql(doing))?;
     let disable = format!(
         "DO $disable$ DECLARE role text; BEGIN FOR role IN SELECT rolname {others} LOOP
@@ -139,7 +142,8 @@ async fn refill_aggregates(node: &Node, database: &str, admin: &Session) -> Resu
         return Ok(vec![]);
     }
     let views: Vec<String> = admin.query_scalar(ALL, &[]).await.map_err(sql(doing))?;
-    let (owner, mut notes) = (as_owner_in(node, database).await?, vec![]);
+    let owner = as_owner_in(node, database).await?;
+    let mut notes = vec![];
     for view in &views {
         owner.batch_execute(&format!("TRUNCATE {view}")).await.map_err(sql(doing))?;
         let refresh = format!("CALL refresh_continuous_aggregate({}, NULL, NULL)", literal(view));

@@ -18,9 +18,11 @@ SELECT NOT has_parameter_privilege(oid, 'session_replication_role', 'SET'),
        current_setting('shared_preload_libraries') LIKE '%pg_stat_statements%'
            AND NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_stat_statements')
   FROM pg_roles WHERE rolname = $1 AND NOT pg_is_in_recovery()";
-    let (name, doing) = (&node.plan.accounts.user.user, "setting up monitoring");
+    let name = &node.plan.accounts.user.user;
+    let doing = "setting up monitoring";
     let Some(missing) = session.query_opt(MISSING, &[name]).await.map_err(sql(doing))? else { return Ok(()) };
-    let (user, mut statements) = (ident(name), vec![]);
+    let user = ident(name);
+    let mut statements = vec![];
     if missing.cell(0)? {
         statements.push(format!("GRANT pg_monitor, pg_signal_backend TO {user} WITH ADMIN OPTION"));
         statements.push(format!("GRANT SET ON PARAMETER session_replication_role TO {user}"));

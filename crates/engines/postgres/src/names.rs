@@ -59,7 +59,8 @@ impl<S> Naming<S> {
     }
 
     fn begin(&mut self, message: &[u8]) {
-        let (key, stand_in) = (b"database\0".as_slice(), self.name.stand_in());
+        let key = b"database\0".as_slice();
+        let stand_in = self.name.stand_in();
         let field = [key, stand_in.as_bytes(), b"\0"].concat();
         self.first = message.to_vec();
         self.begun = true;

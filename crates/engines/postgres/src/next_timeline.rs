@@ -53,7 +53,8 @@ fn end_of(files: &[(String, u64)]) -> Option<End> {
     let (newest, size) = segments.max_by_key(|(name, _)| (&name[8..24], &name[..8], !name.ends_with(PARTIAL)))?;
     let begin = begin_of(&newest[..24], *size)?;
     let at = if newest.ends_with(PARTIAL) { begin } else { begin + size };
-    let (id, number) = (at >> 32, (at & 0xFFFF_FFFF) / size);
+    let id = at >> 32;
+    let number = (at & 0xFFFF_FFFF) / size;
     Some(End { timeline: u32::from_str_radix(&newest[..8], 16).ok()?, segment: format!("{id:08X}{number:08X}"), at })
 }
 

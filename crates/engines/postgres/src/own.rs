@@ -72,9 +72,13 @@ mod tests {
 
     #[test]
     fn a_server_is_told_what_it_knows() {
-        let (old, new) = (administrator("15.18"), administrator("17.2"));
-        assert!(old.contains("-c default_transaction_isolation=read\\ committed ") && !old.contains("transaction_timeout"));
-        assert!(new.contains("-c transaction_timeout=0") && new.contains("-c event_triggers=off"));
-        assert!(!replication("17.2").contains("log_") && !tool("17.2").contains("search_path"));
+        let old = administrator("15.18");
+        let new = administrator("17.2");
+        assert!(old.contains("-c default_transaction_isolation=read\\ committed "));
+        assert!(!old.contains("transaction_timeout"));
+        assert!(new.contains("-c transaction_timeout=0"));
+        assert!(new.contains("-c event_triggers=off"));
+        assert!(!replication("17.2").contains("log_"));
+        assert!(!tool("17.2").contains("search_path"));
     }
 }

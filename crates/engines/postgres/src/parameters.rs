@@ -144,6 +144,7 @@ mod tests {
     fn a_cluster_of_before_keeps_what_it_ran_with() {
         let written = lines(&plan(&[("jit", "off")], false));
         assert_eq!(written.len(), ONCE.len());
-        assert!(written.contains(&("shared_buffers", "32MB".into())) && written.contains(&("jit", "off".into())));
+        assert!(written.contains(&("shared_buffers", "32MB".into())));
+        assert!(written.contains(&("jit", "off".into())));
     }
 }

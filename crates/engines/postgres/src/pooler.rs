@@ -51,7 +51,9 @@ impl Pooler for Postgres {
     }
 
     fn files(&self, dir: &Path, pooling: &Pooling, users: Option<&Secret>) -> Vec<FileSpec> {
-        let (pooler, back, size) = (&pooling.route.pooler, &pooling.route.back, pooling.size);
+        let pooler = &pooling.route.pooler;
+        let back = &pooling.route.back;
+        let size = pooling.size;
         let mode = if pooling.mode == PoolMode::Session { "session" } else { "transaction" };
         let config = format!(
             "[databases]\n* = host={} port={}\n\n[pgbouncer]\nlisten_addr = {}\nlisten_port = {}\nunix_socket_dir =\n\

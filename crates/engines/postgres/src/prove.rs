@@ -61,7 +61,8 @@ mod tests {
         let stop = Position::in_bytes("1/1", "0/3000100", 0x300_0100);
         for (came_to, ok) in [(0x300_0100, true), (0x300_00f8, false), (0x300_0108, true), (0, false)] {
             let check = judged(Some(came_to), &stop);
-            assert!(check.ok == ok && check.detail.ends_with("the backup ended at 0/3000100"), "{check:?}");
+            assert!(check.ok == ok, "{check:?}");
+            assert!(check.detail.ends_with("the backup ended at 0/3000100"), "{check:?}");
         }
         assert!(!judged(None, &stop).failed());
     }

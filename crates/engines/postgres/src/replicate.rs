@@ -62,7 +62,8 @@ async fn seed(node: &Node, upstream: &Upstream, fresh: &Path, progress: &Progres
     node.put_dir(&node.paths.run).await?;
     node.put_files(vec![pass_file_spec(node)]).await?;
     let mut args: Vec<String> = ["-X", "stream", "-c", "fast", "--no-sync", "--no-manifest", "-w"].map(String::from).into();
-    let (host, port) = (upstream.address.to_string(), upstream.port.to_string());
+    let host = upstream.address.to_string();
+    let port = upstream.port.to_string();
     for (flag, value) in [("-D", arg(fresh)), ("-h", host), ("-p", port), ("-U", REPLICATION.into()), ("-S", slot_name(&node.plan.name))] {
         args.extend([flag.into(), value]);
     }

@@ -275,7 +275,8 @@ mod tests {
         };
         let called =
             |name: &str| can_be_called(&facts, &Target { user: name, database: Some(name), settings: &map(&[]) }).map_err(|e| e.message);
-        assert!(called("shop").is_ok() && called("copy").is_ok());
+        assert!(called("shop").is_ok());
+        assert!(called("copy").is_ok());
         assert!(called("reports").unwrap_err().contains("database named reports"));
         assert!(called("ada").unwrap_err().contains("role named ada"));
     }

@@ -68,7 +68,8 @@ pub(super) async fn keep_manageable(node: &Node) -> Result<()> {
     if !needs_admin_option(node) {
         return Ok(());
     }
-    let (session, doing) = (admin(node).await?, "giving the cluster's user the right to manage its roles");
+    let session = admin(node).await?;
+    let doing = "giving the cluster's user the right to manage its roles";
     if session.query_one_scalar("SELECT pg_is_in_recovery()", &[]).await.map_err(sql(doing))? {
         return Ok(());
     }
@@ -87,7 +88,8 @@ pub(super) async fn lost_by_upgrade(node: &Node, to: &Node) -> Result<Vec<String
         others(node)
     );
     let rows = admin(node).await?.query(&members, &[]).await.map_err(sql("listing the roles"))?;
-    let (user, version) = (&node.plan.accounts.user.user, &to.installed.version);
+    let user = &node.plan.accounts.user.user;
+    let version = &to.installed.version;
     let warning = |role: String| {
         format!(
             "role {role} is a member of {user}, so version {version} does not let {user} change or drop it; revoke that membership before \

@@ -56,7 +56,9 @@ impl<'a> Part<'a> {
         let Some(refused) = e.as_db_error() else {
             return Error::unavailable(ErrorCode::EngineLost, format!("the connection was lost while the script ran: {e}"));
         };
-        let (code, why, database) = (refused.code().code(), refused.message(), shown(self.database));
+        let code = refused.code().code();
+        let why = refused.message();
+        let database = shown(self.database);
         let line = match refused.position() {
             Some(ErrorPosition::Original(at)) => {
                 format!(" in line {}", self.sql.chars().take(*at as usize).filter(|c| *c == '\n').count() + self.first_line)
@@ -79,7 +81,8 @@ impl<'a> Part<'a> {
 /// `SET …` cannot make `own` count as masked.
 fn split<'a>(script: &'a str, own: &'a str) -> Result<Vec<Part<'a>>> {
     let refusal = |why: String| Error::failed(ErrorCode::ScriptFailed, format!("the script cannot run: {why}")).with_field("script");
-    let (mut splitter, mut part) = (Splitter::default(), Part::new(own, 1));
+    let mut splitter = Splitter::default();
+    let mut part = Part::new(own, 1);
     let mut parts: Vec<Part<'a>> = vec![];
     for (index, line) in script.split_inclusive('\n').enumerate() {
         if splitter.is_unfinished() || !line.trim_start().starts_with('\\') {

@@ -112,7 +112,8 @@ impl Session {
 
     fn take_request(&mut self, bytes: &mut &[u8]) -> Result<(), Obstacle> {
         let piece = self.requests.take(bytes, !self.login.startup.is_empty())?;
-        let (tag, (body, is_cut)) = (self.requests.tag, &mut self.request);
+        let tag = self.requests.tag;
+        let (body, is_cut) = &mut self.request;
         if matches!(tag, UNTAGGED | b'p' | b'Q' | b'P' | b'F') {
             body.extend_from_slice(piece.body);
         }
@@ -340,7 +341,8 @@ mod tests {
         const PARTS: &[&[u8]] =
             &[b"\0", b",", b"set ", b"set_config(", b"'", b"a.b", b")", b"\0\0\0\x0b", b"I", b",p=", b"/*", b"\"", b"\\"];
         for seed in 0..3000 {
-            let (mut rng, mut session) = (StdRng::seed_from_u64(seed), after("", 100));
+            let mut rng = StdRng::seed_from_u64(seed);
+            let mut session = after("", 100);
             for _ in 0..20 {
                 let body: Vec<_> = (0..rng.random_range(0..6)).map(|_| PARTS[rng.random_range(0..PARTS.len())]).collect();
                 let mut bytes = message(b"pQPSBRKZGc"[rng.random_range(0..10)], &body);

@@ -38,7 +38,8 @@ pub(super) fn needs(version: &str, settings: &BTreeMap<String, String>) -> Vec<N
     let mut needs: Vec<Need> = alone.map(|(name, of)| Need { bytes: bytes(name), of: *of, settings: vec![*name] }).collect();
     let sessions = count("max_connections") + count("max_worker_processes") + count("max_prepared_transactions");
     let each = SESSION + LOCK * count("max_locks_per_transaction") + SERIALIZABLE_LOCK * count("max_pred_locks_per_transaction");
-    let (buffers, limits) = (bytes("shared_buffers"), sessions.saturating_mul(each));
+    let buffers = bytes("shared_buffers");
+    let limits = sessions.saturating_mul(each);
     let mut names = vec![
         "shared_buffers",
         "max_connections",
@@ -98,7 +99,8 @@ mod tests {
     fn limits_take_memory_too() {
         assert!(most(&[("shared_buffers", "900GB")]).bytes >= 900 * GB);
         let locks = most(&[("max_connections", "10000"), ("max_locks_per_transaction", "65536")]);
-        assert!(locks.bytes > 200 * GB && locks.settings[0] == "max_connections", "{locks:?}");
+        assert!(locks.bytes > 200 * GB, "{locks:?}");
+        assert!(locks.settings[0] == "max_connections", "{locks:?}");
         assert!(most(&[]).bytes < GB, "the defaults fit everywhere");
         assert_eq!(most(&[("min_wal_size", "64GB")]).of, Resource::Disk);
     }

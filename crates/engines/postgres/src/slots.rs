@@ -109,7 +109,8 @@ async fn list(session: &Session, node: &Node) -> Result<Vec<ReplicationSlot>> {
 async fn mark_for_failover(node: &Node, slot: &str) -> Result<()> {
     let end = format!("SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots WHERE slot_name = {}", literal(slot));
     let mark = format!("ALTER_REPLICATION_SLOT {} (FAILOVER true)", ident(slot));
-    let (host, port) = (arg(&node.paths.sockets), port(node).to_string());
+    let host = arg(&node.paths.sockets);
+    let port = port(node).to_string();
     let args = ["-X", "-w", "-h", &host, "-p", &port, "-U", ADMIN, "-d", "dbname=postgres replication=database", "-c", &end, "-c", &mark];
     let env = vec![("PGPASSWORD", node.plan.accounts.admin.reveal().into())];
     let tool = Tool { name: "psql", args: args.map(String::from).into(), env, stdin: vec![], timeout: Duration::from_secs(30) };

@@ -160,7 +160,8 @@ mod tests {
     #[test]
     fn an_unfinished_record_ends_after_the_headers_of_its_pages() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, wal) = (segment(dir.path(), 2, 2 * SEGMENT), Wal::find(dir.path().into(), CONTROL).unwrap());
+        let file = segment(dir.path(), 2, 2 * SEGMENT);
+        let wal = Wal::find(dir.path().into(), CONTROL).unwrap();
         let end = 2 * SEGMENT + 192;
         for (length, previous, expected) in
             [(0, wal.start, None), (100, wal.start, Some(100)), (20_000, wal.start, Some(20_048)), (100, 0x5a5a_5a5a, None)]

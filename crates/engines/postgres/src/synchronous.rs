@@ -33,7 +33,8 @@ const FOR_CHECKPOINTER: Duration = Duration::from_millis(300);
 #[async_trait]
 impl Synchronous for Postgres {
     async fn wait_for_one_of(&self, node: &Node, replicas: &[Upstream]) -> Result<Position> {
-        let (session, doing) = (admin(node).await?, "changing which replicas confirm writes");
+        let session = admin(node).await?;
+        let doing = "changing which replicas confirm writes";
         // Names of nodes are lower-case letters, digits and dashes.
         let names: Vec<&str> = replicas.iter().map(|replica| replica.name.as_str()).collect();
         let list = if names.is_empty() { String::new() } else { format!("ANY 1 (\"{}\")", names.join("\", \"")) };

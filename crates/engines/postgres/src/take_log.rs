@@ -42,7 +42,8 @@ pub(super) async fn take(node: &Node, lost: &Path) -> Result<Option<LogTaken>> {
     let look = async || Standing::look(&session).await.map_err(sql("reading the WAL position"));
     let standing = look().await?;
     let (Some(timeline), Some(held), Some(replayed)) = (standing.timeline, standing.held, standing.replayed) else { return Ok(None) };
-    let (dir, system) = (lost.join("pg_wal"), standing.system.parse().map_err(Error::internal)?);
+    let dir = lost.join("pg_wal");
+    let system = standing.system.parse().map_err(Error::internal)?;
     let from = dir.clone();
     let found = tokio::task::spawn_blocking(move || left(&from, system, timeline, replayed)).await.map_err(Error::internal)??;
     let Some((segments, written)) = found else { return Ok(None) };
@@ -74,10 +75,12 @@ pub(super) async fn last_written(data: &Path, timeline: u32, from: u64) -> Resul
 /// The segments of this history from a position on, without a gap, and where the last page begins that was written.
 /// `None` where the primary had gone on to another history.
 fn left(dir: &Path, system: u64, timeline: u32, from: u64) -> io::Result<Option<(Vec<Segment>, u64)>> {
-    let (mut segments, mut written) = (vec![], from);
+    let mut segments = vec![];
+    let mut written = from;
     for entry in files::read_dir(dir)? {
         let entry = entry?;
-        let (path, size) = (entry.path(), entry.metadata()?.len());
+        let path = entry.path();
+        let size = entry.metadata()?.len();
         let Ok(name) = entry.file_name().into_string() else { continue };
         let Some(begin) = begin_of(&name, size).filter(|begin| begin + size > from) else { continue };
         let Some(last) = last_page(&path, begin, size)? else { continue };
@@ -101,7 +104,8 @@ fn left(dir: &Path, system: u64, timeline: u32, from: u64) -> io::Result<Option<
 /// The last page that was written for its place in the log. A segment that waits to be used again is full of pages
 /// of earlier places.
 fn last_page(path: &Path, begin: u64, size: u64) -> io::Result<Option<u64>> {
-    let (file, mut address) = (files::open(path)?, [0; 8]);
+    let file = files::open(path)?;
+    let mut address = [0; 8];
     for at in (0..size / PAGE).rev().map(|page| page * PAGE) {
         file.read_exact_at(&mut address, at + 8)?;
         if u64::from_ne_bytes(address) == begin + at {
@@ -140,12 +144,14 @@ fn end_in(text: &str) -> Option<u64> {
 
 /// Puts the segments up to `end` in place of the replica's own. They are complete, and the engine's, before it sees them.
 async fn lay(node: &Node, segments: Vec<Segment>, replayed: u64, end: u64) -> Result<()> {
-    let (fresh, own) = (sibling(&node.paths.data, ".log"), node.paths.data.join("pg_wal"));
+    let fresh = sibling(&node.paths.data, ".log");
+    let own = node.paths.data.join("pg_wal");
     remove_dir(&fresh).await?;
     node.put_dir(&fresh).await?;
     let segments: Vec<Segment> = segments.into_iter().filter(|s| s.begin < end).collect();
     let names: Vec<String> = segments.iter().map(|s| s.name.clone()).collect();
-    let (to, before) = (fresh.clone(), own.clone());
+    let to = fresh.clone();
+    let before = own.clone();
     let copying = move || segments.iter().try_for_each(|s| copy(s, &before.join(&s.name), replayed, &to.join(&s.name)));
     tokio::task::spawn_blocking(copying).await.map_err(Error::internal)??;
     give_to(node, &fresh).await?;

@@ -142,7 +142,8 @@ mod tests {
                     Latest checkpoint's TimeLineID:       3\n\
                     Data page checksum version:           1\n";
         let c = ControlData::parse(text).unwrap();
-        assert!(c.is_shut_down() && c.data_checksums);
+        assert!(c.is_shut_down());
+        assert!(c.data_checksums);
         assert_eq!(c.position(), position("7710355847522381633", 3, 0x175_2d31));
         assert_eq!(ControlData::parse("nothing"), None);
     }

@@ -40,7 +40,8 @@ pub(super) async fn of_database(node: &Node, session: &Session, database: &Name)
     if found.is_empty() {
         return Ok(vec![]);
     }
-    let (data, database) = (node.paths.data.clone(), database.clone());
+    let data = node.paths.data.clone();
+    let database = database.clone();
     let measure = move || {
         let sized = found.into_iter().map(|(name, files, known)| {
             let seen: u64 = files.iter().map(|file| on_disk(&data.join(file))).sum();

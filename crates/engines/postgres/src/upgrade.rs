@@ -87,7 +87,8 @@ impl Upgrades for Postgres {
         for database in databases(node).await? {
             let Some(session) = admin_in(node, &database).await? else { continue };
             for (view, why) in views::refill(&session).await? {
-                let (database, version) = (shown(&database.to_string()), &node.installed.version);
+                let database = shown(&database.to_string());
+                let version = &node.installed.version;
                 let detail =
                     format!("version {version} cannot refresh the materialized view {view} in database {database}: {why}; {QUALIFY}");
                 checks.push(Check::absent(BROKEN, detail));
@@ -113,7 +114,8 @@ async fn copied(old: &Node, new: &Node, progress: &Progress) -> Result<Node> {
 async fn with_checksums(source: &Node) -> Result<()> {
     let control = ControlData::read(source).await?;
     if !control.is_shut_down() {
-        let (name, state) = (&source.plan.name, &control.state);
+        let name = &source.plan.name;
+        let state = &control.state;
         let sentence = format!("the data of {name} was not shut down cleanly ({state}); start the cluster and try again");
         return Err(Error::conflict(ErrorCode::NotClean, sentence));
     }
@@ -156,7 +158,8 @@ fn refused(new: &Node, out: &ExecOutput) -> Error {
     let said = String::from_utf8_lossy(&out.stdout);
     let lines: Vec<&str> = said.lines().chain(out.stderr.lines()).map(str::trim).filter(|line| !line.is_empty()).collect();
     let end = lines[lines.len().saturating_sub(4)..].join("; ");
-    let (mut lists, mut errors) = (vec![], vec![]);
+    let mut lists = vec![];
+    let mut errors = vec![];
     objections(&new.paths.data.join("pg_upgrade_output.d"), &mut lists, &mut errors);
     let why = match cause(errors) {
         _ if !lists.is_empty() => format!("{end}; it lists: {}", lists.join("; ")),
@@ -248,7 +251,8 @@ mod tests {
         for other in ["pg_upgrade_dump_1.log", "pg_upgrade_dump_9.log"] {
             std::fs::write(inner.join(other), "pg_restore: error: could not execute query: FATAL:  terminating connection\n").unwrap();
         }
-        let (mut found, mut errors) = (vec![], vec![]);
+        let mut found = vec![];
+        let mut errors = vec![];
         objections(dir.path(), &mut found, &mut errors);
         let error = cause(errors).unwrap();
         assert!(error.starts_with("pg_restore: from TOC entry 3; 1259 5 INDEX i shop"), "{error}");

@@ -126,7 +126,8 @@ async fn remove(session: &Session, node: &Node, name: &str) -> Result<()> {
     if replicates(session, name).await?.is_none() {
         return Ok(());
     }
-    let (role, owner) = (ident(name), ident(&node.plan.accounts.user.user));
+    let role = ident(name);
+    let owner = ident(&node.plan.accounts.user.user);
     let doing = format!("deleting user {}", shown(name));
     session.batch_execute(&format!("ALTER ROLE {role} NOLOGIN")).await.map_err(sql(&doing))?;
     end_sessions(session, name).await?;

@@ -21,7 +21,8 @@ pub(super) async fn refill(admin: &Session) -> Result<Vec<(String, String)>> {
         admin.batch_execute(&refresh(*view, "WITH NO DATA")).await.map_err(sql(doing))?;
     }
     loop {
-        let (before, mut failed) = (views.len(), vec![]);
+        let before = views.len();
+        let mut failed = vec![];
         for (view, name, _) in views {
             if let Err(e) = admin.batch_execute(&refresh(view, "")).await {
                 let Some(refused) = e.as_db_error() else { return Err(sql(doing)(e)) };

@@ -80,7 +80,8 @@ impl WalArchive for Postgres {
             let late = Instant::now() >= deadline;
             if kept.is_some_and(|k| k >= wanted) || late {
                 let broken = if kept.is_none() { broken(node) } else { None };
-                let (bytes, at) = (kept.unwrap_or(0), kept.filter(|k| *k >= wanted).map(|_| at));
+                let bytes = kept.unwrap_or(0);
+                let at = kept.filter(|k| *k >= wanted).map(|_| at);
                 return Ok(Reach { position: position(&standing.system, timeline, bytes), at, broken });
             }
             sleep(Duration::from_millis(20)).await;
@@ -138,7 +139,8 @@ impl WalArchive for Postgres {
     }
 
     async fn replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
-        let (from, to) = (fetched.to_owned(), node.paths.data.join("pg_wal"));
+        let from = fetched.to_owned();
+        let to = node.paths.data.join("pg_wal");
         let laid = tokio::task::spawn_blocking(move || lay(&from, &to)).await.map_err(Error::internal)??;
         remove_dir(fetched).await?;
         let timeline = laid.last().and_then(|name| u32::from_str_radix(name.get(..8)?, 16).ok());

@@ -76,7 +76,8 @@ impl Workload for Postgres {
         const UPTIME: &str = "
 SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_settings
  WHERE name = 'pg_stat_statements.track' AND current_setting('shared_preload_libraries') LIKE '%pg_stat_statements%'";
-        let (session, doing) = (admin(node).await?, "reading the statistics of queries");
+        let session = admin(node).await?;
+        let doing = "reading the statistics of queries";
         let uptime = session.query_opt_scalar(UPTIME, &[]).await.map_err(sql(doing))?;
         let Some(uptime_seconds) = uptime.filter(|_| node.plan.settings.get(monitoring::TRACK).is_none_or(|track| track != "none")) else {
             return Ok(Statements::Off { setting: "pg_stat_statements.track=top" });
@@ -114,7 +115,8 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
         for (_, database) in databases(&admin(node).await?).await? {
             let Some(session) = admin_in(node, &database).await? else { continue };
             for row in &session.query(&tables, &[]).await.map_err(sql("reading the sizes of the tables"))? {
-                let (kind, size_bytes) = (LargeItem::TABLE.into(), row.count(1)?.unwrap_or_default());
+                let kind = LargeItem::TABLE.into();
+                let size_bytes = row.count(1)?.unwrap_or_default();
                 largest.items.push(LargeItem {
                     database: database.to_string(),
                     name: text(row, 0)?,

@@ -156,7 +156,8 @@ mod tests {
         let file = [page(0), page(1), vec![0; PAGE], page(3)].concat();
         for piece in [100, PAGE, PAGE + 1, 3 * PAGE - 1, file.len()] {
             assert!(!is_doubtful(&file, 1, piece), "pieces of {piece}");
-            assert!(is_doubtful(&file, 0, piece) && is_doubtful(&file[..file.len() - 1], 1, piece));
+            assert!(is_doubtful(&file, 0, piece));
+            assert!(is_doubtful(&file[..file.len() - 1], 1, piece));
             for at in [0, PAGE + 500, file.len() - 1] {
                 let mut damaged = file.clone();
                 damaged[at] ^= 1;

@@ -49,8 +49,8 @@ pub(super) fn users(node: &Node) -> Vec<(&str, String)> {
 }
 
 fn rights(user: &DbUser) -> String {
-    let (writes, is_limited) =
-        (USER_RIGHTS.trim_start_matches("~* &* "), !user.keys.is_empty() && !user.keys.iter().any(|keys| keys == "*"));
+    let writes = USER_RIGHTS.trim_start_matches("~* &* ");
+    let is_limited = !user.keys.is_empty() && !user.keys.iter().any(|keys| keys == "*");
     let (permission, commands) = match user.access {
         DbAccess::ReadOnly => ("%R", READS.into()),
         DbAccess::Replication => ("%R", format!("{READS} +psync +sync +replconf")),

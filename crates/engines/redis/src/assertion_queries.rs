@@ -60,7 +60,8 @@ async fn whom_to_ask(node: &Node, session: &mut Session, words: &[String]) -> Re
     if !cluster::is_member(node) {
         return Ok(vec![None]);
     }
-    let (slot, table) = (cluster::slot::of_command(session, words).await?, Table::read(session).await?);
+    let slot = cluster::slot::of_command(session, words).await?;
+    let table = Table::read(session).await?;
     let unknown = || Error::unavailable(ErrorCode::ShardDown, format!("{} does not know the primary of every shard", node.plan.name));
     if !HashSlots::is_partition(table.owners().map(|owner| &owner.slots)) {
         return Err(unknown());
@@ -112,7 +113,8 @@ async fn answer(node: &Node, at: Option<SocketAddr>, words: &[String], within: D
     login.arg(&user.user).arg(user.password.reveal());
     let mut asked = cmd(&words[0]);
     asked.arg(&words[1..]);
-    let (socket, name) = (socket(node), node.plan.name.clone());
+    let socket = socket(node);
+    let name = node.plan.name.clone();
     let both = [login.get_packed_command(), asked.get_packed_command()].concat();
     let reading = move || {
         converse(&socket, at, &both, within).map_err(|e| Error::unavailable(ErrorCode::EngineUnreachable, format!("node {name}: {e}")))
@@ -150,7 +152,8 @@ impl<R: Read> Read for Uninterrupted<R> {
 
 fn exchange(mut link: impl Read + Write, commands: &[u8]) -> std::io::Result<Result<Value>> {
     link.write_all(commands)?;
-    let (mut bounded, mut parser) = (Uninterrupted(link).take(MOST_READ), redis::Parser::new());
+    let mut bounded = Uninterrupted(link).take(MOST_READ);
+    let mut parser = redis::Parser::new();
     let mut value = Value::Nil;
     for _ in 0..2 {
         value = match parser.parse_value(&mut bounded) {

@@ -42,7 +42,8 @@ fn escaped(bytes: &[u8]) -> String {
 }
 
 fn unescaped(text: &str) -> Vec<u8> {
-    let (mut rest, mut bytes) = (text.as_bytes(), vec![]);
+    let mut rest = text.as_bytes();
+    let mut bytes = vec![];
     while let Some(first) = rest.first() {
         let (byte, length) = match rest {
             [b'\\', b'\\', ..] => (b'\\', 2),
@@ -88,7 +89,8 @@ pub(super) async fn describe(session: &mut Session, keys: &[Vec<u8>]) -> Result<
     let answers = session.ask_each("reading the keys", keys.iter().flat_map(questions).collect(), &[]).await?;
     let item = |(key, answers): (&Vec<u8>, &[Value])| {
         let [Value::SimpleString(kind), Value::Int(bytes), Value::Int(ttl)] = answers else { return None };
-        let (size_bytes, ttl_seconds) = (u64::try_from(*bytes).ok(), u64::try_from(*ttl).ok());
+        let size_bytes = u64::try_from(*bytes).ok();
+        let ttl_seconds = u64::try_from(*ttl).ok();
         Some(DataItem { name: key_name(key), kind: kind.clone(), rows: None, size_bytes, ttl_seconds })
     };
     Ok(keys.iter().zip(answers.chunks(3)).filter_map(item).collect())
@@ -97,8 +99,10 @@ pub(super) async fn describe(session: &mut Session, keys: &[Vec<u8>]) -> Result<
 #[async_trait]
 impl Browse for RedisFamily {
     async fn items(&self, node: &Node, request: &PageRequest) -> Result<DataItems> {
-        let (mut cursor, (mut session, database)) = (request.offset()?, select(node, request).await?);
-        let (pattern, mut keys) = (if request.name.is_empty() { "*" } else { &request.name }, vec![]);
+        let mut cursor = request.offset()?;
+        let (mut session, database) = select(node, request).await?;
+        let pattern = if request.name.is_empty() { "*" } else { &request.name };
+        let mut keys = vec![];
         for _ in 0..SCANS {
             let scan = cmd("SCAN").arg(cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(ITEMS).clone();
             let (next, some): (u64, Vec<Vec<u8>>) = session.ask("listing the keys", &scan).await?;
@@ -167,7 +171,8 @@ impl Reader<'_> {
     }
 
     async fn string(&mut self) -> Result<Page> {
-        let (from, to) = (self.request.offset()?, self.request.offset()?.saturating_add(STRING_BYTES));
+        let from = self.request.offset()?;
+        let to = self.request.offset()?.saturating_add(STRING_BYTES);
         let mut bytes: Vec<u8> = self.ask(&cmd("GETRANGE").arg(&self.key).arg(from).arg(to).clone()).await?;
         let has_more = bytes.len() as u64 > STRING_BYTES;
         bytes.truncate(STRING_BYTES as usize);

@@ -34,7 +34,8 @@ const FORK_TIMEOUT: Duration = Duration::from_secs(60);
 /// With a `gate` the snapshot, whose beginning is its point, is asked for only there.
 pub(super) async fn capture(flavour: &Flavour, node: &Node, gate: Option<Arc<dyn Gate>>, progress: &Progress) -> Result<Box<dyn Source>> {
     let mut session = admin(node).await?;
-    let (before, every) = (session.info().await?, patience(&mut session).await? / 3);
+    let before = session.info().await?;
+    let every = patience(&mut session).await? / 3;
     if !before.is("loading", "0") {
         let sentence = format!("{} is still loading its data; back it up when it is ready", node.plan.name);
         return Err(Error::unavailable(ErrorCode::EngineStarting, sentence));
@@ -51,8 +52,10 @@ pub(super) async fn capture(flavour: &Flavour, node: &Node, gate: Option<Arc<dyn
         tools: BTreeMap::from([(format!("{}-server", flavour.name), version)]),
         ..Facts::default()
     };
-    let (admin, password) = (Access::admin(node), node.plan.accounts.replication.clone());
-    let (progress, outcome) = (progress.clone(), Outcome::default());
+    let admin = Access::admin(node);
+    let password = node.plan.accounts.replication.clone();
+    let progress = progress.clone();
+    let outcome = Outcome::default();
     let handle = Handle::current();
     Ok(Box::new(Snapshot { handle, session, admin, password, gate, progress, facts, before, shard, every, opened: false, outcome }))
 }
@@ -71,7 +74,8 @@ async fn settled_slots(session: &mut Session, name: &str) -> Result<(HashSlots, 
 
 /// A server forks once at a time, and writers must not wait for the end of another fork.
 fn wait_for_forks(admin: &Access, progress: &Progress) -> Result<()> {
-    let (mut saved, mut since) = (None, Instant::now());
+    let mut saved = None;
+    let mut since = Instant::now();
     while !progress.is_cancelled() && since.elapsed() < FORK_TIMEOUT {
         let info = admin.info_blocking()?;
         if !["rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled"].iter().any(|key| info.is(key, "1")) {
@@ -115,8 +119,12 @@ impl Source for Snapshot {
         if std::mem::replace(&mut self.opened, true) {
             return None;
         }
-        let (admin, password) = (self.admin.clone(), self.password.clone());
-        let (gate, progress, outcome, every) = (self.gate.clone(), self.progress.clone(), self.outcome.clone(), self.every);
+        let admin = self.admin.clone();
+        let password = self.password.clone();
+        let gate = self.gate.clone();
+        let progress = self.progress.clone();
+        let outcome = self.outcome.clone();
+        let every = self.every;
         let version = match version_key(&self.facts.engine_version)[..] {
             [major, minor, patch, ..] if major >= 9 && self.facts.engine == VALKEY.name => Some(format!("{major}.{minor}.{patch}")),
             _ => None,

@@ -9,7 +9,8 @@ const WORDS: usize = 64;
 /// A command as people type it: words apart by spaces, in quotes where they hold some.
 pub(crate) fn words(question: &str) -> Result<Vec<String>> {
     let bad = |why: &str| Error::invalid("query", why.to_string());
-    let (mut words, mut chars) = (Vec::new(), question.trim().chars().peekable());
+    let mut words = Vec::new();
+    let mut chars = question.trim().chars().peekable();
     while let Some(first) = chars.peek().copied() {
         if first.is_whitespace() {
             chars.next();

@@ -62,7 +62,8 @@ impl Comparison {
             self.elements(&mut from.session, keys, &theirs, &unequal),
             self.elements(&mut to.session, copies, &ours, &unequal)
         )?;
-        let (horizon, tolerance) = (now() + from.clock_offset + SOON, if from.is_7_or_later { 0 } else { SOON });
+        let horizon = now() + from.clock_offset + SOON;
+        let tolerance = if from.is_7_or_later { 0 } else { SOON };
         let mut found = vec![];
         for (at, key) in keys.iter().enumerate() {
             let [there, here] = [(&theirs, &there), (&ours, &here)].map(|(all, elements)| lasting(&all[at], elements.get(&at), horizon));
@@ -99,7 +100,9 @@ impl Comparison {
         let readable = |at: &usize| values[*at].as_ref().and_then(|value| Some(((*at, value), reader(&value.kind, &keys[*at])?)));
         let (wanted, questions): (Vec<_>, Vec<_>) = places.iter().filter_map(readable).unzip();
         let answers = session.ask_each("reading the values", questions, &["WRONGTYPE"]).await?;
-        let (mut all, mut expiring, mut questions) = (BTreeMap::new(), vec![], vec![]);
+        let mut all = BTreeMap::new();
+        let mut expiring = vec![];
+        let mut questions = vec![];
         for ((at, value), answer) in wanted.into_iter().zip(answers) {
             let mut elements = normalised(&value.kind, answer);
             if value.kind == "stream" && !self.skips_groups {

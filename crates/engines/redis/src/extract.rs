@@ -67,7 +67,8 @@ impl Extract for RedisFamily {
     }
 
     async fn copy(&self, source: &Node, target: &Node, part: &Part, progress: &Progress) -> Result<Copied> {
-        let (mut there, mut here) = (Server::new(session(source, part).await?).await?, Server::new(session(target, part).await?).await?);
+        let mut there = Server::new(session(source, part).await?).await?;
+        let mut here = Server::new(session(target, part).await?).await?;
         let stage = Stage(&part.stage);
         drop_stage(&mut here.session, &stage).await?;
         let keys = matching(&mut there.session, pattern(part)?).await?;
@@ -92,7 +93,8 @@ impl Extract for RedisFamily {
     }
 
     async fn place(&self, target: &Node, part: &Part, placing: Placing) -> Result<()> {
-        let (mut session, stage) = (session(target, part).await?, Stage(&part.stage));
+        let mut session = session(target, part).await?;
+        let stage = Stage(&part.stage);
         match placing {
             Placing::Publish => publish(&mut session, &stage, part.replace).await,
             Placing::Withdraw => withdraw(&mut session, &stage).await,
@@ -127,7 +129,8 @@ async fn session(node: &Node, part: &Part) -> Result<Session> {
 }
 
 async fn matching(session: &mut Session, pattern: &str) -> Result<Vec<Key>> {
-    let (mut cursor, mut all) = ("0".to_string(), vec![]);
+    let mut cursor = "0".to_string();
+    let mut all = vec![];
     loop {
         let scan = cmd("SCAN").arg(&cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(1000).to_owned();
         let (next, keys): (String, Vec<Key>) = session.ask("listing the keys", &scan).await?;

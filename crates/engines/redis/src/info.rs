@@ -137,6 +137,7 @@ mod tests {
     fn what_is_not_there_is_not_known() {
         let info = Info::parse("role:sentinel\r\nsecond_repl_offset:-1\r\nmaster_replid2:0\r\n");
         assert_eq!((info.role(), info.position(), info.position_before_promotion()), (None, None, None));
-        assert!(info.keyspace().is_empty() && info.replicas().is_empty());
+        assert!(info.keyspace().is_empty());
+        assert!(info.replicas().is_empty());
     }
 }

@@ -16,7 +16,8 @@ pub(super) fn hashes_not_loaded(log: &str) -> u64 {
 
 /// Database by database: as many keys as in the source, less those that have expired.
 pub(super) fn counted(info: &Info, facts: &Facts, hashes_not_loaded: u64) -> Check {
-    let (now, mut wrong) = (info.keyspace(), vec![]);
+    let now = info.keyspace();
+    let mut wrong = vec![];
     let number = |name| info.number::<u64>(name).unwrap_or(0);
     let not_loaded = number("rdb_last_load_keys_expired") + hashes_not_loaded;
     // Fields are counted, not hashes. Each hash that is gone had at least one.

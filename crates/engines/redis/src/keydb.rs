@@ -99,7 +99,8 @@ fn member_expiries(mut snapshot: impl BufRead) -> std::io::Result<u64> {
     const FIELD: u8 = 0xfa;
     // With its length. It is too short to be compressed.
     const FIELD_NAME: &[u8] = b"\x13keydb-subexpire-key";
-    let (mut found, mut name) = (0, vec![]);
+    let mut found = 0;
+    let mut name = vec![];
     while snapshot.skip_until(FIELD)? > 0 {
         loop {
             name.clear();

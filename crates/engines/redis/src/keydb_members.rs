@@ -69,7 +69,8 @@ async fn follow(session: &mut Session, address: IpAddr, port: u16) -> Result<()>
 }
 
 async fn admit(node: &Node) -> Result<()> {
-    let (mut own, others) = (admin_within(node, STILL).await?, running(node).await?);
+    let mut own = admin_within(node, STILL).await?;
+    let others = running(node).await?;
     for (peer, _) in &others {
         follow(&mut own, peer.address, peer.port).await?;
     }

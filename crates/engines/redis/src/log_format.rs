@@ -51,7 +51,8 @@ impl LogFormat for RedisFamily {
         let entry = |fields: Vec<Value>| {
             let [Value::Int(id), Value::Int(seconds), Value::Int(micros), words, ..] = &fields[..] else { return None };
             let words = Vec::<Vec<u8>>::from_redis_value_ref(words).ok()?;
-            let (at, command) = (Time::default().plus_seconds(*seconds), beginning(&words.join(&b" "[..]), readable));
+            let at = Time::default().plus_seconds(*seconds);
+            let command = beginning(&words.join(&b" "[..]), readable);
             let text = format!("{} duration: {:.1}{COMMAND}{command}", at.in_utc(), *micros as f64 / 1000.0);
             Some((id.unsigned_abs(), LogEntry { at: Some(at), severity: LogSeverity::Info, slow: true, text }))
         };

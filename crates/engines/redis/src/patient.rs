@@ -52,7 +52,8 @@ impl Shared {
 impl State {
     fn read_ahead(&mut self) -> io::Result<()> {
         self.stream.set_nonblocking(true)?;
-        let (mut room, mut read) = (vec![0; 64 << 10], 0);
+        let mut room = vec![0; 64 << 10];
+        let mut read = 0;
         while read < LITTLE && self.ahead.len() < MOST {
             match self.stream.read(&mut room) {
                 Ok(n @ 1..) => {

@@ -142,7 +142,8 @@ impl<'a> Reader<'a> {
             0xc2 => self.take(5).map(|b| i32::from_le_bytes([b[1], b[2], b[3], b[4]]).to_string()),
             0xc3 => {
                 self.byte()?;
-                let (compressed, _) = (self.length()?, self.length()?);
+                let compressed = self.length()?;
+                let _ = self.length()?;
                 self.take(usize::try_from(compressed).ok()?)?;
                 Some(String::new())
             }

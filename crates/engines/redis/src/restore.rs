@@ -163,7 +163,8 @@ async fn write_log(session: &mut Session, node: &Node) -> Result<Check> {
 
 /// Waits until no rewrite of the log runs or is due.
 pub(super) async fn log_written(session: &mut Session, node: &Node) -> Result<()> {
-    let (mut written, mut since) = (None, Instant::now());
+    let mut written = None;
+    let mut since = Instant::now();
     loop {
         let info = session.info().await?;
         let now = info.text("current_save_keys_processed").map(String::from);

@@ -24,7 +24,8 @@ const TOO_MUCH_SETUP: Obstacle = "session settings";
 #[async_trait]
 impl Sessions for RedisFamily {
     fn followers(&self) -> Followers {
-        let (known, issued) = (Shared::default(), Issued::default());
+        let known = Shared::default();
+        let issued = Issued::default();
         Box::new(move || Box::new(Session::new(&known, &issued)))
     }
 }
@@ -53,7 +54,8 @@ enum Effect {
 }
 
 fn effect(command: &[u8]) -> Option<Effect> {
-    let (mut words, mut buffers) = (words(command), ([0; 12], [0; 12]));
+    let mut words = words(command);
+    let mut buffers = ([0; 12], [0; 12]);
     Some(match lowered(words.next()?, &mut buffers.0) {
         b"auth" => Effect::LogsIn,
         b"hello" if words.next().is_some() => Effect::LogsIn,
@@ -283,7 +285,9 @@ impl Follower for Session {
         let loads = std::mem::take(&mut self.loads);
         let all = self.setup.iter().map(|(_, command)| &command[..]).chain(loads.iter().map(Vec::as_slice)).collect::<Vec<_>>().concat();
         node.write_all(&all).await.and(node.flush().await).map_err(|_| NO_ANSWER)?;
-        let (mut replies, mut missing, mut buffer) = (Frames::default(), self.setup.len() + loads.len(), [0; 512]);
+        let mut replies = Frames::default();
+        let mut missing = self.setup.len() + loads.len();
+        let mut buffer = [0; 512];
         while missing > 0 {
             let read = node.read(&mut buffer).await.ok().filter(|read| *read > 0).ok_or(NO_ANSWER)?;
             let mut bytes = &buffer[..read];
@@ -327,7 +331,8 @@ mod tests {
     #[test]
     fn every_kind_of_session_has_its_standing() {
         use Standing::*;
-        let (ok, long) = ("+OK\r\n", format!("set k {}", "\r\n".repeat(2000) + "x"));
+        let ok = "+OK\r\n";
+        let long = format!("set k {}", "\r\n".repeat(2000) + "x");
         let rows: &[(&[(&str, &str)], Standing)] = &[
             (&[], AtRest),
             (&[("get k", "")], Busy),
@@ -367,7 +372,8 @@ mod tests {
         use sha1::Digest;
         let body = "return'once'".to_string() + &"-".repeat(3 * HEAD_BYTES);
         let call = format!("evalsha {} 0", hex::encode(sha1::Sha1::digest(&body)));
-        let (cluster, load) = (Shared::default(), format!("script load {body}"));
+        let cluster = Shared::default();
+        let load = format!("script load {body}");
         let logged_in = [("auth secret", "+OK\r\n"), (load.as_str(), "+sha\r\n")];
         let caller = after_in(&cluster, &[(&call, ":1\r\n")], 7);
         after(&logged_in, 700);
@@ -395,7 +401,9 @@ mod tests {
                     sent == array(command).as_bytes()
                 })
             };
-            let (ok, queued, executed) = ("+OK\r\n", "+QUEUED\r\n", format!("*2\r\n{}{}", page("5"), page("33")));
+            let ok = "+OK\r\n";
+            let queued = "+QUEUED\r\n";
+            let executed = format!("*2\r\n{}{}", page("5"), page("33"));
             assert!(passes(0, &[("scan 0", &page("17")), ("scan 17 count 5", &page("240")), (&format!("{long} 0"), &page("9"))]));
             assert!(passes(0, &[("multi", ok), ("lrange l 0 1", queued), ("zscan z 0", queued), ("exec", &executed)]));
             assert!(passes(0, &[("client tracking on", ok), ("hscan h 0", &format!(">1\r\n+invalidate\r\n{}", page("64")))]));
@@ -406,7 +414,8 @@ mod tests {
             for other in ["scan 0", "scan 24", "scan 2400", "zscan z 5", "hscan other 64", "get 240"] {
                 assert!(passes(1, &[(other, "")]), "{other}");
             }
-            assert!(passes(1, &[("scan 0", &page("240"))]) && passes(1, &[("scan 240", &page("0"))]), "a new scan has the same number");
+            assert!(passes(1, &[("scan 0", &page("240"))]), "a new scan has the same number");
+            assert!(passes(1, &[("scan 240", &page("0"))]), "a new scan has the same number");
             assert!(!passes(1, &[("scan 240", "")]), "the new scan is past it");
         }
     }
@@ -423,7 +432,8 @@ mod tests {
         const PARTS: &[&str] =
             &["*", "$", "%", "|", "-", "1", "2", "0", "99999999999", "2147483647", "\r\n", "\n", "auth", "client", " ", "scan "];
         for seed in 0..3000 {
-            let (mut rng, mut session) = (StdRng::seed_from_u64(seed), after(&[], 1));
+            let mut rng = StdRng::seed_from_u64(seed);
+            let mut session = after(&[], 1);
             for _ in 0..20 {
                 let mut bytes: Vec<u8> = (0..6).flat_map(|_| PARTS[rng.random_range(0..PARTS.len())].bytes()).collect();
                 match rng.random_bool(0.7) {

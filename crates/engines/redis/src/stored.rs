@@ -61,7 +61,8 @@ impl Log {
 
     /// Its size, and when it last grew.
     fn measure(&self) -> io::Result<(u64, i64)> {
-        let (mut bytes, mut changed) = (0, 0);
+        let mut bytes = 0;
+        let mut changed = 0;
         for path in &self.files {
             let file = files::metadata(path)?;
             bytes += file.len();
@@ -119,7 +120,8 @@ pub(super) async fn note(node: &Node, info: &Info, now: Time) {
         let is_steady = ["loading", "aof_rewrite_in_progress", "aof_rewrite_scheduled"].iter().all(|key| info.is(key, "0"));
         let position = info.position().filter(|_| replicates && is_steady)?;
         let size = info.number::<i64>("aof_current_size")? + info.number::<i64>("aof_buffer_length")?;
-        let (difference, second) = (i64::try_from(position.bytes).ok()? - size, now.micros() / 1_000_000);
+        let difference = i64::try_from(position.bytes).ok()? - size;
+        let second = now.micros() / 1_000_000;
         let generation = Log::find(node)?.generation;
         let anchor = Anchor { role: info.role()?, history: position.history, generation, difference, burst: 0, second };
         serde_json::to_vec(&anchor.following(Anchor::read(node))?).ok()

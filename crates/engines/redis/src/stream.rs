@@ -311,7 +311,8 @@ mod tests {
         let mut flipped = file();
         flipped[300_000] ^= 1;
         let (read, outcome) = read_from_server_that_sends(marked(&flipped), 1 << 20);
-        assert!(read.unwrap_err().to_string().contains("checksum") && outcome.get().is_none());
+        assert!(read.unwrap_err().to_string().contains("checksum"));
+        assert!(outcome.get().is_none());
         let (read, _) = read_from_server_that_sends(b"-NOMASTERLINK Can't SYNC while not connected with my master\r\n".to_vec(), 100);
         assert!(read.unwrap_err().to_string().contains("NOMASTERLINK"));
     }

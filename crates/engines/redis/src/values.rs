@@ -27,7 +27,9 @@ pub(super) struct Server {
 
 impl Server {
     pub async fn new(mut session: Session) -> Result<Server> {
-        let (before, info, after) = (now(), session.info().await?, now());
+        let before = now();
+        let info = session.info().await?;
+        let after = now();
         let clock = info.number::<i64>("server_time_usec").map_or(before, |micros| micros / 1000);
         Ok(Server { session, is_7_or_later: is_7_or_later(&info), clock_offset: (clock - clock.clamp(before, after.max(before))).abs() })
     }
@@ -70,7 +72,8 @@ impl Server {
         }
         let answers: Vec<RedisResult<Value>> = self.session.ask_all("writing the keys", write.ignore_errors()).await?;
         let Some((at, e)) = answers.into_iter().enumerate().find_map(|(at, answer)| Some((at, answer.err()?))) else { return Ok(()) };
-        let (key, kind) = (shown_key(&keys[at]), values[at].as_ref().map_or("none".into(), |value| shown(&value.kind)));
+        let key = shown_key(&keys[at]);
+        let kind = values[at].as_ref().map_or("none".into(), |value| shown(&value.kind));
         Err(match e.code() {
             Some("OOM") => no_room(),
             _ => Error::failed(

@@ -41,7 +41,8 @@ const ROUTINE: [&str; 14] = [
 fn session(node: &Node, line: &str) -> Option<DbSession> {
     let fields: HashMap<&str, &str> = line.split(' ').filter_map(|field| field.split_once('=')).collect();
     let text = |name: &str| fields.get(name).filter(|value| !["", "NULL"].contains(value)).map(|value| value.to_string());
-    let (flags, user) = (text("flags")?, text("user").filter(|user| ![ADMIN, REPLICATION, "(superuser)"].contains(&user.as_str()))?);
+    let flags = text("flags")?;
+    let user = text("user").filter(|user| ![ADMIN, REPLICATION, "(superuser)"].contains(&user.as_str()))?;
     Some(DbSession {
         node: node.plan.name.clone(),
         id: text("id")?.parse().ok()?,
@@ -98,11 +99,14 @@ impl Workload for RedisFamily {
     }
 
     async fn largest(&self, node: &Node) -> Result<Largest> {
-        let (mut session, mut largest, mut seen) = (admin(node).await?, Largest::default(), 0);
+        let mut session = admin(node).await?;
+        let mut largest = Largest::default();
+        let mut seen = 0;
         let info = session.info().await?;
         for (database, keys) in info.keyspace() {
             session.ask::<()>("selecting a database", cmd("SELECT").arg(database)).await?;
-            let (mut cursor, share) = (0, seen + (keys.keys * SAMPLE).div_ceil(info.keys().max(1)));
+            let mut cursor = 0;
+            let share = seen + (keys.keys * SAMPLE).div_ceil(info.keys().max(1));
             loop {
                 let (next, keys): (u64, Vec<Vec<u8>>) =
                     session.ask("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(500)).await?;

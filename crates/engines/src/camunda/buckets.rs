@@ -26,7 +26,8 @@ pub(super) fn open(node: &Node, name: &str, location: &str, open_bucket: OpenBuc
     let endpoint = required(S3_URL)?;
     let (access_key, secret) = key_in_file(&required(S3_KEY)?).map_err(|why| refuse(S3_KEY, &why))?;
     let ca = given(S3_CA).map(host_files::read_to_string).transpose().map_err(|e| refuse(S3_CA, &format!("cannot be read: {e}")))?;
-    let (bucket, prefix) = (bucket.into(), prefix.trim_matches('/').into());
+    let bucket = bucket.into();
+    let prefix = prefix.trim_matches('/').into();
     let place = S3Place { endpoint, bucket, prefix, s3_region: given(S3_REGION), path_style: PathStyle::Auto, access_key, ca, as_of: None };
     open_bucket(&place, &secret, patience).map_err(|e| {
         let name = if e.field.as_deref() == Some("ca") { S3_CA } else { S3_URL };
@@ -68,7 +69,8 @@ pub(super) fn items(bucket: &Arc<dyn Bucket>) -> Result<BTreeMap<PathBuf, Item>>
                 format!("the object {} cannot be a file; move it out of the store", shown(&key)),
             ));
         }
-        let (path, bucket) = (PathBuf::from(&key), bucket.clone());
+        let path = PathBuf::from(&key);
+        let bucket = bucket.clone();
         Ok((path, Item::Remote { open: Box::new(move || Ok(bucket.open(&key, size))), size }))
     };
     // Consoles make an empty object for each folder.

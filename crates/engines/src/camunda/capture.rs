@@ -63,14 +63,17 @@ pub(super) async fn capture(node: &Node, open_bucket: OpenBucket, progress: &Pro
     let turn = Turn::take(node)?
         .ok_or_else(|| Error::unavailable(ErrorCode::BackupRunning, "an earlier backup of this cluster is still ending"))?;
     turn.resume(node).await?;
-    let (components, stores) = (Components::find(node).await?, Stores::of(node, open_bucket, Duration::from_secs(60))?);
+    let components = Components::find(node).await?;
+    let stores = Stores::of(node, open_bucket, Duration::from_secs(60))?;
     progress.say("deleting the previous backup from Camunda's own stores");
     let id = next_id(node, &components).await?;
-    let (attempt, mut facts) = (Attempt { components: &components, stores: &stores, progress, id }, facts_now(node));
+    let attempt = Attempt { components: &components, stores: &stores, progress, id };
+    let mut facts = facts_now(node);
     let made = async { turn.pause(node).await.and(Ok(&attempt))?.back_up().await }.await;
     progress.say("resuming exporting");
     let resumed = turn.resume(node).await;
-    let (made, ()) = (made?, resumed?);
+    let made = made?;
+    let () = resumed?;
 
     let items = stores.items(Some(made.zeebe_id)).await?;
     let listed = listing(&items);
@@ -88,7 +91,8 @@ pub(super) async fn capture(node: &Node, open_bucket: OpenBucket, progress: &Pro
 
 /// Greater than every number that was ever used, also by a backup that failed or was deleted. It is on disk before it is used.
 async fn next_id(node: &Node, components: &Components) -> Result<u64> {
-    let (names, file) = (files::read_dir(&node.paths.data)?.flatten(), |id| node.paths.data.join(format!("{MADE}{id}")));
+    let names = files::read_dir(&node.paths.data)?.flatten();
+    let file = |id| node.paths.data.join(format!("{MADE}{id}"));
     let earlier: Vec<u64> = names.filter_map(|entry| entry.file_name().to_str()?.strip_prefix(MADE)?.parse().ok()).collect();
     let used = earlier.iter().copied().fold(components.highest_id().await?, u64::max);
     let id = jiff::Timestamp::now().as_second().unsigned_abs().max(used.saturating_add(1));
@@ -104,14 +108,17 @@ async fn next_id(node: &Node, components: &Components) -> Result<u64> {
 
 impl Attempt<'_> {
     async fn back_up(&self) -> Result<Made> {
-        let (Components { zeebe, applications, search }, id, mut snapshots) = (self.components, self.id, vec![]);
+        let Components { zeebe, applications, search } = self.components;
+        let id = self.id;
+        let mut snapshots = vec![];
         let failed = |title: &str, why: &str| Err(Error::failed(ErrorCode::ComponentFailed, format!("{title} {why}")));
         for application in applications {
             application.start(id).await?;
         }
         for application in applications {
             let report = self.until(application.title, |is_early| application.completed(id, is_early)).await?;
-            let (before, names) = (snapshots.len(), each(&report["details"]).map(|part| text(&part["snapshotName"])).collect::<Vec<_>>());
+            let before = snapshots.len();
+            let names = each(&report["details"]).map(|part| text(&part["snapshotName"])).collect::<Vec<_>>();
             if names.is_empty() || !names.iter().all(|name| is_name(name)) {
                 return failed(application.title, "did not name its snapshots");
             }
@@ -137,7 +144,10 @@ impl Attempt<'_> {
 
     /// After a change of a partition's leader, a backup can stay in progress for ever. So it is given up when nothing is written.
     async fn until<F: Future<Output = Result<Option<Value>>>>(&self, what: &str, ask: impl Fn(bool) -> F) -> Result<Value> {
-        let (mut last, mut moved, mut listed, mut pause) = (0, Instant::now(), None::<Instant>, Duration::from_millis(100));
+        let mut last = 0;
+        let mut moved = Instant::now();
+        let mut listed = None::<Instant>;
+        let mut pause = Duration::from_millis(100);
         while moved.elapsed() < STILL {
             if self.progress.is_cancelled() {
                 return Err(Error::conflict(ErrorCode::Cancelled, "the backup was cancelled"));

@@ -134,7 +134,9 @@ impl Component {
 
 impl Search {
     async fn find(node: &Node) -> Result<Search> {
-        let (url, repository, login) = (setting(node, SEARCH_URL), setting(node, REPOSITORY), &node.plan.accounts.user);
+        let url = setting(node, SEARCH_URL);
+        let repository = setting(node, REPOSITORY);
+        let login = &node.plan.accounts.user;
         if !repository.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) || repository.starts_with(['_', '.']) {
             return Err(Error::invalid("settings.repository", "must be one name of letters, digits, -, _ and ."));
         }

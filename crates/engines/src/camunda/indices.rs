@@ -204,7 +204,8 @@ mod tests {
         let mut random = StdRng::seed_from_u64(mainstay_testkit::next_seed());
         let mut word = |of: &[char]| (0..random.random_range(0..7)).map(|_| of[random.random_range(0..of.len())]).collect::<Vec<_>>();
         for _ in 0..20_000 {
-            let (pattern, index) = (word(&['a', 'é', '*']), word(&['a', 'é']));
+            let pattern = word(&['a', 'é', '*']);
+            let index = word(&['a', 'é']);
             let found = matches(&String::from_iter(&pattern), &String::from_iter(&index));
             assert_eq!(found, by_definition(&pattern, &index), "{pattern:?} {index:?}");
         }

@@ -22,7 +22,8 @@ fn fact<'a>(facts: &'a Facts, key: &str) -> &'a str {
 
 pub(super) fn steps(facts: &Facts) -> Vec<RestoreStep> {
     let name = |key: &str| fact(facts, key);
-    let (version, partitions) = (&facts.engine_version, name(PARTITIONS));
+    let version = &facts.engine_version;
+    let partitions = name(PARTITIONS);
     let prepare = RestoreStep::new(
         "Prepare the cluster, then stop Camunda",
         format!(

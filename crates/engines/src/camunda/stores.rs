@@ -53,7 +53,8 @@ impl Stores {
                 None => directory(node, name).map(|dir| (dir.clone(), Store::Directory(dir))),
             }
         };
-        let ((one, zeebe), (other, snapshots)) = (open(STORE_DIR)?, open(REPOSITORY_DIR)?);
+        let (one, zeebe) = open(STORE_DIR)?;
+        let (other, snapshots) = open(REPOSITORY_DIR)?;
         if one.starts_with(&other) || other.starts_with(&one) {
             return Err(Error::invalid("settings.store_dir", "must not be inside repository_dir, nor contain it"));
         }
@@ -62,7 +63,8 @@ impl Stores {
 
     /// Of Zeebe's backups only the one with this number, if one is given. Blocks.
     pub fn items_now(&self, zeebe_id: Option<u64>) -> Result<Items> {
-        let (mut all, id) = (Items::new(), zeebe_id.map(|id| id.to_string()));
+        let mut all = Items::new();
+        let id = zeebe_id.map(|id| id.to_string());
         for (name, store) in &self.0 {
             let mut found = match store {
                 Store::Directory(dir) => below(dir)?,
@@ -109,7 +111,8 @@ pub(super) fn has_partitions(listed: &Listing, report: &Value) -> Result<()> {
 
 /// An error unless the snapshot is there: one file for itself, and one for each shard.
 pub(super) fn has_shards(listed: &Listing, snapshot: &Value) -> Result<()> {
-    let (file, name) = (format!("snap-{}.dat", text(&snapshot["uuid"])), shown(text(&snapshot["snapshot"])));
+    let file = format!("snap-{}.dat", text(&snapshot["uuid"]));
+    let name = shown(text(&snapshot["snapshot"]));
     let found = listed.keys().filter(|path| path.starts_with(SNAPSHOTS) && path.ends_with(&file)).count() as u64;
     let why = match found.checked_sub(1) {
         Some(shards) if Some(shards) >= snapshot["shards"]["total"].as_u64() => return Ok(()),
@@ -121,7 +124,9 @@ pub(super) fn has_shards(listed: &Listing, snapshot: &Value) -> Result<()> {
 
 /// An error if the search server's description of the repository shows that Mainstay could not read it at `repository_dir`.
 pub(super) fn is_readable(node: &Node, repository: &Value) -> Result<()> {
-    let (given, kind, settings) = (setting(node, REPOSITORY_DIR), text(&repository["type"]), &repository["settings"]);
+    let given = setting(node, REPOSITORY_DIR);
+    let kind = text(&repository["type"]);
+    let settings = &repository["settings"];
     let location = format!("{}/{}", text(&settings["bucket"]), text(&settings["base_path"]).trim_matches('/'));
     let why = match (kind, given.strip_prefix(buckets::SCHEME)) {
         // A bucket may be mounted.
@@ -135,7 +140,8 @@ pub(super) fn is_readable(node: &Node, repository: &Value) -> Result<()> {
 }
 
 fn directory(node: &Node, name: &str) -> Result<PathBuf> {
-    let (dir, refuse) = (PathBuf::from(setting(node, name)), |why: String| Error::invalid(&format!("settings.{name}"), why));
+    let dir = PathBuf::from(setting(node, name));
+    let refuse = |why: String| Error::invalid(&format!("settings.{name}"), why);
     if !dir.is_absolute() {
         return Err(refuse("must be the full path of a directory on Mainstay's host, or s3://BUCKET/PATH".into()));
     }

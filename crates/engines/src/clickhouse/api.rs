@@ -70,7 +70,8 @@ impl AssertionQueries for ClickHouse {
     }
 
     async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
-        let (user, question) = (&node.plan.accounts.user, question.trim().trim_end_matches(';'));
+        let user = &node.plan.accounts.user;
+        let question = question.trim().trim_end_matches(';');
         let limits = format!("&max_execution_time={}&max_result_bytes={ANSWER_BYTES}&readonly=1", within.as_secs().max(1));
         let api = api(node, &user.user, &user.password).await?.within(2 * within);
         match query(&api, "asking", &format!("SELECT * FROM (\n{question}\n)"), &limits).await {

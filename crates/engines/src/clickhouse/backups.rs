@@ -74,7 +74,9 @@ async fn count_rows(node: &Node, table: &str) -> Result<u64> {
 }
 
 async fn compare_rows(node: &Node, facts: &Facts) -> Result<Check> {
-    let (now, mut compared, mut differences) = (tables(node).await?, 0, vec![]);
+    let now = tables(node).await?;
+    let mut compared = 0;
+    let mut differences = vec![];
     for key in facts.estimates.keys() {
         let name = key.trim_start_matches(ROWS);
         match (now.get(name).map(|table| table.stored_rows), facts.exact.get(key)) {
@@ -124,7 +126,9 @@ impl Backups for ClickHouse {
     }
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
-        let (staged, mut facts, before) = (Staged::new(node).await?, facts_now(node), tables(node).await?);
+        let staged = Staged::new(node).await?;
+        let mut facts = facts_now(node);
+        let before = tables(node).await?;
         let to = quoted('\'', &arg(&staged.0.join(DIR)));
         run(
             node,
@@ -160,7 +164,8 @@ impl Backups for ClickHouse {
     }
 
     async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
-        let (data, progress) = (&node.paths.data, Progress::default());
+        let data = &node.paths.data;
+        let progress = Progress::default();
         let restore = format!("RESTORE ALL FROM File({})", quoted('\'', &arg(&data.join(DIR))));
         run(node, &restore, ", allow_different_database_def = 1", data, &progress).await?;
         Ok(vec![compare_rows(node, facts).await?])

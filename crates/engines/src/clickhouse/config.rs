@@ -74,7 +74,8 @@ pub(super) fn users(node: &Node, with_clients: bool) -> String {
 }
 
 pub(super) fn service(node: &Node) -> Service {
-    let (all, data) = (parameters(), path(&node.paths.data));
+    let all = parameters();
+    let data = path(&node.paths.data);
     let mut settings = vec![
         tag("logger", tag("level", "warning") + &tag("console", 1)),
         tag("listen_host", netns::address(node)),

@@ -26,7 +26,8 @@ impl AccountKeeper for Etcd {
     }
 
     async fn ensure(&self, node: &Node) -> Result<()> {
-        let (api, login) = (root(node), json!({ "name": USER, "password": node.plan.accounts.user.password.reveal() }));
+        let api = root(node);
+        let login = json!({ "name": USER, "password": node.plan.accounts.user.password.reveal() });
         if !api.answer(Method::POST, "/v3/auth/authenticate", Some(&login)).await?.status.is_success() {
             let all_keys = json!({ "permType": "READWRITE", "key": encoded([0]), "range_end": encoded([0]) });
             for (path, body) in [

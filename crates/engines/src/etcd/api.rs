@@ -144,7 +144,8 @@ async fn lacks_leader(node: &Node) -> bool {
 /// A full database stays closed for writes until its alarm is cleared. If it is still too large, the next write closes it again.
 pub(super) async fn reclaim_space(node: &Node) -> Result<()> {
     let api = root(node).within(Duration::from_secs(600));
-    let (status, quota) = (status(&api).await?, quota(node).await);
+    let status = status(&api).await?;
+    let quota = quota(node).await;
     if status.is_full(quota) {
         // Unless the quota was raised. Only `root` may compact, and deleted keys take room until then.
         if quota.is_some_and(|quota| status.bytes > quota / 10 * 8) {

@@ -34,7 +34,8 @@ impl AssertionQueries for Etcd {
             }
             "count" => {
                 // No byte of a text is 0xff. A zero byte stands for the first and for the last key.
-                let (first, mut end) = (if key.is_empty() { "\0" } else { key }, key.as_bytes().to_vec());
+                let first = if key.is_empty() { "\0" } else { key };
+                let mut end = key.as_bytes().to_vec();
                 let last = end.pop().map_or(0, |byte| byte + 1);
                 end.push(last);
                 let found = range(node, json!({ "key": encoded(first), "range_end": encoded(end), "count_only": true }), within).await?;

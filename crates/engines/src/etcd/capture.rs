@@ -54,7 +54,8 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
         as_of,
         ..Facts::default()
     };
-    let (node, progress) = (node.clone(), progress.clone());
+    let node = node.clone();
+    let progress = progress.clone();
     Ok(Box::new(Snapshot { handle: Handle::current(), node, progress, facts, has_leases, is_opened: false, is_whole: Arc::default() }))
 }
 
@@ -74,7 +75,10 @@ impl Source for Snapshot {
         if std::mem::replace(&mut self.is_opened, true) {
             return None;
         }
-        let (handle, node, progress, is_whole) = (self.handle.clone(), self.node.clone(), self.progress.clone(), self.is_whole.clone());
+        let handle = self.handle.clone();
+        let node = self.node.clone();
+        let progress = self.progress.clone();
+        let is_whole = self.is_whole.clone();
         let open = Box::new(move || {
             let api = root(&node);
             let response =

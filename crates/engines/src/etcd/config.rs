@@ -55,7 +55,8 @@ pub(super) fn alone(node: &Node) -> String {
 
 /// With the `state` `existing`, a node that has lost its data does not begin an empty cluster.
 pub(super) fn service(node: &Node, state: &str) -> Service {
-    let (plan, run) = (&node.plan, |name: &str| node.paths.run.join(name));
+    let plan = &node.plan;
+    let run = |name: &str| node.paths.run.join(name);
     let (client, peer) = match node.exposure {
         Exposure::Served => (format!("http://{}", SocketAddr::new(plan.address, plan.port)), peer_url(plan.address)),
         Exposure::Isolated => (format!("unix://{CLIENT_SOCKET}"), "unix://peer:0".into()),

@@ -42,7 +42,8 @@ impl MultiPrimary for Etcd {
 
     async fn join(&self, node: &Node, member: &Upstream, progress: &Progress) -> Result<()> {
         progress.say("adding the node to the cluster");
-        let (api, own) = (root_at(node, member), peer_url(node.plan.address));
+        let api = root_at(node, member);
+        let own = peer_url(node.plan.address);
         remove(&api, node.plan.address).await?;
         let added = change(&api, "add", json!({ "peerURLs": [own], "isLearner": true })).await?;
         let named = |member: &Value| {
@@ -113,7 +114,8 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     if files::is_dir(node.paths.data.join(MEMBER_DIR)) {
         return Ok(());
     }
-    let (fresh, instance) = (sibling(&node.paths.data, ".new"), InstanceId(format!("{}.first-start", node.plan.id)));
+    let fresh = sibling(&node.paths.data, ".new");
+    let instance = InstanceId(format!("{}.first-start", node.plan.id));
     node.runtime.remove(&instance).await?;
     remove_dir(&fresh).await?;
     node.put_dir(&fresh).await?;

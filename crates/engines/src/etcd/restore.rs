@@ -109,7 +109,8 @@ fn revision_jump(facts: &Facts) -> u64 {
 /// The tool leaves a half directory behind when it fails, from which etcd would start empty: only a whole one gets the name.
 async fn unpack(node: &Node, facts: &Facts) -> Result<()> {
     let data = &node.paths.data;
-    let (snapshot, fresh) = (data.join(SNAPSHOT), data.join("unpacked"));
+    let snapshot = data.join(SNAPSHOT);
+    let fresh = data.join("unpacked");
     give_to(node, data).await?;
     let args = vec![
         "snapshot".into(),

@@ -86,7 +86,8 @@ impl AccountKeeper for Kafka {
     }
 
     async fn ensure(&self, node: &Node) -> Result<()> {
-        let (salt, mut hash) = (rand::random::<[u8; 16]>(), vec![0; 64]);
+        let salt = rand::random::<[u8; 16]>();
+        let mut hash = vec![0; 64];
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA512, ROUNDS, &salt, node.plan.accounts.user.password.reveal().as_bytes(), &mut hash);
         let user =
             ScramCredentialUpsertion::default().with_name(text(USER)).with_mechanism(SCRAM_SHA_512).with_iterations(ROUNDS.get() as i32);

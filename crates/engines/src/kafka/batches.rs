@@ -46,7 +46,8 @@ pub(super) fn offsets(batch: &[u8]) -> Result<std::ops::Range<i64>, &'static str
     if crc32c::crc32c(&batch[ATTRIBUTES..]).to_be_bytes() != field(batch, CRC) {
         return Err("differs from its checksum");
     }
-    let (first, delta) = (i64::from_be_bytes(field(batch, 0)), i32::from_be_bytes(field(batch, LAST_DELTA)));
+    let first = i64::from_be_bytes(field(batch, 0));
+    let delta = i32::from_be_bytes(field(batch, LAST_DELTA));
     first.checked_add(i64::from(delta) + 1).filter(|end| *end > first).map(|end| first..end).ok_or("has impossible offsets")
 }
 
@@ -66,7 +67,8 @@ impl Adapter {
     /// `batch` has passed [`offsets`].
     pub fn adapt(&mut self, batch: &mut [u8]) {
         batch[LEADER_EPOCH..MAGIC].fill(0);
-        let (producer, flags) = (i64::from_be_bytes(field(batch, PRODUCER)), batch[ATTRIBUTES + 1]);
+        let producer = i64::from_be_bytes(field(batch, PRODUCER));
+        let flags = batch[ATTRIBUTES + 1];
         if producer < 0 {
             return;
         }

@@ -45,12 +45,15 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     manifest.share_groups.retain(|_, offsets| !offsets.is_empty());
     facts.tools.insert(FORMAT.into(), "2".into());
     (facts.history, facts.estimates) = (cluster.id.clone(), [("topics".to_string(), manifest.topics.len() as u64)].into());
-    let (node, progress, left) = (node.clone(), progress.clone(), cluster.of_customers().cloned().collect());
+    let node = node.clone();
+    let progress = progress.clone();
+    let left = cluster.of_customers().cloned().collect();
     Ok(Box::new(Segments { handle: Handle::current(), node, progress, facts, manifest, left, reading: None, stage: Stage::New }))
 }
 
 async fn survey(node: &Node) -> Result<(Cluster, Manifest)> {
-    let (cluster, mut manifest) = (Cluster::read(node).await?, Manifest::default());
+    let cluster = Cluster::read(node).await?;
+    let mut manifest = Manifest::default();
     // Also Kafka's own, which have the groups.
     cluster.partitions.iter().try_for_each(|partition| cluster.leader_of(partition).map(drop))?;
     groups::read(node, &cluster, &mut manifest).await?;
@@ -143,12 +146,14 @@ impl Segments {
             std::thread::sleep(Duration::from_millis(1));
         }
         let mut reading = shared.lock();
-        let (next, partition) = (reading.peek()?, reading.partition.name());
+        let next = reading.peek()?;
+        let partition = reading.partition.name();
         if next.is_none() && reading.written == Some(reading.log.offsets.end) {
             self.manifest.partitions.insert(partition, reading.log.clone());
             return Ok(None);
         }
-        let (mut base, start) = (next.as_ref().map_or(reading.log.offsets.end, |offsets| offsets.start), reading.log.offsets.start);
+        let mut base = next.as_ref().map_or(reading.log.offsets.end, |offsets| offsets.start);
+        let start = reading.log.offsets.start;
         // Compaction may have taken the first messages. Their offsets stay in range: a consumer that is out of range skips to the end.
         if reading.written.is_none() && next.is_some() && (0..1 << 30).contains(&(base - start)) {
             base = start;
@@ -162,10 +167,8 @@ impl Segments {
         }
         reading.written = next.map_or(Some(base), |_| reading.written);
         let index = self.manifest.topics[&reading.partition.topic].index;
-        let (path, segment) = (
-            [PARTITIONS, &partition, &name].iter().collect(),
-            Segment { reading: shared.clone(), name, base, index, batches: 0, batch: Cursor::default() },
-        );
+        let path = [PARTITIONS, &partition, &name].iter().collect();
+        let segment = Segment { reading: shared.clone(), name, base, index, batches: 0, batch: Cursor::default() };
         self.reading = Some(shared.clone());
         Ok(Some((path, file(None, Box::new(|| Ok(Box::new(segment)))))))
     }
@@ -179,7 +182,10 @@ impl Segments {
             return Ok(Some(segment));
         }
         if let Some(partition) = self.left.pop_front() {
-            let (name, (handle, node, progress)) = (partition.name(), (self.handle.clone(), self.node.clone(), self.progress.clone()));
+            let name = partition.name();
+            let handle = self.handle.clone();
+            let node = self.node.clone();
+            let progress = self.progress.clone();
             let log = self.manifest.partitions.get(&name).cloned().ok_or_else(|| Error::internal("a partition has no offsets"))?;
             self.reading = Some(Arc::new(Mutex::new(Reading::new(handle, node, progress, partition, log))));
             return Ok(Some(([PARTITIONS, &name].iter().collect(), EntryKind::Dir)));

@@ -84,7 +84,8 @@ impl Cluster {
     pub async fn spans(&self, node: &Node, partitions: Vec<&Partition>) -> Result<BTreeMap<String, Range<i64>>> {
         const FIRST: i64 = -2;
         const NEXT: i64 = -1;
-        let (mut by_leader, mut spans) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Range<i64>>::new());
+        let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+        let mut spans = BTreeMap::<_, Range<i64>>::new();
         for partition in partitions {
             by_leader.entry(self.leader_of(partition)?).or_default().push(partition);
         }

@@ -122,7 +122,9 @@ fn advertised(node: &Node) -> String {
 }
 
 fn network(node: &Node) -> Vec<(&'static str, String)> {
-    let (at, secret, served) = (|port| SocketAddr::new(netns::address(node), port), password(node), node.exposure == Exposure::Served);
+    let at = |port| SocketAddr::new(netns::address(node), port);
+    let secret = password(node);
+    let served = node.exposure == Exposure::Served;
     let own = format!("INTERNAL://{},CONTROLLER://{}", at(INTERNAL_PORT), at(CONTROLLER_PORT));
     let with_clients = |address: String| if served { format!("CLIENT://{address},{own}") } else { own.clone() };
     let controllers = peers(node).map(|peer| SocketAddr::new(peer.address, CONTROLLER_PORT)).chain([at(CONTROLLER_PORT)]);
@@ -156,7 +158,8 @@ offsets.topic.num.partitions=12
 transaction.state.log.num.partitions=12
 share.coordinator.state.topic.num.partitions=12
 ";
-    let (all, factor) = (parameters(), factor(node));
+    let all = parameters();
+    let factor = factor(node);
     let mut lines = vec![("node.id", broker_id(&node.plan.name).to_string()), ("log.dirs", arg(logs).replace('\\', "\\\\"))];
     let factors = [FACTOR, "offsets.topic.replication.factor", "transaction.state.log.replication.factor"];
     lines.extend(factors.into_iter().chain(["share.coordinator.state.topic.replication.factor"]).map(|name| (name, factor.to_string())));
@@ -183,7 +186,8 @@ fn logging(node: &Node) -> FileSpec {
 }
 
 fn java(node: &Node, is_brief: bool, class: &str) -> Vec<String> {
-    let (all, home) = (parameters(), node.installed.env.get(HOME).cloned().unwrap_or_default());
+    let all = parameters();
+    let home = node.installed.env.get(HOME).cloned().unwrap_or_default();
     let heap = at_start::wanted(&all, node).filter(|(parameter, _)| parameter.name == HEAP);
     let mut args: Vec<String> = heap.map(|(parameter, value)| format!("-Xmx{}", at_start::plain(parameter, value))).collect();
     args.extend(["-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:+ExitOnOutOfMemoryError", "-XX:-UsePerfData"].map(String::from));

@@ -78,7 +78,8 @@ const EPOCHS: &str = "leader-epoch-checkpoint";
 
 /// Only leaders tell it, so it is read from the files of the broker.
 async fn last_epoch(node: &Node, broker: i32, partition: &Partition) -> Result<i32> {
-    let (own, root) = (config::logs(node).join(partition.name()), &node.paths.root);
+    let own = config::logs(node).join(partition.name());
+    let root = &node.paths.root;
     let peer = node.plan.peers.iter().flatten().find(|peer| broker_id(&peer.name) == broker);
     let epochs = match (peer, &node.far_files) {
         (Some(peer), Some(far_files)) if node.plan.far.contains_key(&peer.node) => {

@@ -61,7 +61,8 @@ impl Engine for Kafka {
             else {
                 continue;
             };
-            let (user, env) = (os_user(NAME).or_else(|| os_user("nobody")), BTreeMap::from([(config::HOME.into(), arg(&home))]));
+            let user = os_user(NAME).or_else(|| os_user("nobody"));
+            let env = BTreeMap::from([(config::HOME.into(), arg(&home))]);
             let with = |bin_dir| Installed { version: version.clone(), bin_dir, user: user.clone(), env: env.clone() };
             found.extend(java::bin_dirs(extra).into_iter().map(with));
         }
@@ -140,7 +141,8 @@ impl AssertionQueries for Kafka {
     }
 
     async fn ask(&self, node: &Node, question: &str, _within: Duration) -> Result<String> {
-        let ((verb, topic), cluster) = (verb_and_name(question), cluster::Cluster::read(node).await?);
+        let (verb, topic) = verb_and_name(question);
+        let cluster = cluster::Cluster::read(node).await?;
         match &*verb {
             "topics" if topic.is_empty() => Ok(cluster.of_customers().filter(|partition| partition.index == 0).count().to_string()),
             "offsets" if !topic.is_empty() => {

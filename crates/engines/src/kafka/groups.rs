@@ -58,19 +58,23 @@ pub(super) async fn read(node: &Node, cluster: &Cluster, manifest: &mut Manifest
 }
 
 async fn consumer_offsets(link: &mut Link, group: &str) -> Result<Vec<Committed>> {
-    let (doing, mut all) = (format!("reading the offsets of the group {}", shown(group)), vec![]);
+    let doing = format!("reading the offsets of the group {}", shown(group));
+    let mut all = vec![];
     let found = link.ask(&OffsetFetchRequest::default().with_group_id(GroupId(text(group))).with_topics(None)).await?;
     check_error_code(&doing, found.error_code)?;
     for (topic, one) in found.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic.name.to_string(), one))) {
         check_error_code(&doing, one.error_code)?;
-        let (partition, offset, metadata) = (one.partition_index, one.committed_offset, one.metadata.as_deref().map(String::from));
+        let partition = one.partition_index;
+        let offset = one.committed_offset;
+        let metadata = one.metadata.as_deref().map(String::from);
         all.push(Committed { topic, partition, offset, metadata });
     }
     Ok(all)
 }
 
 async fn share_offsets(node: &Node, link: &mut Link, group: &str) -> Result<Vec<Committed>> {
-    let (doing, mut all) = (format!("reading the offsets of the share group {}", shown(group)), vec![]);
+    let doing = format!("reading the offsets of the share group {}", shown(group));
+    let mut all = vec![];
     let asked = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(GroupId(text(group))).with_topics(None);
     for found in link.ask(&DescribeShareGroupOffsetsRequest::default().with_groups(vec![asked])).await?.groups {
         explained(&doing, found.error_code, found.error_message.as_deref())?;
@@ -180,7 +184,8 @@ async fn start_share_group(node: &Node, group: &str, offsets: &[Committed]) -> R
 async fn confirm_share_group(node: &Node, group: &str, offsets: &[Committed]) -> Result<()> {
     let found = share_offsets(node, &mut Link::own(node).await?, group).await?;
     let Some(missing) = offsets.iter().find(|one| !found.contains(one)) else { return Ok(()) };
-    let (group, partition) = (shown(group), missing.partition_name());
+    let group = shown(group);
+    let partition = missing.partition_name();
     Err(Error::unavailable(ErrorCode::EngineBusy, format!("Kafka has not stored the offset of the share group {group} in {partition}")))
 }
 

@@ -68,14 +68,14 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
 }
 
 async fn serving(node: &Node, now: Time, cluster: &Cluster, members: &[i32]) -> Observed {
-    let (short, unled) =
-        (more_copies(&cluster.partitions, members, None).len(), cluster.partitions.iter().filter(|p| p.leader < 0).count());
+    let short = more_copies(&cluster.partitions, members, None).len();
+    let unled = cluster.partitions.iter().filter(|p| p.leader < 0).count();
     let way_out = "start the nodes that do not run, or resync one that has lost its data";
     let unled = (unled > 0).then(|| format!("there is no leader for {}; {way_out}", count(unled, "partition")));
     let mut waiting = at_start::waiting(&config::parameters(), node).await.unwrap_or_default();
     let started_with = files::read_to_string(config::settings_file(node)).unwrap_or_default();
-    let (value, in_force) =
-        (config::factor(node).to_string(), started_with.lines().find_map(|line| line.strip_prefix(FACTOR)?.strip_prefix('=')));
+    let value = config::factor(node).to_string();
+    let in_force = started_with.lines().find_map(|line| line.strip_prefix(FACTOR)?.strip_prefix('='));
     let in_force = in_force.filter(|in_force| *in_force != value).map(String::from);
     waiting.extend(in_force.map(|in_force| WaitingSetting {
         name: FACTOR.into(),
@@ -99,7 +99,8 @@ async fn serving(node: &Node, now: Time, cluster: &Cluster, members: &[i32]) -> 
 /// The first of a list is the one that Kafka makes the leader within minutes, so these are spread too.
 fn more_copies<'a>(partitions: &'a [Partition], members: &[i32], leaving: Option<i32>) -> Vec<(&'a Partition, Vec<i32>)> {
     let has = |member: &i32| partitions.iter().filter(|partition| partition.replicas.contains(member)).count();
-    let (mut load, mut changes): (BTreeMap<i32, usize>, _) = (members.iter().map(|member| (*member, has(member))).collect(), vec![]);
+    let mut load: BTreeMap<i32, usize> = members.iter().map(|member| (*member, has(member))).collect();
+    let mut changes = vec![];
     let mut firsts = BTreeMap::<i32, usize>::new();
     partitions.iter().filter_map(|partition| partition.replicas.first()).for_each(|first| *firsts.entry(*first).or_default() += 1);
     for partition in partitions {
@@ -173,7 +174,8 @@ pub(super) async fn spread(node: &Node) -> Result<()> {
 /// Before it stops, a broker asks the controllers to take over its partitions, and waits five minutes for them. The last nodes of a
 /// cluster have nobody to ask.
 pub(super) async fn stop_without_majority(node: &Node) -> Result<()> {
-    let (peers, mut running) = (node.plan.peers.as_deref().unwrap_or_default(), 1);
+    let peers = node.plan.peers.as_deref().unwrap_or_default();
+    let mut running = 1;
     for peer in peers {
         running += usize::from(is_listening(node, peer).await);
     }
@@ -181,7 +183,8 @@ pub(super) async fn stop_without_majority(node: &Node) -> Result<()> {
 }
 
 async fn take_vote(link: &mut Link, id: i32) -> Result<()> {
-    let (cluster, quorum) = (Cluster::over(link).await?, quorum(link).await?);
+    let cluster = Cluster::over(link).await?;
+    let quorum = quorum(link).await?;
     let Some(voter) = quorum.current_voters.iter().find(|voter| voter.replica_id.0 == id) else { return Ok(()) };
     let request = RemoveRaftVoterRequest::default().with_cluster_id(Some(text(&cluster.id))).with_voter_id(id);
     let done = link.ask(&request.with_voter_directory_id(voter.replica_directory_id)).await?;
@@ -189,8 +192,10 @@ async fn take_vote(link: &mut Link, id: i32) -> Result<()> {
 }
 
 async fn give_vote(node: &Node) -> Result<()> {
-    let (mut link, own) = (Link::own(node).await?, broker_id(&node.plan.name));
-    let (cluster, quorum) = (Cluster::over(&mut link).await?, quorum(&mut link).await?);
+    let mut link = Link::own(node).await?;
+    let own = broker_id(&node.plan.name);
+    let cluster = Cluster::over(&mut link).await?;
+    let quorum = quorum(&mut link).await?;
     // After a resync, the node of before is listed for some minutes too.
     let newest =
         quorum.observers.iter().filter(|observer| observer.replica_id.0 == own).max_by_key(|observer| observer.last_fetch_timestamp);
@@ -245,7 +250,8 @@ impl MultiPrimary for Kafka {
     }
 
     async fn may_stop(&self, node: &Node, purpose: StopFor) -> Result<()> {
-        let (own, name) = (broker_id(&node.plan.name), &node.plan.name);
+        let own = broker_id(&node.plan.name);
+        let name = &node.plan.name;
         if matches!(purpose, StopFor::Removal | StopFor::Move) || node.plan.peers.as_ref().is_none_or(|peers| peers.len() < 2) {
             return Ok(());
         }
@@ -271,7 +277,8 @@ impl MultiPrimary for Kafka {
         let runs = retry(|| async {
             let mut link = Link::own(node).await?;
             take_vote(&mut link, id).await?;
-            let (cluster, voters) = (Cluster::over(&mut link).await?, quorum(&mut link).await?.current_voters);
+            let cluster = Cluster::over(&mut link).await?;
+            let voters = quorum(&mut link).await?.current_voters;
             if voters.len() < COPIES {
                 require_copies(node, 1).await?;
             }

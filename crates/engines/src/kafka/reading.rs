@@ -57,7 +57,9 @@ pub(super) struct Reading {
 
 impl Reading {
     pub fn new(handle: Handle, node: Node, progress: Progress, partition: Partition, log: Log) -> Reading {
-        let (next, adapter, ready) = (log.offsets.start, Adapter::default(), VecDeque::new());
+        let next = log.offsets.start;
+        let adapter = Adapter::default();
+        let ready = VecDeque::new();
         Reading { handle, node, progress, partition, link: None, log, next, written: None, adapter, chase: Chase::default(), ready }
     }
 
@@ -127,13 +129,11 @@ impl Reading {
 
     async fn fetch_once(&mut self) -> Result<(Bytes, i64)> {
         const OUT_OF_RANGE: i16 = 1;
-        let (doing, mut link) = (
-            format!("reading {}", self.partition.name()),
-            match self.link.take() {
+        let doing = format!("reading {}", self.partition.name());
+        let mut link = match self.link.take() {
                 Some(link) => link,
                 None => self.connect().await?,
-            },
-        );
+            };
         let from = FetchPartition::default()
             .with_partition(self.partition.index)
             .with_fetch_offset(self.next)
@@ -153,7 +153,8 @@ impl Reading {
     }
 
     async fn now(&self) -> Result<(Cluster, Partition)> {
-        let (cluster, own) = (Cluster::read(&self.node).await?, &self.partition);
+        let cluster = Cluster::read(&self.node).await?;
+        let own = &self.partition;
         let found = cluster.partitions.iter().find(|other| other.to_fetch == own.to_fetch && other.index == own.index).cloned();
         Ok((
             cluster,
@@ -189,7 +190,8 @@ mod tests {
     fn only_an_end_that_comes_no_nearer_is_given_up() {
         // The end moves by `written` for every 100 offsets that are read.
         let is_lost = |written: i64| {
-            let (mut chase, all) = (Chase::default(), (0..20_000).map(|step| (step * 100, 10_000 + step * written)));
+            let mut chase = Chase::default();
+            let all = (0..20_000).map(|step| (step * 100, 10_000 + step * written));
             all.take_while(|(next, end)| next < end).any(|(next, end)| chase.is_lost(next, end))
         };
         assert_eq!([0, 50, 95, 100, 120].map(is_lost), [false, false, false, true, true]);

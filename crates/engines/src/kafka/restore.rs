@@ -77,7 +77,8 @@ fn damage(path: &Path, size: u64) -> std::io::Result<Option<&'static str>> {
     if files::metadata(path).ok().filter(|file| file.is_file()).map(|file| file.len()) != Some(size) {
         return Ok(Some("is missing or has another size"));
     }
-    let (mut file, mut batch) = (BufReader::with_capacity(1 << 20, files::open(path)?), vec![]);
+    let mut file = BufReader::with_capacity(1 << 20, files::open(path)?);
+    let mut batch = vec![];
     while (&mut file).take(12).read_to_end(&mut batch)? > 0 {
         (&mut file).take(batches::size(&batch).map_or(0, |size| size - batch.len()) as u64).read_to_end(&mut batch)?;
         if batches::offsets(&batch).is_err() {
@@ -149,7 +150,8 @@ async fn offsets_differ(node: &Node, manifest: &Manifest) -> Result<Option<Strin
 }
 
 async fn put_segments(node: &Node, manifest: &Manifest) -> Result<()> {
-    let (logs, mut starts) = (config::logs(node), format!("0\n{}\n", manifest.partitions.len()));
+    let logs = config::logs(node);
+    let mut starts = format!("0\n{}\n", manifest.partitions.len());
     for (name, log) in &manifest.partitions {
         // What is left says which topic it belongs to.
         for file in files::read_dir(logs.join(name))?.flatten().filter(|file| file.file_name() != "partition.metadata") {
@@ -186,7 +188,8 @@ impl Backups for Kafka {
         if checked.ok {
             give_to(node, &node.paths.data).await?;
             config::format(node, None).await?;
-            let (instance, manifest) = (InstanceId(format!("{}.first-start", node.plan.id)), manifest(node)?);
+            let instance = InstanceId(format!("{}.first-start", node.plan.id));
+            let manifest = manifest(node)?;
             node.runtime.remove(&instance).await?;
             let created = create_topics(node, &instance, &manifest, age(facts)).await;
             node.runtime.stop(&instance, StopMode::Kill).await?;
@@ -202,8 +205,10 @@ impl Backups for Kafka {
         self.ensure(node).await?;
         let differs = offsets_differ(node, &manifest).await?;
         groups::restore(node, &manifest).await?;
-        let (partitions, groups) = (count(manifest.partitions.len(), "partition"), count(manifest.groups.len(), "consumer group"));
-        let (shared, tuned) = (count(manifest.share_groups.len(), "share group"), count(manifest.group_settings.len(), "group"));
+        let partitions = count(manifest.partitions.len(), "partition");
+        let groups = count(manifest.groups.len(), "consumer group");
+        let shared = count(manifest.share_groups.len(), "share group");
+        let tuned = count(manifest.group_settings.len(), "group");
         Ok(vec![Check::new(
             "offset_counts",
             differs.is_none(),
@@ -213,7 +218,8 @@ impl Backups for Kafka {
 
     async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
         let cluster = Cluster::read(node).await?;
-        let (mut spans, mut batches) = (cluster.spans(node, cluster.of_customers().collect()).await?, 0);
+        let mut spans = cluster.spans(node, cluster.of_customers().collect()).await?;
+        let mut batches = 0;
         for partition in cluster.of_customers() {
             let log = Log { offsets: spans.remove(&partition.name()).unwrap_or_default(), ..Log::default() };
             let reading = Reading::new(Handle::current(), node.clone(), Progress::default(), partition.clone(), log);

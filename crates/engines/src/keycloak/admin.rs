@@ -40,11 +40,14 @@ pub(crate) async fn password(node: &Node) -> Result<Password> {
 
 /// A server that has looked the user up before would go on with what it remembers.
 pub(super) async fn set_password(node: &Node) -> Result<()> {
-    let (salt, mut hash) = (rand::random::<[u8; 16]>(), [0; 64]);
+    let salt = rand::random::<[u8; 16]>();
+    let mut hash = [0; 64];
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA512, ROUNDS, &salt, node.plan.accounts.user.password.reveal().as_bytes(), &mut hash);
     let secret = json!({ "value": STANDARD.encode(hash), "salt": STANDARD.encode(salt), "additionalParameters": {} });
     let how = json!({ "hashIterations": ROUNDS, "algorithm": "pbkdf2-sha512", "additionalParameters": {} });
-    let (master, now, mark) = ("(SELECT id FROM realm WHERE name = 'master')", jiff::Timestamp::now().as_millisecond(), mark(node));
+    let master = "(SELECT id FROM realm WHERE name = 'master')";
+    let now = jiff::Timestamp::now().as_millisecond();
+    let mark = mark(node);
     let user = format!("(SELECT id FROM user_entity WHERE realm_id = {master} AND username = '{USER}')");
     // One request is one transaction.
     let statements = format!(

@@ -61,7 +61,8 @@ impl Backups for Keycloak {
     }
 
     async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
-        let (made, here) = (&facts.engine_version, &node.installed.version);
+        let made = &facts.engine_version;
+        let here = &node.installed.version;
         if made != here {
             let sentence =
                 format!("the backup needs exactly Keycloak {made}, but {} has {here}; restore it to a new cluster", node.plan.name);

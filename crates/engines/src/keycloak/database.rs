@@ -33,7 +33,8 @@ pub(super) fn pair(version: &str, home: &Path, java: &Path, postgres: &Installed
 }
 
 pub(super) fn database(node: &Node) -> Node {
-    let (mut inner, version) = (node.clone(), node.installed.env.get(POSTGRES_VERSION).cloned().unwrap_or_default());
+    let mut inner = node.clone();
+    let version = node.installed.env.get(POSTGRES_VERSION).cloned().unwrap_or_default();
     let plan = &mut inner.plan;
     (plan.engine, plan.port, plan.settings, plan.version) = ("postgres".into(), PORT, Default::default(), version.clone());
     let password = Secret::new(hex::encode(derived(node, "database")));

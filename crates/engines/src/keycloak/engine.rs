@@ -83,7 +83,8 @@ impl Engine for Keycloak {
 
     /// The state is that of the database, which can be backed up and promoted whatever the server does.
     async fn probe(&self, node: &Node, now: Time) -> Observed {
-        let (database, is_served) = (database(node), node.exposure == Exposure::Served);
+        let database = database(node);
+        let is_served = node.exposure == Exposure::Served;
         let (seen, trouble) =
             tokio::join!(POSTGRES.probe(&database, now), async { if is_served { server::trouble(node).await } else { None } });
         if !is_served || seen.state != EngineState::Ready || seen.role != Some(NodeRole::Primary) {

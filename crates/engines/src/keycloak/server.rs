@@ -95,7 +95,8 @@ pub(super) async fn serve(node: &Node) -> Result<()> {
         stop(node).await?;
         admin::set_password(node).await?;
     }
-    let (service, Isolation { companion_user: user, companion_dir: dir, .. }) = (service(node), &node.isolation);
+    let service = service(node);
+    let Isolation { companion_user: user, companion_dir: dir, .. } = &node.isolation;
     if !runs(node).await? {
         remove_dir(dir).await?;
         node.runtime.put_dir(user.as_deref(), dir, 0o700).await?;
@@ -110,8 +111,11 @@ pub(super) async fn serve(node: &Node) -> Result<()> {
 
 /// A new schema takes as long as its database is large, so only a time without any work counts.
 async fn until_it_answers(node: &Node, still: Duration) -> Result<()> {
-    let (id, name) = (instance(node), &node.plan.name);
-    let (crashes, mut last, mut moved) = (node.runtime.inspect(&id).await?.crashes, 0, Instant::now());
+    let id = instance(node);
+    let name = &node.plan.name;
+    let crashes = node.runtime.inspect(&id).await?.crashes;
+    let mut last = 0;
+    let mut moved = Instant::now();
     for look in 1u64.. {
         if trouble(node).await.is_none() {
             break;
@@ -138,7 +142,9 @@ async fn until_it_answers(node: &Node, still: Duration) -> Result<()> {
 }
 
 fn service(node: &Node) -> Service {
-    let (plan, all, postgres) = (&node.plan, parameters(), database(node));
+    let plan = &node.plan;
+    let all = parameters();
+    let postgres = database(node);
     let Isolation { companion_user: user, companion_dir: dir, sandbox } = node.isolation.clone();
     let mut settings = vec![
         ("db-url", format!("jdbc:postgresql://{}/{OWNER}", SocketAddr::new(plan.address, PORT))),
@@ -188,7 +194,8 @@ fn arguments(node: &Node, settings: &str) -> Vec<String> {
         --add-opens=java.base/java.security=ALL-UNNAMED --add-opens=java.base/java.lang=ALL-UNNAMED --enable-native-access=ALL-UNNAMED \
         -Djava.util.logging.manager=org.jboss.logmanager.LogManager -Dquarkus.transaction-manager.enable-recovery=false \
         -Djava.util.concurrent.ForkJoinPool.common.threadFactory=io.quarkus.bootstrap.forkjoin.QuarkusForkJoinWorkerThreadFactory";
-    let (home, tmp) = (home(node), arg(&node.isolation.companion_dir.join("tmp")));
+    let home = home(node);
+    let tmp = arg(&node.isolation.companion_dir.join("tmp"));
     let mut args: Vec<String> = FIXED.split_whitespace().map(String::from).collect();
     args.extend(
         ["java.io.tmpdir", "kc.io.tmpdir", "quarkus.transaction-manager.object-store.directory"].map(|name| format!("-D{name}={tmp}")),

@@ -58,7 +58,8 @@ pub(super) async fn let_clients_in(node: &Node) -> Result<()> {
 
 /// Made here, as the server refuses passwords in which the user's name happens to occur. 3 stands for SHA-256.
 fn hash(password: &str) -> String {
-    let (salt, mut sum) = (hex::encode(rand::random::<[u8; 16]>()), [0; 32]);
+    let salt = hex::encode(rand::random::<[u8; 16]>());
+    let mut sum = [0; 32];
     let rounds = NonZeroU32::new(ROUNDS).unwrap_or(NonZeroU32::MIN);
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, salt.as_bytes(), password.as_bytes(), &mut sum);
     format!("$3${}${}${}", u64::from(ROUNDS) << 32 | 256, STANDARD.encode(salt), STANDARD.encode(sum))

@@ -58,7 +58,8 @@ struct Repository {
 
 impl Repository {
     async fn new(node: &Node) -> Result<Repository> {
-        let (name, own) = (format!("{PREFIX}{}", hex::encode(rand::random::<[u8; 8]>())), repositories(node));
+        let name = format!("{PREFIX}{}", hex::encode(rand::random::<[u8; 8]>()));
+        let own = repositories(node);
         in_use().insert(name.clone());
         let mut made = Repository { dir: own.join(&name), name, links: vec![] };
         node.put_dir(&made.dir).await?;
@@ -140,7 +141,8 @@ async fn gather(node: &Node, repository: &Repository, progress: &Progress) -> Re
 
 /// A shard's own description is written after its data, and that of the snapshot after all shards.
 fn check_complete(dir: &Path, made: &Value) -> Result<()> {
-    let (description, all) = (format!("snap-{}.dat", text(&made["uuid"])), summed::below(dir)?);
+    let description = format!("snap-{}.dat", text(&made["uuid"]));
+    let all = summed::below(dir)?;
     let found = all.keys().filter(|path| path.ends_with(&description)).count() as u64;
     if Some(found) == made["shards"]["total"].as_u64().map(|shards| shards + 1) && all.contains_key(Path::new("index.latest")) {
         return Ok(());
@@ -206,7 +208,8 @@ pub(super) async fn refresh(api: &Api) -> Result<()> {
 }
 
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
-    let (api, as_of) = (admin(node)?, Some(jiff::Timestamp::now().into()));
+    let api = admin(node)?;
+    let as_of = Some(jiff::Timestamp::now().into());
     if let Some(why) = Shards::read(&api).await?.missing() {
         return Err(Error::conflict(ErrorCode::ShardsMissing, format!("a backup would not be complete: {why}")));
     }
@@ -214,7 +217,8 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     unregister_leftovers(&api).await?;
     let before = count(&api).await?;
     refresh(&api).await?;
-    let (counts, repository) = (count(&api).await?, Repository::new(node).await?);
+    let counts = count(&api).await?;
+    let repository = Repository::new(node).await?;
     progress.say("writing a snapshot to the disk of the node");
     let mut made = snapshot(node, &api, &repository, progress).await;
     // An index may be deleted just after it was listed.
@@ -226,7 +230,8 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     // Tokens last for minutes.
     let api = admin(node)?;
     unregister(&api, &repository.name, made.is_err()).await;
-    let (made, after) = (made?, count(&api).await?);
+    let made = made?;
+    let after = count(&api).await?;
     let mut facts = Facts {
         engine: super::NAME.into(),
         engine_version: node.installed.version.clone(),
@@ -260,8 +265,10 @@ async fn snapshot(node: &Node, api: &Api, repository: &Repository, progress: &Pr
     let register = format!("/_snapshot/{name}?verify={}", node.plan.far.is_empty());
     api.ask(DOING, Method::PUT, &register, Some(&json!({ "type": "fs", "settings": { "location": name } }))).await?;
     let request = json!({ "indices": names, "include_global_state": true, "metadata": { "closed": closed } });
-    let (patient, path) = (api.within(LONG), format!("/_snapshot/{name}/{SNAPSHOT}?wait_for_completion=true"));
-    let (mut asked, mut last) = (pin!(patient.ask(DOING, Method::PUT, &path, Some(&request))), Value::Null);
+    let patient = api.within(LONG);
+    let path = format!("/_snapshot/{name}/{SNAPSHOT}?wait_for_completion=true");
+    let mut asked = pin!(patient.ask(DOING, Method::PUT, &path, Some(&request)));
+    let mut last = Value::Null;
     let mut made = loop {
         match while_it_grows(async { Ok((&mut asked).await) }, &repository.dir, progress).await {
             Ok(answer) => break answer?["snapshot"].take(),

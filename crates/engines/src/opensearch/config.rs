@@ -135,10 +135,13 @@ fn network(node: &Node) -> [Value; 2] {
 }
 
 pub(super) fn service(node: &Node) -> Service {
-    let (plan, all, dir) = (&node.plan, parameters(), config_dir(node));
+    let plan = &node.plan;
+    let all = parameters();
+    let dir = config_dir(node);
     let mut own: BTreeMap<&str, String> =
         at_start::wanted(&all, node).map(|(parameter, value)| (parameter.name.as_str(), with_unit(parameter, value))).collect();
-    let (heap, disk_free) = (own.remove(HEAP).unwrap_or_default(), own.remove(DISK_FREE).unwrap_or_default());
+    let heap = own.remove(HEAP).unwrap_or_default();
+    let disk_free = own.remove(DISK_FREE).unwrap_or_default();
     let watermark = |level| (format!("cluster.routing.allocation.disk.watermark.{level}"), disk_free.as_str());
     let fixed = json!({
         "cluster.name": plan.cluster, "node.name": plan.name, "path.data": node.paths.data, "path.repo": [repositories(node)],

@@ -129,7 +129,8 @@ fn installed_in(root: &Path, extra: &[PathBuf]) -> Option<Vec<Installed>> {
         (version_key(&version) >= OLDEST.to_vec()).then_some(version)
     })?;
     let own = Some(home.join("jdk/bin")).filter(|dir| host_files::is_file(dir.join("java")));
-    let (user, env) = (os_user(NAME).or_else(|| os_user("nobody")), BTreeMap::from([(config::HOME.into(), arg(&home))]));
+    let user = os_user(NAME).or_else(|| os_user("nobody"));
+    let env = BTreeMap::from([(config::HOME.into(), arg(&home))]);
     let with = |bin_dir| Installed { version: version.clone(), bin_dir, user: user.clone(), env: env.clone() };
     Some(own.map_or_else(|| java::bin_dirs(extra), |own| vec![own]).into_iter().map(with).collect())
 }

@@ -43,7 +43,8 @@ pub(super) enum Standing {
 
 impl Standing {
     pub async fn read(node: &Node) -> Result<Standing> {
-        let (path, files) = (node.paths.data.join(FILE), node.paths.data.join(SERVER_DIR));
+        let path = node.paths.data.join(FILE);
+        let files = node.paths.data.join(SERVER_DIR);
         match unblocked::read(&path).await.map(|bytes| serde_json::from_slice(&bytes)) {
             Ok(Ok(Standing::Member)) if !files::is_dir(&files) => Err(data_lost(node, &files)),
             Ok(Ok(standing)) => Ok(standing),
@@ -152,7 +153,8 @@ async fn keep_shards_off(node: &Node, id: Value) -> Result<()> {
 
 /// Until other nodes have the shards of the node `name`, as long as any are being copied. Returns the indices that only it has.
 async fn wait_for_copies(node: &Node, name: &str, replicated: bool) -> Result<Option<String>> {
-    let (mut last, mut moved) = (None, Instant::now());
+    let mut last = None;
+    let mut moved = Instant::now();
     loop {
         let api = admin(node)?;
         let shards = Shards::read(&api).await?;

@@ -122,7 +122,8 @@ async fn restore(node: &Node) -> Result<Value> {
     let settings = json!({ "location": node.paths.data.join(SNAPSHOT_DIR), "readonly": true });
     api.ask(DOING, Method::PUT, REPOSITORY, Some(&json!({ "type": "fs", "settings": settings }))).await?;
     let snapshot = get(&api, DOING, &format!("{REPOSITORY}/{SNAPSHOT}")).await?["snapshots"][0].take();
-    let (patient, path) = (api.within(LONG), format!("{REPOSITORY}/{SNAPSHOT}/_restore?wait_for_completion=true"));
+    let patient = api.within(LONG);
+    let path = format!("{REPOSITORY}/{SNAPSHOT}/_restore?wait_for_completion=true");
     // Without the `*`, the server restores only the data streams of a snapshot that has any, and reports a success.
     // Rules that tie an index to nodes name those of the source, and would leave it without any.
     let request = json!({ "indices": "*", "include_global_state": true, "ignore_index_settings": "index.routing.allocation.*" });

@@ -110,7 +110,9 @@ mod tests {
             ("lost", &[("UNASSIGNED", "no_valid_shard_copy")]),
         ]);
         assert_eq!((all.only_at("a", false), all.only_at("a", true)), (["copying", "moving"].into(), ["copying"].into()));
-        assert!(all.only_at("b", false).is_empty() && !all.are_opened_at("b") && all.id_of("b") == Some("2"));
+        assert!(all.only_at("b", false).is_empty());
+        assert!(!all.are_opened_at("b"));
+        assert!(all.id_of("b") == Some("2"));
         assert!(all.missing().is_some_and(|why| why.contains("lost") && !why.contains("copying")));
     }
 

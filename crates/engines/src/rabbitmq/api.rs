@@ -124,7 +124,8 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
         },
         _ if answer.refuses_login() && (!is_served || has_just_started(node, now).await) => starting("it is loading its users"),
         _ if answer.refuses_login() => {
-            let (cluster, name) = (&node.plan.cluster_name, &node.plan.name);
+            let cluster = &node.plan.cluster_name;
+            let name = &node.plan.name;
             Observed::unknown(
                 now,
                 format!("the user {OWN_USER} was changed or deleted; `mainstay node restart {cluster} {name}` restores it"),

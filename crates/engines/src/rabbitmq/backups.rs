@@ -73,10 +73,13 @@ impl StoppedBackups for RabbitMq {
             );
             return Err(Error::conflict(ErrorCode::SeveralNodes, sentence));
         }
-        let (before, data) = (node.runtime.inspect(&served_instance(node)).await?, node.paths.data.clone());
+        let before = node.runtime.inspect(&served_instance(node)).await?;
+        let data = node.paths.data.clone();
         let mut items = tokio::task::spawn_blocking(move || summed::below(&data)).await.map_err(Error::internal)??;
         items.remove(Path::new(member::FILE));
-        let (facts, node, handle) = (facts(node, ALL), node.clone(), Handle::current());
+        let facts = facts(node, ALL);
+        let node = node.clone();
+        let handle = Handle::current();
         let finish = move || {
             let after = handle.block_on(node.runtime.inspect(&served_instance(&node)))?;
             match after.state != InstanceState::Running && after == before {
@@ -186,7 +189,8 @@ impl Backups for RabbitMq {
 
 /// A queue that does not come up may be slow as well as damaged, so that is an error and no failed check.
 async fn queues_run(node: &Node, facts: &Facts) -> Result<Check> {
-    let (mut fewest, mut since) = (usize::MAX, Instant::now());
+    let mut fewest = usize::MAX;
+    let mut since = Instant::now();
     loop {
         let all = placed_queues(&api(node)).await?;
         let down: Vec<_> = all.iter().filter(|queue| !matches!(queue["state"].as_str(), Some("running" | "idle" | "live"))).collect();
@@ -208,7 +212,8 @@ async fn queues_run(node: &Node, facts: &Facts) -> Result<Check> {
 
 /// How many there are, for people. Queues report their length twice a second here.
 async fn messages(node: &Node) -> Result<String> {
-    let (mut fewest, mut since) = (usize::MAX, Instant::now());
+    let mut fewest = usize::MAX;
+    let mut since = Instant::now();
     loop {
         sleep(Duration::from_millis(1500)).await;
         let all = queues(&api(node)).await?;

@@ -101,7 +101,8 @@ pub(super) fn management_socket(node: &Node) -> PathBuf {
 
 /// For the server and its tools.
 pub(super) fn environment(node: &Node) -> BTreeMap<String, String> {
-    let (run, data) = (|name: &str| arg(&node.paths.run.join(name)), |name: &str| arg(&node.paths.data.join(name)));
+    let run = |name: &str| arg(&node.paths.run.join(name));
+    let data = |name: &str| arg(&node.paths.data.join(name));
     let own = [
         ("HOME", arg(&node.paths.run)),
         ("LANG", "C.UTF-8".into()),

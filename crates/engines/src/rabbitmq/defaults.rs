@@ -31,8 +31,10 @@ async fn recorded(api: &Api) -> Result<Value> {
 
 /// For the virtual hosts that exist. The configuration reaches new ones only.
 pub(super) async fn apply(node: &Node) -> Result<()> {
-    let (api, wanted) = (api(node), queue_type(node));
-    let (hosts, before) = (get(&api, DOING, "vhosts?disable_stats=true").await?, recorded(&api).await?);
+    let api = api(node);
+    let wanted = queue_type(node);
+    let hosts = get(&api, DOING, "vhosts?disable_stats=true").await?;
+    let before = recorded(&api).await?;
     let policies = get(&api, DOING, "operator-policies").await?;
     let has_policy =
         |host: &Value| each(&policies).any(|one| one["vhost"] == host["name"] && one["name"] == POLICY && one["priority"] == PRIORITY);

@@ -74,6 +74,7 @@ mod tests {
         let with = |vhost: &str| json!({ "queues": [{ "name": "orders", "vhost": vhost }] });
         assert!(compare(&with("/"), &with("/")).ok);
         let other = compare(&with("shop"), &with("/"));
-        assert!(!other.ok && other.detail.ends_with("orders, shop"), "{other:?}");
+        assert!(!other.ok, "{other:?}");
+        assert!(other.detail.ends_with("orders, shop"), "{other:?}");
     }
 }

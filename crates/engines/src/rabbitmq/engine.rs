@@ -132,7 +132,8 @@ fn installed_in(root: &Path) -> Vec<Installed> {
             ("RABBITMQ_PLUGINS_DIR", arg(&home.join("plugins"))),
             ("PATH", format!("{}:/usr/bin:/bin", arg(bin_dir))),
         ];
-        let (env, user) = (env.map(|(name, value)| (name.to_string(), value)).into(), os_user(NAME).or_else(|| os_user("nobody")));
+        let env = env.map(|(name, value)| (name.to_string(), value)).into();
+        let user = os_user(NAME).or_else(|| os_user("nobody"));
         Some(Installed { version, bin_dir: bin_dir.clone(), user, env })
     };
     // Packages have a folder for each version, and a build is one version.

@@ -51,7 +51,8 @@ impl MultiPrimary for RabbitMq {
         let first = text(&first["value"]).parse().ok().filter(Ipv4Addr::is_loopback).map(IpAddr::V4);
         let changed = format!("the global parameter {FIRST_PARAMETER} was changed; restart {} to restore it", member.name);
         let first = first.ok_or_else(|| Error::failed(ErrorCode::NoFirstNode, changed))?;
-        let (own, all) = (Member { first: Some(first), joins: None }, members(&api).await?);
+        let own = Member { first: Some(first), joins: None };
+        let all = members(&api).await?;
         let joins = own.names_at(node, member.address).into_iter().find(|name| all.get(name) == Some(&true));
         let joins =
             joins.ok_or_else(|| Error::unavailable(ErrorCode::Upstream, format!("{} is not running in the cluster", member.name)))?;
@@ -71,7 +72,8 @@ impl MultiPrimary for RabbitMq {
         if probe(node, Time::default()).await.state != EngineState::Ready {
             return Ok(());
         }
-        let (api, name) = (api(node), own.name(node));
+        let api = api(node);
+        let name = own.name(node);
         let Ok(all) = members(&api).await else { return Ok(()) };
         if all.len() == 1 {
             tool(node, "rabbitmqctl", &name, &["join_cluster", member]).await?;
@@ -81,7 +83,8 @@ impl MultiPrimary for RabbitMq {
     }
 
     async fn may_stop(&self, node: &Node, purpose: StopFor) -> Result<()> {
-        let (api, name) = (api(node), Member::read(node).await?.name(node));
+        let api = api(node);
+        let name = Member::read(node).await?.name(node);
         if purpose != StopFor::Restart {
             let all = placed_queues(&api).await?;
             let is_copied_first = |queue: &Value| purpose == StopFor::Move && queue["type"] == "quorum";
@@ -114,7 +117,8 @@ impl MultiPrimary for RabbitMq {
     }
 
     async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
-        let (own, all) = (Member::read(node).await?, members(&api(node)).await?);
+        let own = Member::read(node).await?;
+        let all = members(&api(node)).await?;
         let name = own.name(node);
         for (gone, runs) in own.names_at(node, leaving.address).iter().filter_map(|name| all.get_key_value(name)) {
             if *runs {
@@ -173,7 +177,8 @@ fn needs(queue: &Value, name: &str) -> bool {
 
 /// A queue of one or two members has no quorum to keep.
 fn is_critical(queue: &Value, name: &str, said: &Value) -> bool {
-    let (members, others) = (each(&queue["members"]).count(), each(&queue["online"]).filter(|member| *member != name).count());
+    let members = each(&queue["members"]).count();
+    let others = each(&queue["online"]).filter(|member| *member != name).count();
     // Only the server knows which members are still catching up.
     let is_named = each(said).any(|named| named["name"] == queue["name"] && named["virtual_host"] == queue["vhost"]);
     members > 2 && has(&queue["members"], name) && (is_named || others * 2 <= members)
@@ -239,7 +244,8 @@ pub(super) async fn announce_first(node: &Node) -> Result<()> {
 
 /// Closes its clients' connections and hands its queues to other leaders, if the others go on without it. The next start ends that.
 pub(super) async fn drain(node: &Node) -> Result<()> {
-    let (own, all) = (Member::read(node).await?, members(&api(node).within(Duration::from_secs(5))).await?);
+    let own = Member::read(node).await?;
+    let all = members(&api(node).within(Duration::from_secs(5))).await?;
     if running(&all).saturating_sub(1) * 2 <= all.len() {
         return Ok(());
     }

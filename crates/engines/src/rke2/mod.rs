@@ -74,14 +74,17 @@ impl BackupSource for Rke2 {
     }
 
     async fn trouble(&self, node: &Node) -> Result<Option<String>> {
-        let (url, ca) = (setting(&self.parameters(), node, URL), self.server_file(node, "tls/server-ca.crt")?);
+        let url = setting(&self.parameters(), node, URL);
+        let ca = self.server_file(node, "tls/server-ca.crt")?;
         let api = Api::new(&format!("rke2 at {url}"), At::Remote(url, Some(ca)), String::new()).within(Duration::from_millis(2500));
         api.ask("asking for its status", Method::GET, "/ping", None).await.map(|_| None)
     }
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Captured> {
         progress.say("waiting for rke2 to save a snapshot");
-        let (staged, mut facts, token) = (Staged::new(node).await?, facts_now(node), self.server_file(node, TOKEN)?);
+        let staged = Staged::new(node).await?;
+        let mut facts = facts_now(node);
+        let token = self.server_file(node, TOKEN)?;
         let said = self.run(node, &["--version".into()]).await?;
         facts.engine_version = version_in(&String::from_utf8_lossy(&said.stdout)).unwrap_or(facts.engine_version);
         facts.names.insert(DATA_DIR.into(), setting(&self.parameters(), node, DATA_DIR));
@@ -179,7 +182,8 @@ impl Attached for Rke2 {
 
     fn restore_steps(&self, facts: &Facts) -> Vec<RestoreStep> {
         let data = quoted(facts.names.get(DATA_DIR).map_or("", String::as_str));
-        let (version, start) = (&facts.engine_version, "systemctl start rke2-server".to_string());
+        let version = &facts.engine_version;
+        let start = "systemctl start rke2-server".to_string();
         let bin_dir = quoted(facts.names.get(BIN_DIR).map_or("/usr/local/bin", String::as_str));
         // On a new machine, a restore does not accept `--token-file`.
         let reset = format!(
@@ -232,7 +236,8 @@ fn fits(snapshot: &Path, key: &str) -> Result<()> {
     if !is_whole_snapshot(snapshot)? {
         return Err(Error::integrity("the snapshot that rke2 wrote differs from its checksum"));
     }
-    let (mut file, mut window) = (files::open(snapshot)?, vec![]);
+    let mut file = files::open(snapshot)?;
+    let mut window = vec![];
     while (&mut file).take(1 << 20).read_to_end(&mut window)? > 0 {
         if window.windows(key.len()).any(|bytes| bytes == key.as_bytes()) {
             return Ok(());

@@ -37,7 +37,8 @@ pub async fn programs(
     (program, args): (&str, &[&str]),
     read: fn(&str) -> Option<String>,
 ) -> Vec<Installed> {
-    let (mut found, user) = (vec![], os_user(program).or_else(|| os_user("nobody")));
+    let mut found = vec![];
+    let user = os_user(program).or_else(|| os_user("nobody"));
     let own = format!("opt/{program}/bin");
     let places: Vec<_> = roots(extra).flat_map(|root| ["usr/bin", "usr/local/bin", &own].map(|place| root.join(place))).collect();
     for bin_dir in places {
@@ -60,7 +61,8 @@ pub fn jar_version(dir: &Path, prefix: &str) -> Option<String> {
 
 /// A file's format grows with the server's version: an older server cannot read a newer one's.
 pub fn not_newer(node: &Node, facts: &Facts) -> Result<()> {
-    let (theirs, ours) = (version_key(&facts.engine_version), version_key(&node.installed.version));
+    let theirs = version_key(&facts.engine_version);
+    let ours = version_key(&node.installed.version);
     let major_minor = |v: &[u32]| [v.first().copied().unwrap_or(0), v.get(1).copied().unwrap_or(0)];
     if major_minor(&theirs) <= major_minor(&ours) {
         return Ok(());

@@ -101,7 +101,10 @@ fn peek(mut from: impl Read + Send + 'static) -> Result<(Vec<u8>, Content)> {
 /// Whether all lines end with CR LF. Windows PowerShell reads the output of a program in the console's code page, which the
 /// file does not name, so only ASCII is known to be what the program wrote.
 fn judge_redirected(mut dump: DumpFile, option: &str) -> Result<bool> {
-    let (mut lines, mut with_return, mut last, mut foreign) = (0u64, 0u64, 0, None);
+    let mut lines = 0u64;
+    let mut with_return = 0u64;
+    let mut last = 0;
+    let mut foreign = None;
     let mut is_binary = dump.head.starts_with(&GZIP[..1]);
     while !is_binary {
         let block = dump.content.fill_buf().map_err(unreadable)?;
@@ -170,7 +173,8 @@ mod tests {
     fn opened(bytes: &[u8]) -> Result<(Vec<u8>, Encoding, bool, bool)> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, bytes).unwrap();
-        let (mut dump, mut all) = (DumpFile::open(file.path(), "tool --file")?, vec![]);
+        let mut dump = DumpFile::open(file.path(), "tool --file")?;
+        let mut all = vec![];
         dump.content.read_to_end(&mut all).map_err(unreadable)?;
         assert_eq!(dump.head, all[..all.len().min(HEAD)]);
         Ok((all, dump.encoding, dump.is_packed, dump.has_new_line_ends))

@@ -69,7 +69,8 @@ pub fn facts_now(node: &Node) -> Facts {
 pub async fn while_it_grows<T>(work: impl Future<Output = Result<T>>, dir: &Path, progress: &Progress) -> Result<T> {
     let written = Progress::default();
     let stands_still = async {
-        let (mut last, mut moved) = (0, tokio::time::Instant::now());
+        let mut last = 0;
+        let mut moved = tokio::time::Instant::now();
         while moved.elapsed() < STILL && !progress.is_cancelled() {
             tokio::time::sleep(Duration::from_millis(250)).await;
             if std::mem::replace(&mut last, written.look().done) != last {

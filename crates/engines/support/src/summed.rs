@@ -31,11 +31,13 @@ pub enum Item {
 
 /// Everything below `root`, by its path there.
 pub fn below(root: &Path) -> Result<BTreeMap<PathBuf, Item>> {
-    let (mut found, mut open) = (BTreeMap::new(), vec![PathBuf::new()]);
+    let mut found = BTreeMap::new();
+    let mut open = vec![PathBuf::new()];
     while let Some(dir) = open.pop() {
         for entry in files::read_dir(root.join(&dir))? {
             let entry = entry?;
-            let (name, metadata) = (dir.join(entry.file_name()), entry.metadata()?);
+            let name = dir.join(entry.file_name());
+            let metadata = entry.metadata()?;
             if metadata.is_dir() {
                 open.push(name.clone());
                 found.insert(name, Item::Dir);
@@ -69,7 +71,9 @@ impl Summed {
     }
 
     fn file(&self, name: &Path, item: Item) -> EntryKind {
-        let (size, name, sums) = (Some(size(&item)), name.to_owned(), self.sums.clone());
+        let size = Some(size(&item));
+        let name = name.to_owned();
+        let sums = self.sums.clone();
         sums.lock().insert(name.clone(), None);
         let open: Opener = Box::new(move || {
             let inner: Box<dyn Read + Send> = match item {
@@ -149,7 +153,9 @@ impl Drop for Summing {
 
 /// Of the first `bytes` of a file.
 pub fn sum_of(path: &Path, bytes: u64) -> io::Result<[u8; 32]> {
-    let (mut file, mut sum, mut buffer) = (files::open(path)?.take(bytes), Sha256::new(), vec![0; 1 << 20]);
+    let mut file = files::open(path)?.take(bytes);
+    let mut sum = Sha256::new();
+    let mut buffer = vec![0; 1 << 20];
     loop {
         match file.read(&mut buffer)? {
             0 => return Ok(sum.finalize().into()),

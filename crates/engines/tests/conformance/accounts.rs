@@ -42,7 +42,8 @@ async fn secrets_are_in_no_argument_log_or_readable_file() {
         let said = format!("{:?} {:?}", service.spec.args, service.spec.env);
         let log = std::fs::read_to_string(&service.spec.log_file).unwrap();
         for secret in [&accounts.user.password, &accounts.admin, &accounts.replication] {
-            assert!(!said.contains(secret.reveal()) && !log.contains(secret.reveal()));
+            assert!(!said.contains(secret.reveal()));
+            assert!(!log.contains(secret.reveal()));
         }
         for file in &service.files {
             let mode = std::fs::metadata(&file.path).unwrap().permissions().mode() & 0o777;

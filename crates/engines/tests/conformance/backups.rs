@@ -27,9 +27,11 @@ async fn captured(bed: &Bed, node: &Node, load: &Load, role: NodeRole) -> (Strin
     let stored = bed.backup(node).await;
     let after = load.not_sent();
     assert_eq!(stored.facts.role, Some(role));
-    let (start, stop) = (stored.facts.start.unwrap(), stored.facts.stop.unwrap());
+    let start = stored.facts.start.unwrap();
+    let stop = stored.facts.stop.unwrap();
     assert_eq!(start.history, stop.history);
-    assert!(start.bytes <= stop.bytes && !stored.facts.history.is_empty());
+    assert!(start.bytes <= stop.bytes);
+    assert!(!stored.facts.history.is_empty());
     (stored.snapshot, Window { before, after })
 }
 

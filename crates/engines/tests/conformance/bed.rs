@@ -398,6 +398,7 @@ pub fn give(path: &Path, user: Option<&str>) {
 /// A verb that must fail, and say why in a sentence.
 pub fn refused<T>(done: Result<T>, what: &str) -> mainstay_model::Error {
     let e = done.err().unwrap_or_else(|| panic!("{what} was not refused"));
-    assert!(e.kind != mainstay_model::Kind::Internal && e.message.len() > 20, "{what}: {e:?}");
+    assert!(e.kind != mainstay_model::Kind::Internal, "{what}: {e:?}");
+    assert!(e.message.len() > 20, "{what}: {e:?}");
     e
 }

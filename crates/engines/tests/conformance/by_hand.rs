@@ -53,7 +53,8 @@ async fn a_person_with_restic_alone_gets_the_data_back() {
             server: bed.engine.server().unwrap().service(&node).spec.program,
             instance: InstanceId("by-hand".into()),
         };
-        let (key, dir) = (key.to_str().unwrap(), person.dir.to_str().unwrap());
+        let key = key.to_str().unwrap();
+        let dir = person.dir.to_str().unwrap();
         for line in bed.storage.manual_commands(&stored.snapshot, key, dir) {
             person.run(&line).await;
         }
@@ -75,7 +76,8 @@ impl Person<'_> {
         }
         let mut user = None;
         if words[0] == "runuser" {
-            assert!(words[1] == "-u" && words[3] == "--", "{line}");
+            assert!(words[1] == "-u", "{line}");
+            assert!(words[3] == "--", "{line}");
             user = Some(words[2].clone()).filter(|name| has_user(name)).or_else(|| self.bed.installed.user.clone());
             words.drain(..4);
         }
@@ -196,7 +198,9 @@ fn redirected(words: &mut Vec<String>) -> Option<File> {
 
 /// The words of a command as a shell would part them; what follows `#` is for people.
 fn words(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut quoted) = (vec![], None::<String>, false);
+    let mut words = vec![];
+    let mut word = None::<String>;
+    let mut quoted = false;
     if line.starts_with('#') {
         return words;
     }

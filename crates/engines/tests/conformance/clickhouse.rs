@@ -41,14 +41,16 @@ const TABLE: [&str; 3] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_user_has_local_dictionaries_and_reads_no_other_server() {
     on_clickhouse(async |bed| {
-        let (node, local) = (bed.primary("rights").await, dictionary("d.local", "CLICKHOUSE(DB 'd' TABLE 't')"));
+        let node = bed.primary("rights").await;
+        let local = dictionary("d.local", "CLICKHOUSE(DB 'd' TABLE 't')");
         let found = "SELECT throwIf(dictGet('d.local', 'v', 1) != 'a')";
         run_all(bed, &node, &TABLE).await;
         run_all(bed, &node, &[&local, found, "SYSTEM RELOAD DICTIONARY d.local", "CHECK TABLE d.t"]).await;
         let view = "CREATE MATERIALIZED VIEW fresh REFRESH EVERY 1 YEAR ENGINE MergeTree ORDER BY k AS SELECT k FROM d.t";
         run_all(bed, &node, &[view, "SYSTEM REFRESH VIEW fresh", "SYSTEM WAIT VIEW fresh"]).await;
 
-        let (url, mut client) = (format!("'http://{}:{}/'", node.plan.address, node.plan.port), bed.client(&node).await);
+        let url = format!("'http://{}:{}/'", node.plan.address, node.plan.port);
+        let mut client = bed.client(&node).await;
         for statement in [
             &*format!("SELECT * FROM url({url}, TSV, 'k String')"),
             &format!("CREATE TABLE far (k String) ENGINE URL({url}, TSV)"),
@@ -72,7 +74,8 @@ async fn the_user_has_local_dictionaries_and_reads_no_other_server() {
 
 /// The comparison of rows after a restore with other facts.
 async fn compared(bed: &Bed, node: &Node, snapshot: &str, label: &str, alter: impl Fn(&mut Facts)) -> Check {
-    let (beside, instance) = (bed.beside(node, label).await, InstanceId(format!("{}.{label}", node.plan.id)));
+    let beside = bed.beside(node, label).await;
+    let instance = InstanceId(format!("{}.{label}", node.plan.id));
     let mut facts = bed.fetch(&beside, snapshot).await.unwrap();
     alter(&mut facts);
     bed.backups().prepare(&beside, &facts).await.unwrap();
@@ -102,7 +105,8 @@ async fn deleted_rows_and_refreshed_views_fail_no_restore() {
             facts.exact = [(KEY.to_string(), 10), ("rows.`d`.`a log`".to_string(), 1)].into();
         };
         let older = compared(bed, &node, &stored.snapshot, "older", as_before).await;
-        assert!(older.ok && older.detail.ends_with("rows compared in 1"), "{older:?}");
+        assert!(older.ok, "{older:?}");
+        assert!(older.detail.ends_with("rows compared in 1"), "{older:?}");
         let with_more = |facts: &mut Facts| {
             facts.exact.insert(KEY.into(), 10);
             facts.estimates.insert("rows.gone".into(), 0);
@@ -118,8 +122,10 @@ async fn an_isolated_server_is_found_without_root() {
     on_clickhouse(async |bed| {
         let node = bed.node("hidden");
         bed.prepare(&node).await;
-        let (beside, instance) = (bed.beside(&node, "restored").await, InstanceId(format!("{}.restored", node.plan.id)));
-        let (other, mut service) = (bed.beside(&node, "restore").await, bed.engine.server().unwrap().service(&beside));
+        let beside = bed.beside(&node, "restored").await;
+        let instance = InstanceId(format!("{}.restored", node.plan.id));
+        let other = bed.beside(&node, "restore").await;
+        let mut service = bed.engine.server().unwrap().service(&beside);
         service.spec.offline = false;
         bed.runtime.put_files(node.installed.user.as_deref(), service.files).await.unwrap();
         let pid = bed.runtime.ensure(&instance, &service.spec).await.unwrap().pid.unwrap();

@@ -14,7 +14,8 @@ async fn tables_that_a_copy_would_lack_fail_backups_and_replicas() {
         bed.client(&primary).await.run("INSERT INTO old_kind VALUES (1)").await.unwrap();
         let convert = "ALTER TABLE `app`.`old_kind` ENGINE = InnoDB;";
         let e = refused(bed.capture(&primary).await, "a backup without a table");
-        assert!(e.message.contains("app.old_kind (MyISAM)") && e.message.ends_with(convert), "{e:?}");
+        assert!(e.message.contains("app.old_kind (MyISAM)"), "{e:?}");
+        assert!(e.message.ends_with(convert), "{e:?}");
         let replica = bed.sibling(&primary, 2);
         bed.prepare(&replica).await;
         let e = refused(

@@ -147,7 +147,8 @@ async fn another_major_version_is_refused_in_words() {
         beside.installed.version = "1.0".into();
         assert_eq!(beside.exposure, Exposure::Isolated);
         let e = refused(bed.backups().prepare(&beside, &facts).await, "a server of an older major version");
-        assert!(e.message.contains("1.0") && e.message.contains(&bed.installed.version), "{e:?}");
+        assert!(e.message.contains("1.0"), "{e:?}");
+        assert!(e.message.contains(&bed.installed.version), "{e:?}");
     })
     .await;
 }
@@ -178,7 +179,8 @@ fn largest(dir: &Path) -> PathBuf {
 fn flip(dir: &Path) {
     let file = largest(dir);
     let file = std::fs::File::options().read(true).write(true).open(file).unwrap();
-    let (at, mut byte) = (file.metadata().unwrap().len() / 2, [0]);
+    let at = file.metadata().unwrap().len() / 2;
+    let mut byte = [0];
     file.read_exact_at(&mut byte, at).unwrap();
     file.write_all_at(&[byte[0] ^ 0x10], at).unwrap();
 }

@@ -22,7 +22,8 @@ async fn answers(bed: &Bed, node: &Node) {
     for question in bed.probe.no_questions {
         let e = ask(bed, node, question).await.expect_err(question);
         assert!(matches!(e.kind, Kind::Failed | Kind::Invalid), "{question}: {e:?}");
-        assert!(!e.message.is_empty() && e.message.len() < ANSWER_BYTES, "{question}");
+        assert!(!e.message.is_empty(), "{question}");
+        assert!(e.message.len() < ANSWER_BYTES, "{question}");
     }
     for (question, answer) in bed.probe.questions {
         assert_eq!(ask(bed, node, question).await.as_deref(), Ok(*answer), "{question}, after all that");
@@ -43,10 +44,12 @@ async fn questions_are_answered_and_change_nothing() {
         let (beside, instance) = throw_away(bed, &node, &stored.snapshot).await;
         answers(bed, &beside).await;
         let proof = bed.backups().prove(&beside, &stored.facts).await.unwrap();
-        assert!(!proof.is_empty() && proof.iter().all(|c| !c.failed()), "{proof:?}");
+        assert!(!proof.is_empty(), "{proof:?}");
+        assert!(proof.iter().all(|c| !c.failed()), "{proof:?}");
         let log = bed.runtime.logs(&instance, 10_000).await.unwrap();
         let alarms: Vec<_> = log.iter().filter(|line| bed.backups().is_alarm(line)).collect();
-        assert!(!log.is_empty() && alarms.is_empty(), "{alarms:?}");
+        assert!(!log.is_empty(), "{alarms:?}");
+        assert!(alarms.is_empty(), "{alarms:?}");
         stays_inside(bed, &beside, &instance).await;
         bed.runtime.stop(&instance, StopMode::Kill).await.unwrap();
         bed.runtime.remove(&instance).await.unwrap();

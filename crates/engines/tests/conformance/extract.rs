@@ -269,7 +269,8 @@ async fn replaced_if_said(bed: &Bed, node: &Node, snapshot: &str) {
 /// final name gets it again.
 async fn placed_after_a_failover(bed: &Bed, node: &Node, snapshot: &str) {
     let opened = Opened::new(bed, node, snapshot, "failover").await;
-    let (progress, cut) = (Progress::default(), Part { replace: true, ..part("days", "mainstay_h") });
+    let progress = Progress::default();
+    let cut = Part { replace: true, ..part("days", "mainstay_h") };
     progress.cancel();
     opened.engine().copy(&opened.source, node, &cut, &progress).await.unwrap_err();
     for placing in [Placing::Publish, Placing::Finish] {
@@ -313,8 +314,10 @@ async fn a_hypertable_comes_as_a_file_with_all_its_rows() {
         }
         let node = bed.primary("metrics").await;
         bed.client(&node).await.run(MADE).await.unwrap();
-        let (held, snapshot) = (said(bed, &node, HELD).await, bed.backup(&node).await.snapshot);
-        let (opened, file) = (Opened::new(bed, &node, &snapshot, "opened").await, bed.dir.path().join("file"));
+        let held = said(bed, &node, HELD).await;
+        let snapshot = bed.backup(&node).await.snapshot;
+        let opened = Opened::new(bed, &node, &snapshot, "opened").await;
+        let file = bed.dir.path().join("file");
         opened.engine().export(&opened.source, "readings", ExportFormat::Sql, std::fs::File::create(&file).unwrap()).await.unwrap();
         assert!(opened.copy(&part("readings", "mainstay_a")).await.unwrap_err().message.contains("--file"));
         opened.close().await;

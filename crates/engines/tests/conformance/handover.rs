@@ -102,7 +102,8 @@ async fn a_hand_over_that_is_given_up_leaves_the_primary_as_it_was() {
         let mut beyond = stopped.position.clone();
         beyond.bytes += 12_345_678;
         let e = refused(failover.wait_for(&replica, &beyond, Duration::from_millis(50)).await, "waiting for what is not there");
-        assert!(e.is_transient() && e.message.contains("bytes"), "{e:?}");
+        assert!(e.is_transient(), "{e:?}");
+        assert!(e.message.contains("bytes"), "{e:?}");
 
         bed.run(&primary, is_ready).await;
         failover.resume_writes(&primary).await.unwrap();
@@ -133,7 +134,8 @@ async fn a_promoted_history_is_told_apart() {
         }
         bed.client(&new).await.write(2).await.unwrap();
         eventually("both have moved on", async || {
-            let (a, b) = (bed.look(&old).await.position.unwrap(), bed.look(&new).await.position.unwrap());
+            let a = bed.look(&old).await.position.unwrap();
+            let b = bed.look(&new).await.position.unwrap();
             a.history != b.history && b.behind(&a).is_none() && a.behind(&b).is_none()
         })
         .await;

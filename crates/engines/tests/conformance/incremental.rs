@@ -92,7 +92,8 @@ async fn nothing_is_kept_across_a_forgotten_moved_or_promoted_directory() {
         bed.client(&primary).await.write(1).await.unwrap();
         let replica = bed.replica(&primary, 2).await;
         tokio::time::sleep(SETTLED).await;
-        let (first, of_replica) = (bed.backup(&primary).await, bed.backup(&replica).await);
+        let first = bed.backup(&primary).await;
+        let of_replica = bed.backup(&replica).await;
         let none = |what: &str, captured: &Captured| {
             assert_eq!((captured.kept_bytes, captured.generation, &captured.base), (0, 0, &None), "{what}");
         };

@@ -58,7 +58,8 @@ async fn assert_complete(copy: &Node, tuned: &str) {
     }
     assert_eq!(client.must("offsets tuned").await, tuned);
     let state = client.must("read state").await;
-    assert!(state.contains(&message(1, "new")) && state.contains(&message(2, "old")), "{state}");
+    assert!(state.contains(&message(1, "new")), "{state}");
+    assert!(state.contains(&message(2, "old")), "{state}");
     assert_eq!(client.must("offsets window").await, "1:new");
     assert_eq!(client.must("committed readers tuned").await, "7");
     assert_eq!(client.must("setting unborn consumer.session.timeout.ms group").await, "55000");
@@ -80,7 +81,8 @@ async fn settings_groups_and_keys_that_were_compacted_meanwhile_come_back() {
         if bed.engine.info().name != "kafka" {
             return;
         }
-        let (node, progress) = (bed.primary("source").await, Progress::default());
+        let node = bed.primary("source").await;
+        let progress = Progress::default();
         let mut client = Script::to("kafka", &node, "").await;
         fill(&mut client).await;
         let source = bed.backups().capture(&node, &progress).await.unwrap();
@@ -92,7 +94,8 @@ async fn settings_groups_and_keys_that_were_compacted_meanwhile_come_back() {
 
         assert_complete(&bed.restored("copy", &stored.snapshot).await, &tuned).await;
         let error = refused(bed.restore_altered(&node, &stored.snapshot, "wrong", old_and_wrong).await, "a wrong setting");
-        assert!(error.message.contains("window") && error.message.contains("segment.ms"), "{error:?}");
+        assert!(error.message.contains("window"), "{error:?}");
+        assert!(error.message.contains("segment.ms"), "{error:?}");
     })
     .await;
 }

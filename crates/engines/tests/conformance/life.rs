@@ -10,7 +10,8 @@ use std::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pair_is_deployed() {
     everywhere(async |bed| {
-        let (begun, primary) = (Instant::now(), bed.node("pair"));
+        let begun = Instant::now();
+        let primary = bed.node("pair");
         bed.bootstrap(&primary).await;
         let single = begun.elapsed();
         let replica = bed.replica(&primary, 2).await;
@@ -85,7 +86,8 @@ async fn an_interrupted_beginning_is_begun_again() {
         let replica = bed.sibling(&primary, 2);
         for millis in [1, 60, 300] {
             bed.prepare(&replica).await;
-            let (upstream, progress) = (upstream(&primary), Progress::default());
+            let upstream = upstream(&primary);
+            let progress = Progress::default();
             let joining = bed.engine.replicas().unwrap().join(&replica, &upstream, &progress);
             let _ = tokio::time::timeout(Duration::from_millis(millis), joining).await;
             // As the agent does with a copy that is not known to be whole. What was copying is killed with its

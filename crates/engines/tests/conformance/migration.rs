@@ -32,7 +32,8 @@ struct Move<'a> {
 async fn a_database_moves_with_every_acknowledged_write() {
     on_newest(async |bed| {
         let (Some(moving), Some(migration)) = (&bed.probe.moving, bed.engine.abilities().migration) else { return };
-        let (old, new) = (bed.primary("old").await, bed.primary("new").await);
+        let old = bed.primary("old").await;
+        let new = bed.primary("new").await;
         let source = Source {
             host: old.plan.address.to_string(),
             address: old.plan.address,
@@ -84,11 +85,14 @@ impl Move<'_> {
         assert!(self.obstacles(&self.source).await.is_some_and(|why| why.contains("stop")), "it has too few rights");
         self.run(true, self.moving.rights).await;
         let survey = self.migration.check(&self.new, Some(&self.source)).await.unwrap();
-        assert!(obstacles(&survey.checks).is_none() && survey.is_live, "{survey:?}");
+        assert!(obstacles(&survey.checks).is_none(), "{survey:?}");
+        assert!(survey.is_live, "{survey:?}");
     }
 
     async fn is_followed(&self) {
-        let (new, source, live) = (&self.new, &self.source, self.migration.live().unwrap());
+        let new = &self.new;
+        let source = &self.source;
+        let live = self.migration.live().unwrap();
         let load = Load::on(self.bed, &self.old, 2).await;
         load.more(50).await;
         live.follow(new, source, NAME, None, &Progress::default()).await.unwrap();
@@ -138,7 +142,8 @@ impl Move<'_> {
     }
 
     async fn is_copied_once(&self) {
-        let (new, source) = (&self.new, &self.source);
+        let new = &self.new;
+        let source = &self.source;
         let mark = self.migration.stop_writes(new, source).await.unwrap();
         self.migration.copy(new, source, &Progress::default()).await.unwrap();
         self.migration.compare(new, source, &mark, false).await.unwrap();
@@ -165,11 +170,13 @@ impl Move<'_> {
         live.follow(&self.new, &self.source, NAME, None, &Progress::default()).await.unwrap();
         self.run(true, &[statement]).await;
         let ended = refused(live.lag(&self.new, &self.source, NAME).await, statement);
-        assert!(!ended.is_transient() && ended.message.contains(statement), "{ended:?}");
+        assert!(!ended.is_transient(), "{ended:?}");
+        assert!(ended.message.contains(statement), "{ended:?}");
     }
 
     async fn dump(&self) -> Vec<u8> {
-        let (old, source) = (&self.old, &self.source);
+        let old = &self.old;
+        let source = &self.source;
         match self.moving.dump {
             Dump::File(statement, name) => {
                 self.run(true, &[statement]).await;

@@ -46,7 +46,8 @@ pub fn is_mysql(node: &Node) -> bool {
 
 /// A program of the engine, as the cluster's user.
 async fn tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> ExecOutput {
-    let (mut env, user) = (node.installed.env.clone(), &node.plan.accounts.user);
+    let mut env = node.installed.env.clone();
+    let user = &node.plan.accounts.user;
     env.insert("MYSQL_PWD".into(), user.password.reveal().into());
     let socket = format!("--socket={}", node.paths.sockets.join("served.sock").display());
     let login = ["--no-defaults", &socket, "--user", &user.user, "--default-character-set=utf8mb4"];
@@ -98,9 +99,11 @@ async fn a_dump_loads_as_the_client_loads_it() {
         if !is_of_the_family(bed) {
             return;
         }
-        let (node, migration) = (bed.primary("loaded").await, bed.engine.abilities().migration.unwrap());
+        let node = bed.primary("loaded").await;
+        let migration = bed.engine.abilities().migration.unwrap();
         client(&node, UNTIDY).await;
-        let (plain, bare) = (dump(&node, &["app"]).await, dump(&node, &["--skip-comments", "app"]).await);
+        let plain = dump(&node, &["app"]).await;
+        let bare = dump(&node, &["--skip-comments", "app"]).await;
         let utf16: Vec<u8> = format!("\u{feff}{UNTIDY}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         let for_windows = UNTIDY.replace('\n', "\r\n");
         let mut seen = vec![];
@@ -150,7 +153,8 @@ async fn a_dump_of_another_server_is_made_to_fit_or_refused_with_advice() {
         assert!(["old is replaced with app", "belong to the cluster's user", "old server"].iter().all(|n| notes.contains(n)), "{notes}");
         assert_eq!(client(&node, "INSERT INTO t VALUES (2); SELECT n FROM v ORDER BY n").await, "4\n7");
         if is_mysql(&node) {
-            assert!(notes.contains("InnoDB") && notes.contains("NO_AUTO_CREATE_USER"), "{notes}");
+            assert!(notes.contains("InnoDB"), "{notes}");
+            assert!(notes.contains("NO_AUTO_CREATE_USER"), "{notes}");
             bed.backup(&node).await;
             let loose = b"CREATE TABLE a (n int, KEY (n)); CREATE TABLE b (n int, FOREIGN KEY (n) REFERENCES a (n));";
             assert!(refused(load(bed, &node, loose).await, "a loose key").message.contains("make that key unique"));
@@ -174,7 +178,8 @@ async fn a_dump_of_another_server_is_made_to_fit_or_refused_with_advice() {
             ("CREATE TABLE t (c text COLLATE utf8mb4_unheard_ci);".into(), "replace that name"),
         ] {
             let error = refused(load(bed, &node, text.as_bytes()).await, &text);
-            assert!(error.message.contains(cause) && !file.exists(), "{text}: {error}");
+            assert!(error.message.contains(cause), "{text}: {error}");
+            assert!(!file.exists(), "{text}: {error}");
         }
     })
     .await;

@@ -111,7 +111,8 @@ async fn dump(node: &Node, what: &[&str]) -> Vec<String> {
 fn assert_same(original: &[String], copy: &[String]) {
     let start = |line: &String| line.chars().take(600).collect::<String>();
     let differing: Vec<_> = original.iter().zip(copy).filter(|(a, b)| a != b).map(|(a, b)| (start(a), start(b))).take(3).collect();
-    assert!(differing.is_empty() && original.len() == copy.len(), "{differing:#?}");
+    assert!(differing.is_empty(), "{differing:#?}");
+    assert!(original.len() == copy.len(), "{differing:#?}");
 }
 
 struct Pair<'a> {
@@ -199,7 +200,8 @@ async fn an_untidy_database_arrives_equal_and_any_changed_value_is_noticed() {
             sql(new, &set(other)).await;
             let e = refused(compare().await, column);
             let named = format!("{table} has other values than its copy in the column {column};");
-            assert!(e.kind == Kind::Integrity && e.message.contains(&named), "{e:?}");
+            assert!(e.kind == Kind::Integrity, "{e:?}");
+            assert!(e.message.contains(&named), "{e:?}");
             sql(new, &set(back)).await;
         }
         migration.allow_writes(new, source, None).await.unwrap();
@@ -243,7 +245,8 @@ async fn a_followed_source_arrives_equal_with_its_new_definitions_and_counters()
         pair.is_the_same().await;
         sql(&pair.old, "CREATE VIEW later AS SELECT 1").await;
         let e = refused(pair.live.lag(&pair.new, &pair.source, NAME).await, "a new view");
-        assert!(e.code == "statement_missed" && e.message.contains("later"), "{e:?}");
+        assert!(e.code == "statement_missed", "{e:?}");
+        assert!(e.message.contains("later"), "{e:?}");
     })
     .await;
 }
@@ -264,14 +267,16 @@ async fn a_write_that_the_log_lacks_ends_in_no_success() {
         };
         unlogged("small", 100, 5).await;
         let e = refused(pair.verify().await, "before the comparison");
-        assert!(e.kind == Kind::Integrity && e.message.contains("small"), "{e:?}");
+        assert!(e.kind == Kind::Integrity, "{e:?}");
+        assert!(e.message.contains("small"), "{e:?}");
         unlogged("small", 5, 100).await;
         let is_quiet = "SELECT UNIX_TIMESTAMP() - UNIX_TIMESTAMP(UPDATE_TIME) > 2 FROM information_schema.TABLES WHERE TABLE_NAME = 'large'";
         eventually("the copy is some seconds old", async || sql(&pair.new, is_quiet).await == "1").await;
         let verified = pair.verify().await.unwrap();
         unlogged("large", 100, 5).await;
         let e = refused(pair.cut_over(&verified).await, "to a large table after the comparison");
-        assert!(e.code == "source_unlogged" && e.message.contains("large"), "{e:?}");
+        assert!(e.code == "source_unlogged", "{e:?}");
+        assert!(e.message.contains("large"), "{e:?}");
         sql(&pair.old, "INSERT INTO small VALUES (1)").await;
         unlogged("small", 100, 5).await;
         assert_eq!(refused(pair.cut_over(&verified).await, "to a small table after the comparison").kind, Kind::Integrity);
@@ -292,7 +297,9 @@ async fn is_not_followed_with_a_partial_log(bed: &Bed, pair: &Pair<'_>) {
     sql(old, &format!("{change} = '{}'", new.plan.address)).await;
     let survey = migration.check(new, Some(source)).await.unwrap();
     let live = survey.checks.iter().find(|check| check.name == "live replication").unwrap();
-    assert!(!survey.is_live && live.detail.contains("binlog_ignore_db") && live.detail.contains("other servers"), "{live:?}");
+    assert!(!survey.is_live, "{live:?}");
+    assert!(live.detail.contains("binlog_ignore_db"), "{live:?}");
+    assert!(live.detail.contains("other servers"), "{live:?}");
     assert_eq!(refused(pair.follow().await, "following").code, "source_unlogged");
 }
 
@@ -302,14 +309,16 @@ async fn extracted_and_exported_tables_are_equal_and_no_id_is_given_twice() {
         if !is_of_the_family(bed) {
             return;
         }
-        let (node, extract) = (untidy(bed, "shop").await, bed.engine.abilities().extract.unwrap());
+        let node = untidy(bed, "shop").await;
+        let extract = bed.engine.abilities().extract.unwrap();
         let watched = "CREATE TABLE watched (n int); CREATE TABLE seen_by (n int);
             CREATE TRIGGER plus BEFORE INSERT ON watched FOR EACH ROW SET NEW.n = NEW.n + 1;
             CREATE TRIGGER times BEFORE INSERT ON watched FOR EACH ROW SET NEW.n = NEW.n * 10;
             CREATE TRIGGER tell AFTER INSERT ON watched FOR EACH ROW INSERT INTO app.seen_by VALUES (NEW.n)";
         sql(&node, watched).await;
         bed.restore_beside(&node, &bed.backup(&node).await.snapshot, "opened").await.unwrap();
-        let (backup, instance) = (bed.beside(&node, "opened").await, InstanceId(format!("{}.opened", node.plan.id)));
+        let backup = bed.beside(&node, "opened").await;
+        let instance = InstanceId(format!("{}.opened", node.plan.id));
         bed.launch(&backup, &instance, Some(0)).await;
         bed.wait(&backup, &instance, is_ready).await;
         let copy = async |part: Part| {

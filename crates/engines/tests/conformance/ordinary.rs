@@ -34,7 +34,8 @@ async fn all_kinds_of_things_are_in_a_backup_of_a_replica() {
         if let Some(scripts) = bed.engine.abilities().scripts {
             scripts.run(&copy, "CREATE TABLE masked (n int);\nINSERT INTO masked VALUES (7);\n-- done\n").await.unwrap();
             let failed = scripts.run(&copy, "UPDATE masked SET n = 8;\nUPDATE nowhere SET n = 0").await.unwrap_err();
-            assert!(failed.code == "script_failed" && failed.message.contains("nowhere"), "{failed:?}");
+            assert!(failed.code == "script_failed", "{failed:?}");
+            assert!(failed.message.contains("nowhere"), "{failed:?}");
             let asked = bed.engine.abilities().assertion_queries.unwrap().ask(&copy, "SELECT n FROM masked", Duration::from_secs(20)).await;
             assert_eq!(asked.as_deref(), Ok("7"));
         }

@@ -449,7 +449,8 @@ impl Session for Sql {
 
     async fn setting(&mut self, name: &str) -> Told<String> {
         let row = self.0.query_one("SELECT setting, coalesce(unit, '') FROM pg_settings WHERE name = $1", &[&name]).await.map_err(words)?;
-        let (value, unit): (String, String) = (row.get(0), row.get(1));
+        let value: String = row.get(0);
+        let unit: String = row.get(1);
         // Some units are numbers themselves: `8kB`.
         let base = if unit.starts_with(|c: char| c.is_ascii_digit()) { number(&unit) } else { number(&format!("1{unit}")) };
         // People write this one in kB, as a plain number.

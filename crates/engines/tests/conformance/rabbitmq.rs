@@ -10,13 +10,15 @@ const OFTEN: u32 = 30;
 
 /// The management API, as the customer.
 async fn manage(node: &Node, method: Method, path: &str, body: Value) -> Value {
-    let (plan, who) = (&node.plan, &node.plan.accounts.user);
+    let plan = &node.plan;
+    let who = &node.plan.accounts.user;
     let port = plan.port.checked_add(10_000).unwrap_or_else(|| plan.port - 10_000);
     let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
     let request = client.request(method, format!("http://{}:{port}/api/{path}", plan.address));
     let request = if body.is_null() { request } else { request.json(&body) };
     let answer = request.basic_auth(&who.user, Some(who.password.reveal())).send().await.unwrap();
-    let (status, text) = (answer.status(), answer.text().await.unwrap());
+    let status = answer.status();
+    let text = answer.text().await.unwrap();
     assert!(status.is_success(), "{path}: {status} {text}");
     serde_json::from_str(&text).unwrap_or_default()
 }

@@ -61,10 +61,12 @@ async fn run(nodes: Nodes, range: Range, case: impl AsyncFn(&Bed)) {
     if !mainstay_testkit::soaks() {
         mainstay_drivers::background::use_normal_priority();
     }
-    let (only, mut applies) = (std::env::var(ONLY).ok(), false);
+    let only = std::env::var(ONLY).ok();
+    let mut applies = false;
     for engine in engines() {
         let name = only.as_deref().unwrap_or(engine.info().name);
-        let (info, kind) = (engine.info(), if engine.abilities().failover.is_some() { Nodes::Replicate } else { Nodes::Vote });
+        let info = engine.info();
+        let kind = if engine.abilities().failover.is_some() { Nodes::Replicate } else { Nodes::Vote };
         let is_in_range = [Nodes::Any, kind].contains(&nodes) && (range == Range::All || !EDITIONS.contains(&info.name));
         if !is_in_range || engine_of(name) != info.name {
             continue;

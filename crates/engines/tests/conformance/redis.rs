@@ -74,7 +74,9 @@ impl Client {
     /// Every type, small and too large for a compact encoding. Returns how many keys these are.
     async fn fill(&mut self) -> u64 {
         let many = |item: fn(u32) -> String| (0..600).map(item).collect::<Vec<_>>().join(" ");
-        let (members, pairs, scores) = (many(|n| format!("m{n}")), many(|n| format!("m{n} {n}")), many(|n| format!("{n}.1 m{n}")));
+        let members = many(|n| format!("m{n}"));
+        let pairs = many(|n| format!("m{n} {n}"));
+        let scores = many(|n| format!("{n}.1 m{n}"));
         self.run(&[&format!("RPUSH list {members}"), &format!("SADD set {members}"), &format!("HSET hash {pairs}")]).await;
         self.run(&[&format!("ZADD scores {scores} -0 zero inf top"), &format!("SET lasts x PXAT {FAR}")]).await;
         self.run(&["SET text ä\0\n", "SADD small a 1", "SADD numbers 3 1", "ZADD few 0.1 a", "HSET pair a 1", "PFADD visitors a b"]).await;
@@ -106,8 +108,12 @@ fn migration(bed: &Bed) -> Option<&dyn Migration> {
 }
 
 fn source(node: &Node) -> Source {
-    let (address, port, password) = (node.plan.address, node.plan.port, node.plan.accounts.admin.clone());
-    let (host, database, user) = (address.to_string(), String::new(), "mainstay".into());
+    let address = node.plan.address;
+    let port = node.plan.port;
+    let password = node.plan.accounts.admin.clone();
+    let host = address.to_string();
+    let database = String::new();
+    let user = "mainstay".into();
     Source { host, address, port, database, user, password, tls: SourceTls::Off, ca: None, max_retained: None }
 }
 
@@ -118,7 +124,8 @@ fn part(pattern: &str) -> Part {
 /// A backup of the node, running beside it.
 async fn opened(bed: &Bed, node: &Node, snapshot: &str) -> Node {
     bed.restore_beside(node, snapshot, "opened").await.unwrap();
-    let (beside, instance) = (bed.beside(node, "opened").await, InstanceId(format!("{}.opened", node.plan.id)));
+    let beside = bed.beside(node, "opened").await;
+    let instance = InstanceId(format!("{}.opened", node.plan.id));
     bed.launch(&beside, &instance, Some(0)).await;
     bed.wait(&beside, &instance, is_ready).await;
     beside
@@ -185,9 +192,13 @@ async fn extracted_keys_are_compared_with_the_backup() {
 async fn a_migration_notices_each_change_of_a_value_or_an_expiry_time() {
     on_newest(async |bed| {
         let Some(migration) = migration(bed) else { return };
-        let (old, new, live, progress) =
-            (bed.primary("old").await, bed.primary("new").await, migration.live().unwrap(), Progress::default());
-        let (source, mut there, mut here) = (source(&old), Client::of(&old).await, Client::of(&new).await);
+        let old = bed.primary("old").await;
+        let new = bed.primary("new").await;
+        let live = migration.live().unwrap();
+        let progress = Progress::default();
+        let source = source(&old);
+        let mut there = Client::of(&old).await;
+        let mut here = Client::of(&new).await;
         let keys = there.fill().await;
         let of_fields = if there.has_expiring_fields().await { &CHANGES_OF_FIELDS[..] } else { &[] };
         for change in CHANGES.iter().chain(of_fields).filter(|change| !change.starts_with('X') || change.starts_with("XDEL")) {
@@ -215,9 +226,12 @@ async fn a_migration_notices_each_change_of_a_value_or_an_expiry_time() {
 async fn a_source_is_compared_while_it_changes() {
     on_newest(async |bed| {
         let Some(migration) = migration(bed) else { return };
-        let (old, new, live, progress) =
-            (bed.primary("old").await, bed.primary("new").await, migration.live().unwrap(), Progress::default());
-        let (source, mut there) = (source(&old), Client::of(&old).await);
+        let old = bed.primary("old").await;
+        let new = bed.primary("new").await;
+        let live = migration.live().unwrap();
+        let progress = Progress::default();
+        let source = source(&old);
+        let mut there = Client::of(&old).await;
         there.fill().await;
         let many = "for n=1,5000 do redis.call('SET','k'..n,n) redis.call('XADD','long',n..'-1','n',n) end".replace(' ', "\n");
         there.run(&[&format!("EVAL {many} 0"), "XGROUP CREATE long group 0", "SWAPDB 0 3"]).await;
@@ -264,7 +278,9 @@ async fn another_version_is_copied_exactly_or_refused_by_the_check() {
         for name in ["redis", "valkey", "redis8", "valkey9"].into_iter().take(if is_later { 4 } else { 2 }) {
             let Some(other) = bed_of(name).await else { continue };
             let old = other.primary("old").await;
-            let (source, mut there, mut here) = (source(&old), Client::of(&old).await, Client::of(&new).await);
+            let source = source(&old);
+            let mut there = Client::of(&old).await;
+            let mut here = Client::of(&new).await;
             there.run(&["SELECT 3", "SET text x"]).await;
             let dump: Vec<u8> = there.ask("DUMP text").await;
             let is_readable = cmd("RESTORE").arg("text").arg(0).arg(dump).arg("REPLACE").exec_async(&mut here.0).await.is_ok();
@@ -288,13 +304,18 @@ async fn another_version_is_copied_exactly_or_refused_by_the_check() {
 async fn a_dump_loads_as_the_server_loads_it_and_an_empty_one_is_refused() {
     on_newest(async |bed| {
         let Some(migration) = migration(bed) else { return };
-        let (old, new, file) = (bed.primary("old").await, bed.primary("new").await, bed.dir.path().join("dump"));
+        let old = bed.primary("old").await;
+        let new = bed.primary("new").await;
+        let file = bed.dir.path().join("dump");
         let load = async |dump: &[u8]| {
             std::fs::write(&file, dump).unwrap();
             migration.load(&new, &file, &Progress::default()).await
         };
-        let (mut there, mut here) = (Client::of(&old).await, Client::of(&new).await);
-        let (head, key, expired) = (&b"REDIS0004\xfe\x00"[..], b"\x00\x06colour\x05green", b"\xfc\x01\0\0\0\0\0\0\0\x00\x01a\x01b");
+        let mut there = Client::of(&old).await;
+        let mut here = Client::of(&new).await;
+        let head = &b"REDIS0004\xfe\x00"[..];
+        let key = b"\x00\x06colour\x05green";
+        let expired = b"\xfc\x01\0\0\0\0\0\0\0\x00\x01a\x01b";
         let notes = load(&[head, key, expired, b"\xff"].concat()).await.unwrap();
         assert!(matches!(&notes[..], [first, second] if first.contains("no checksum") && second.contains("1 key")), "{notes:?}");
         assert_eq!((here.ask("GET colour").await, migration.count(&new).await.unwrap().rows), ("green".to_string(), Some(1)));

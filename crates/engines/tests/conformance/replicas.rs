@@ -19,7 +19,8 @@ async fn replicas_join_empty_and_full_and_under_load_and_leave() {
         for replica in [&first, &second] {
             bed.same_numbers(replica, &primary).await;
             eventually("it is in step", async || {
-                let (p, r) = (bed.look(&primary).await.position, bed.look(replica).await.position);
+                let p = bed.look(&primary).await.position;
+                let r = bed.look(replica).await.position;
                 p.zip(r).is_some_and(|(p, r)| r.behind(&p) == Some(0))
             })
             .await;
@@ -74,7 +75,8 @@ async fn a_replica_that_is_cut_off_says_so_and_catches_up() {
         eventually("it notices", async || bed.look(&replica).await.link_up == Some(false)).await;
         let alone = bed.look(&replica).await;
         assert_eq!((alone.state, alone.role), (EngineState::Ready, Some(NodeRole::Replica)), "it has all data and may be promoted");
-        assert!(alone.detail.is_some() && alone.lag_bytes.is_none());
+        assert!(alone.detail.is_some());
+        assert!(alone.lag_bytes.is_none());
         assert_eq!(bed.numbers(&replica).await.len(), 50);
         let held = bed.failover().position(&replica).await.unwrap();
         bed.run(&primary, is_primary).await;

@@ -72,7 +72,8 @@ impl Bed {
     /// With `flips`, some bits change before `restore` sees them.
     pub async fn fetch_through(&self, beside: &Node, snapshot: &str, restore: Option<Arc<dyn Restore>>, flips: bool) -> Result<Facts> {
         let (_, facts) = self.storage.facts(snapshot).await?;
-        let (engine, user) = (self.engine.clone(), self.installed.user.clone());
+        let engine = self.engine.clone();
+        let user = self.installed.user.clone();
         let place = Box::new(move |captured: &Path| engine.abilities().backups?.restored_path(captured));
         let sink = Arc::new(Plain { root: beside.paths.data.clone(), user, place, restore, flips });
         self.storage.get(snapshot, sink, &Progress::default()).await?;

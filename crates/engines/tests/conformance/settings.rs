@@ -42,7 +42,8 @@ fn plain(value: &str) -> String {
 /// Changed alone and taken back.
 async fn one(bed: &Bed, node: &mut Node, parameter: &Parameter) {
     let name = &parameter.name;
-    let (value, wanted) = (other(parameter), if parameter.needs_restart { Configured::RestartNeeded } else { Configured::Reloaded });
+    let value = other(parameter);
+    let wanted = if parameter.needs_restart { Configured::RestartNeeded } else { Configured::Reloaded };
     node.plan.settings.insert(name.clone(), value.clone());
     assert_eq!(bed.engine.configure(node).await.unwrap(), wanted, "{name} = {value}");
     let now = if parameter.needs_restart { &parameter.default } else { &value };
@@ -109,7 +110,8 @@ fn other(parameter: &Parameter) -> String {
             if now < *max { now + 1 } else { now - 1 }.max(*min).to_string()
         }
         ParameterKind::Size { min, max } => {
-            let (now, step) = (default.unwrap(), (*min).max(16 << 20));
+            let now = default.unwrap();
+            let step = (*min).max(16 << 20);
             let value = if now == 0 { step } else { now * 2 };
             assert!(value <= *max);
             format!("{}kB", value >> 10)

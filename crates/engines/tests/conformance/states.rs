@@ -18,7 +18,8 @@ async fn a_probe_tells_every_state_apart() {
 
         let seen = bed.look(&node).await;
         assert_eq!((seen.state, seen.role, seen.link_up), (EngineState::Ready, Some(NodeRole::Primary), None));
-        assert!(seen.replicas.is_empty() && seen.detail.is_none(), "{seen:?}");
+        assert!(seen.replicas.is_empty(), "{seen:?}");
+        assert!(seen.detail.is_none(), "{seen:?}");
         let two = [bed.client(&node).await, bed.client(&node).await];
         eventually("two clients are seen", async || bed.look(&node).await.connections == Some(2)).await;
         drop(two);
@@ -94,5 +95,8 @@ async fn crashes(bed: &Bed, node: &Node) {
 
 fn assert_nothing_good(seen: &Observed, state: EngineState) {
     assert_eq!(seen.state, state, "{seen:?}");
-    assert!(seen.position.is_none() && seen.connections.is_none() && seen.link_up.is_none() && seen.replicas.is_empty(), "{seen:?}");
+    assert!(seen.position.is_none(), "{seen:?}");
+    assert!(seen.connections.is_none(), "{seen:?}");
+    assert!(seen.link_up.is_none(), "{seen:?}");
+    assert!(seen.replicas.is_empty(), "{seen:?}");
 }

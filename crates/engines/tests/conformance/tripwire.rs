@@ -86,7 +86,8 @@ async fn not_when_tables_are_copied_into_the_cluster() {
         let snapshot = bed.backup(&node).await.snapshot;
         let opened = Opened::new(bed, &node, &snapshot, "whole").await;
         let whole = opened.all(&Part { name: None, rename: Some("before".into()), ..part("", "mainstay_a") }).await;
-        assert!(whole.rows >= 2 && !format!("{whole:?}").contains("superuser"), "{whole:?}");
+        assert!(whole.rows >= 2, "{whole:?}");
+        assert!(!format!("{whole:?}").contains("superuser"), "{whole:?}");
         opened.close().await;
 
         let opened = Opened::new(bed, &node, &snapshot, "tables").await;

@@ -22,7 +22,8 @@ impl Bed {
     pub async fn upgrade_beside(&self, node: &Node, to: &Installed) -> mainstay_model::Result<Vec<Check>> {
         let beside = self.with(&self.beside(node, "upgraded").await, to);
         std::fs::remove_dir(&beside.paths.data).unwrap();
-        let (upgrades, progress) = (self.engine.abilities().upgrades.unwrap(), Progress::default());
+        let upgrades = self.engine.abilities().upgrades.unwrap();
+        let progress = Progress::default();
         upgrades.convert(node, &beside, &progress).await?;
         let instance = InstanceId(format!("{}.upgraded", node.plan.id));
         self.launch(&beside, &instance, Some(0)).await;
@@ -53,7 +54,8 @@ async fn data_go_to_a_newer_version_and_stay_with_the_old_one() {
             assert_eq!(bed.engine.abilities().upgrades.unwrap().obstacles(&node, &next).await.unwrap(), [""; 0]);
             bed.stop(&node).await;
             let checks = bed.upgrade_beside(&node, to).await.unwrap();
-            assert!(!checks.is_empty() && checks.iter().all(|c| c.ok), "{checks:?}");
+            assert!(!checks.is_empty(), "{checks:?}");
+            assert!(checks.iter().all(|c| c.ok), "{checks:?}");
 
             bed.swap(&node, "upgraded", "old");
             bed.start(&next).await;

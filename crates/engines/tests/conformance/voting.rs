@@ -43,7 +43,8 @@ async fn what_was_acknowledged_outlives_a_crash_and_comes_back_in_another_cluste
         let copy = bed.restored("copy", &stored.snapshot).await;
         assert!(bed.probe.login(&copy, &node.plan.accounts.user).await.is_err(), "the old cluster's password opens the new one");
         let found = bed.numbers(&copy).await;
-        assert!(found.is_superset(&before) && found.last() < Some(&after), "{found:?} is not between {before:?} and {after}");
+        assert!(found.is_superset(&before), "{found:?} is not between {before:?} and {after}");
+        assert!(found.last() < Some(&after), "{found:?} is not between {before:?} and {after}");
         bed.client(&copy).await.write(1_000_000).await.unwrap();
     })
     .await;

@@ -112,7 +112,8 @@ async fn script(scheme: &str, at: &Target, path: &str) -> Told<Script> {
     let mut client = Command::new(format!("{}/../../tests/{scheme}.py", env!("CARGO_MANIFEST_DIR")));
     let mut child = client.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap();
     let out = BufReader::new(child.stdout.take().unwrap());
-    let (mut session, password) = (Script(child, out), at.password.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>());
+    let mut session = Script(child, out);
+    let password = at.password.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>();
     session.ask(&format!("{scheme}://{}:{password}@{}:{}{path}", at.user, at.address, at.port)).await?;
     Ok(session)
 }
@@ -120,7 +121,8 @@ async fn script(scheme: &str, at: &Target, path: &str) -> Told<Script> {
 impl Script {
     /// As the customer. `path` ends the URL.
     pub async fn to(scheme: &str, node: &Node, path: &str) -> Script {
-        let (plan, who) = (&node.plan, &node.plan.accounts.user);
+        let plan = &node.plan;
+        let who = &node.plan.accounts.user;
         let at = Target {
             address: plan.address,
             port: plan.port,
@@ -237,7 +239,8 @@ impl Documents {
         let request = self.client.request(words.next().unwrap().parse().unwrap(), format!("{}{}", self.url, words.next().unwrap()));
         let request = request.basic_auth(&self.login.0, Some(&self.login.1)).header("content-type", "application/json");
         let answer = request.body(words.next().unwrap_or_default().to_string()).send().await.map_err(|e| e.to_string())?;
-        let (status, body) = (answer.status(), answer.text().await.map_err(|e| e.to_string())?);
+        let status = answer.status();
+        let body = answer.text().await.map_err(|e| e.to_string())?;
         if status.is_success() { Ok(serde_json::from_str(&body).unwrap_or_default()) } else { Err(format!("{status}: {body}")) }
     }
 }
@@ -278,7 +281,8 @@ pub async fn clickhouse(at: &Target) -> Told<Box<dyn Session>> {
 impl Columns {
     async fn ask(&self, sql: &str) -> Told<String> {
         let answer = self.0.try_clone().unwrap().body(sql.to_string()).send().await.map_err(|e| e.to_string())?;
-        let (is_fine, text) = (answer.status().is_success(), answer.text().await.map_err(|e| e.to_string())?);
+        let is_fine = answer.status().is_success();
+        let text = answer.text().await.map_err(|e| e.to_string())?;
         if is_fine { Ok(text) } else { Err(text) }
     }
 }

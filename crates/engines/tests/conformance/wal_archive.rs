@@ -241,7 +241,8 @@ async fn two_histories_are_never_mixed() {
         keep_from(bed, segments, &old, &new, &spool).await;
         bed.stop(&old).await;
         bed.client(&new).await.write(2).await.unwrap();
-        let (end, mut last) = (now(), None);
+        let end = now();
+        let mut last = None;
         eventually("the log ends or goes on", async || {
             let reach = segments.reach(&new, &spool).await.unwrap();
             let is_told = reach.broken.is_some() || reach.at.is_some_and(|at| at >= end);

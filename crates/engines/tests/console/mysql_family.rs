@@ -27,11 +27,15 @@ async fn statements_are_answered_with_types_and_rows() {
         assert_eq!(talk.run("SELECT * FORM t").await.error().code.as_deref(), Some("1064"));
         assert_eq!(talk.run("SET GLOBAL max_connections = 10").await.error().code.as_deref(), Some("refused"));
         let long = talk.run("SELECT REPEAT('x', 100000)").await.one();
-        assert!(long.len() < SHOWN_VALUE + 100 && long.ends_with("(100000 bytes in total)"));
+        assert!(long.len() < SHOWN_VALUE + 100);
+        assert!(long.ends_with("(100000 bytes in total)"));
         let whole = talk.run_in_full("SELECT REPEAT('x', 100000)").await.0;
-        assert!(whole.one().len() == 100_000 && whole.done().cut.is_none(), "a script gets all of it");
+        assert!(whole.one().len() == 100_000, "a script gets all of it");
+        assert!(whole.done().cut.is_none(), "a script gets all of it");
         let large = talk.run_in_full("SELECT REPEAT('x', 3000000)").await.0;
-        assert!(large.rows().is_empty() && large.done().cut.is_some() && large.done().rows == Some(1));
+        assert!(large.rows().is_empty());
+        assert!(large.done().cut.is_some());
+        assert!(large.done().rows == Some(1));
         talk.run("CREATE PROCEDURE p() BEGIN SELECT 1; SELECT 2, 3; END").await.done();
         assert_eq!(talk.run("CALL p()").await.rows(), [vec![text("1")], vec![text("2"), text("3")]]);
         assert_eq!(talk.run("SELECT 4").await.one(), "4");
@@ -49,10 +53,12 @@ async fn statements_are_answered_with_types_and_rows() {
 async fn a_transaction_ends_with_the_terminal_and_a_statement_when_asked() {
     for bed in beds_of(&ENGINES).await {
         let node = bed.primary("shop").await;
-        let (mut one, mut two) = (bed.open(&node).await, bed.open(&node).await);
+        let mut one = bed.open(&node).await;
+        let mut two = bed.open(&node).await;
         one.run("CREATE TABLE t (a int PRIMARY KEY)").await.done();
         one.run("START TRANSACTION").await.done();
-        assert!(one.0.prompt().in_transaction && one.0.prompt().text == "app=*> ");
+        assert!(one.0.prompt().in_transaction);
+        assert!(one.0.prompt().text == "app=*> ");
         one.run("INSERT INTO t VALUES (1)").await.done();
         drop(one);
         // It waits for the lock of a session that is gone, and not for long.

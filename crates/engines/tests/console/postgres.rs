@@ -68,10 +68,12 @@ async fn commands_of_psql_list_the_catalogue() {
 async fn a_transaction_spans_statements_and_ends_with_the_terminal() {
     for bed in beds("postgres").await {
         let node = bed.primary("shop").await;
-        let (mut one, mut two) = (bed.open(&node).await, bed.open(&node).await);
+        let mut one = bed.open(&node).await;
+        let mut two = bed.open(&node).await;
         one.run("CREATE TABLE t (a int);").await.done();
         one.run("BEGIN;").await.done();
-        assert!(one.0.prompt().in_transaction && one.0.prompt().text == "shop=*> ");
+        assert!(one.0.prompt().in_transaction);
+        assert!(one.0.prompt().text == "shop=*> ");
         one.run("INSERT INTO t VALUES (1);").await.done();
         one.run("SELECT 1/0;").await.error();
         assert_eq!(one.0.prompt().text, "shop=!> ");
@@ -112,12 +114,15 @@ async fn rows_of_any_number_and_size_are_passed_on_or_over() {
         let parts = many.said.iter().filter(|s| matches!(s, ConsoleSaid::Rows { .. })).count();
         assert!(parts >= 500, "they come in parts: {parts}");
         let large = talk.run("SELECT repeat('y', 100000000);").await;
-        assert!(large.rows().is_empty() && large.done().cut.as_deref().is_some_and(|c| c.contains("95 MiB")), "{:?}", large.done());
+        assert!(large.rows().is_empty(), "{:?}", large.done());
+        assert!(large.done().cut.as_deref().is_some_and(|c| c.contains("95 MiB")), "{:?}", large.done());
         let long = talk.run("SELECT repeat('z', 100000);").await.one();
-        assert!(long.len() < SHOWN_VALUE + 50 && long.ends_with("(100000 bytes in total)"), "{}", &long[long.len() - 40..]);
+        assert!(long.len() < SHOWN_VALUE + 50, "{}", &long[long.len() - 40..]);
+        assert!(long.ends_with("(100000 bytes in total)"), "{}", &long[long.len() - 40..]);
         assert_eq!(talk.run("SELECT 1;").await.one(), "1", "the next answer is the next one's");
         let whole = talk.run_in_full("SELECT repeat('z', 100000);").await.0;
-        assert!(whole.one().len() == 100_000 && whole.done().cut.is_none(), "a script gets all of it");
+        assert!(whole.one().len() == 100_000, "a script gets all of it");
+        assert!(whole.done().cut.is_none(), "a script gets all of it");
         let copy = "COPY (SELECT g, repeat('ä', g % 2 * 3000000) FROM generate_series(1, 4) g) TO STDOUT";
         let (answer, bytes) = talk.run_in_full(&format!("{copy};")).await;
         let wide = "ä".repeat(3_000_000);

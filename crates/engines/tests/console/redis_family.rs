@@ -46,7 +46,8 @@ async fn a_transaction_spans_commands_and_ends_with_the_terminal() {
         let node = bed.primary("shop").await;
         let mut talk = bed.open(&node).await;
         talk.run("MULTI").await.value();
-        assert!(talk.0.prompt().in_transaction && talk.0.prompt().text == "shop-1(TX)> ");
+        assert!(talk.0.prompt().in_transaction);
+        assert!(talk.0.prompt().text == "shop-1(TX)> ");
         assert_eq!(talk.run("SET a 1").await.value(), &Status("QUEUED".into()));
         talk.run("LPUSH a x").await.value();
         let all = talk.run("EXEC").await;

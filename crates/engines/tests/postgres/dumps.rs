@@ -139,7 +139,8 @@ async fn every_form_of_pg_dump_gives_the_database_that_was_dumped() {
     let after = "SELECT concat_ws('/', current_setting('work_mem'), has_parameter_privilege('session_replication_role', 'SET'),
         (SELECT count(*) FROM events_26))";
     assert_eq!(client(node).await.query_one(after, &[]).await.unwrap().get::<_, &str>(0), "7MB/t/0");
-    let (archive, end) = (dump(&["-Fc"]).await, plain.windows(8).rposition(|text| text == b"complete").unwrap());
+    let archive = dump(&["-Fc"]).await;
+    let end = plain.windows(8).rposition(|text| text == b"complete").unwrap();
     for cut in [&plain[..plain.len() / 2], &plain[..end], &archive[..archive.len() - 20], &archive[..100]] {
         let refused = loading.load(cut).await.unwrap_err();
         assert!(refused.message.contains("not complete"), "{refused:?}");
@@ -161,7 +162,8 @@ async fn scripts_give_what_psql_makes_of_them() {
         (format!("{TABLES}SELECT * FROM pg_catalog.pg_restore_relation_stats('version', 180000);"), "statistics are computed again"),
     ] {
         let notes = loading.gives_as_psql(script.as_bytes(), script.as_bytes()).await;
-        assert!(notes.contains(note) && notes.is_empty() == note.is_empty(), "{script}: {notes}");
+        assert!(notes.contains(note), "{script}: {notes}");
+        assert!(notes.is_empty() == note.is_empty(), "{script}: {notes}");
     }
     let function = |setting| format!("CREATE FUNCTION f() RETURNS int LANGUAGE sql {setting} SET search_path TO 'a', 'b' AS 'SELECT 1';");
     for (dump, script, note) in [

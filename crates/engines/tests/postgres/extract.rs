@@ -48,7 +48,8 @@ struct Pair {
 impl Pair {
     async fn new() -> Pair {
         let bed = Bed::new().await;
-        let (target, mut source) = (bed.primary("shop").await, bed.node("shop", 2).await);
+        let target = bed.primary("shop").await;
+        let mut source = bed.node("shop", 2).await;
         bed.engine.server().unwrap().bootstrap(&source).await.unwrap();
         bed.start(&source).await;
         for node in [&source, &target] {
@@ -77,7 +78,8 @@ impl Pair {
     async fn lists(&self, part: Part, wanted: &[&str]) {
         let said = self.extract(part).await.unwrap().left_out;
         let is_listed = |what: &&str| said.iter().any(|line| line.contains(what));
-        assert!(wanted.iter().all(is_listed) && said.len() == wanted.len(), "{wanted:?}: {said:#?}");
+        assert!(wanted.iter().all(is_listed), "{wanted:?}: {said:#?}");
+        assert!(said.len() == wanted.len(), "{wanted:?}: {said:#?}");
     }
 }
 
@@ -131,7 +133,8 @@ async fn what_does_not_come_back_is_listed_or_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn files_and_whole_databases_have_all_rows() {
     let pair = Pair::new().await;
-    let (engine, file) = (pair.bed.engine.abilities().extract.unwrap(), pair.bed.dir.path().join("file"));
+    let engine = pair.bed.engine.abilities().extract.unwrap();
+    let file = pair.bed.dir.path().join("file");
     let export = async |name| engine.export(&pair.source, name, ExportFormat::Sql, std::fs::File::create(&file).unwrap()).await;
     assert_eq!(export("carts").await.unwrap_err().code, "no_rows");
     pair.run("DROP TABLE animals, events CASCADE").await;
@@ -143,6 +146,7 @@ async fn files_and_whole_databases_have_all_rows() {
     let copied = pair.extract(Part { name: None, rename: Some("earlier".into()), ..table("whole") }).await.unwrap();
     let lost =
         ["owners and privileges of reader", "the rows of public.carts", "on sequence", "on table public.orders", "on table public.part1"];
-    assert!(copied.rows == 6 && copied.left_out.len() == lost.len(), "{copied:#?}");
+    assert!(copied.rows == 6, "{copied:#?}");
+    assert!(copied.left_out.len() == lost.len(), "{copied:#?}");
     assert!(lost.iter().zip(&copied.left_out).all(|(what, said)| said.contains(what)), "{copied:#?}");
 }

@@ -126,7 +126,8 @@ async fn stops(migration: &dyn Migration, old: &Node, new: &Node) -> Option<Stri
 }
 
 async fn pair(bed: &Bed) -> (Node, Node, &dyn Migration) {
-    let (old, new) = (bed.primary("old").await, bed.primary("new").await);
+    let old = bed.primary("old").await;
+    let new = bed.primary("new").await;
     admin(&old).await.batch_execute("ALTER ROLE old BYPASSRLS").await.unwrap();
     client(&old).await.batch_execute(SHOP).await.unwrap();
     admin_in(&old, "old").await.batch_execute(OTHER_METHOD).await.unwrap();
@@ -154,7 +155,8 @@ async fn a_database_is_copied_with_all_that_it_holds() {
     let survey = migration.check(&new, Some(&from)).await.unwrap();
     // The tools of this machine may be older than what is safe with strangers.
     let stops: Vec<_> = survey.checks.iter().filter(|c| c.result == CheckResult::Stop && c.name != "tools").collect();
-    assert!(stops.is_empty() && survey.tables == 4, "{survey:?}");
+    assert!(stops.is_empty(), "{survey:?}");
+    assert!(survey.tables == 4, "{survey:?}");
 
     let open = client(&old).await;
     let mark = migration.stop_writes(&new, &from).await.unwrap();
@@ -163,7 +165,8 @@ async fn a_database_is_copied_with_all_that_it_holds() {
     assert_eq!(refused.code(), Some(&SqlState::READ_ONLY_SQL_TRANSACTION));
     for _ in 0..2 {
         let notes = migration.copy(&new, &from, &Progress::default()).await.unwrap();
-        assert!(notes.len() == 1 && notes[0].starts_with("role tenant was created"), "{notes:?}");
+        assert!(notes.len() == 1, "{notes:?}");
+        assert!(notes[0].starts_with("role tenant was created"), "{notes:?}");
     }
     let arrived = migration.compare(&new, &from, &mark, false).await.unwrap();
     assert_eq!((arrived.tables, arrived.rows, arrived.notes), (4, Some(1015), vec![]));
@@ -173,7 +176,8 @@ async fn a_database_is_copied_with_all_that_it_holds() {
     assert_eq!(held(&new).await, held(&old).await);
     let next = "INSERT INTO customers (name) VALUES ('next') RETURNING id";
     assert_eq!(client(&new).await.query_one(next, &[]).await.unwrap().get::<_, i32>(0), 1001);
-    assert!(!new.paths.run.join("migration.schema").exists() && !new.paths.run.join("migration.list").exists());
+    assert!(!new.paths.run.join("migration.schema").exists());
+    assert!(!new.paths.run.join("migration.list").exists());
 
     assert!(migration.compare(&new, &from, &mark, false).await.unwrap_err().message.contains("customers"));
     migration.allow_writes(&new, &from, survey.before.as_deref()).await.unwrap();
@@ -206,7 +210,8 @@ async fn what_would_be_lost_is_found_before() {
 
 /// Inserts one row after the other until the server takes no more, and returns the numbers that were acknowledged.
 async fn write_on(node: Node) -> Vec<i32> {
-    let (writer, mut acked) = (client(&node).await, vec![]);
+    let writer = client(&node).await;
+    let mut acked = vec![];
     let insert = "INSERT INTO customers (name) VALUES ('live') RETURNING id";
     while let Ok(row) = writer.query_one(insert, &[]).await {
         acked.push(row.get(0));
@@ -218,7 +223,8 @@ async fn write_on(node: Node) -> Vec<i32> {
 async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
     let bed = Bed::new().await;
     let (old, new, migration) = pair(&bed).await;
-    let (from, live) = (source(&old), migration.live().unwrap());
+    let from = source(&old);
+    let live = migration.live().unwrap();
     assert!(!migration.check(&new, Some(&from)).await.unwrap().is_live, "wal_level is replica");
     admin(&old).await.batch_execute("ALTER SYSTEM SET wal_level = logical").await.unwrap();
     bed.stop(&old).await;
@@ -229,12 +235,14 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
 
     client(&old).await.batch_execute("CREATE TABLE wide (n int) USING other").await.unwrap();
     let survey = migration.check(&new, Some(&from)).await.unwrap();
-    assert!(!survey.is_live && format!("{survey:?}").contains("such as columnar: "), "{survey:?}");
+    assert!(!survey.is_live, "{survey:?}");
+    assert!(format!("{survey:?}").contains("such as columnar: "), "{survey:?}");
     let incomparable = "DROP TABLE wide; CREATE TABLE notes (a varchar[], b json); INSERT INTO notes VALUES ('{}', '1')";
     client(&old).await.batch_execute(incomparable).await.unwrap();
 
     let survey = migration.check(&new, Some(&from)).await.unwrap();
-    assert!(survey.is_live && format!("{survey:?}").contains("copied while writes pause: large objects"), "{survey:?}");
+    assert!(survey.is_live, "{survey:?}");
+    assert!(format!("{survey:?}").contains("copied while writes pause: large objects"), "{survey:?}");
     let before = survey.before.as_deref();
     let writing = tokio::spawn(write_on(old.clone()));
     for _ in 0..2 {
@@ -259,7 +267,8 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
 
     let acked = writing.await.unwrap();
     let there: Vec<i32> = client(&new).await.query("SELECT id FROM customers", &[]).await.unwrap().iter().map(|r| r.get(0)).collect();
-    assert!(!acked.is_empty() && acked.iter().all(|id| there.contains(id)), "{} of {acked:?}", there.len());
+    assert!(!acked.is_empty(), "{} of {acked:?}", there.len());
+    assert!(acked.iter().all(|id| there.contains(id)), "{} of {acked:?}", there.len());
     let rest =
         "SELECT concat_ws('/', (SELECT sum(n) FROM events), (SELECT sum(id) FROM carts), (SELECT n FROM theirs), (SELECT n FROM added), (SELECT b FROM notes),
         (SELECT min(score) FROM customers), (SELECT string_agg(convert_from(lo_get(oid), 'UTF8'), '') FROM pg_largeobject_metadata))";
@@ -273,12 +282,15 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
 
 /// By changed definitions, and by a session that could write after the cutover.
 async fn is_blocked_until_it_is_safe(migration: &dyn Migration, old: &Node, new: &Node) {
-    let (from, live) = (source(old), migration.live().unwrap());
+    let from = source(old);
+    let live = migration.live().unwrap();
     let changed = "ALTER TABLE customers ADD score int NOT NULL DEFAULT 3 CHECK (score > 0);
         CREATE TABLE events_27 PARTITION OF events DEFAULT; CREATE TABLE added AS SELECT 1 AS n";
     client(old).await.batch_execute(&format!("{changed}; INSERT INTO events VALUES ('2027-05-01', 100)")).await.unwrap();
     let blocked = live.lag(new, &from, NAME).await.unwrap_err();
-    assert!(blocked.is_transient() && blocked.message.contains("CHECK") && blocked.message.contains("=public.added"), "{blocked:?}");
+    assert!(blocked.is_transient(), "{blocked:?}");
+    assert!(blocked.message.contains("CHECK"), "{blocked:?}");
+    assert!(blocked.message.contains("=public.added"), "{blocked:?}");
     client(new).await.batch_execute(blocked.message.split_once("they are: ").unwrap().1).await.unwrap();
     client(new).await.batch_execute("CREATE TABLE added (n int)").await.unwrap();
     let little = Source { max_retained: Some(1), ..from.clone() };

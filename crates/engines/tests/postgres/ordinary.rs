@@ -255,7 +255,8 @@ async fn a_damaged_page_is_named_by_the_backup_that_reads_it() {
         let path = format!("SELECT pg_relation_filepath({relation}::regclass)");
         let path: String = client(&node).await.query_one(&path, &[]).await.unwrap().get(0);
         let file = std::fs::File::options().read(true).write(true).open(node.paths.data.join(path)).unwrap();
-        let (at, mut byte) = (page * 8192 + 5000, [0]);
+        let at = page * 8192 + 5000;
+        let mut byte = [0];
         file.read_exact_at(&mut byte, at).unwrap();
         file.write_all_at(&[byte[0] ^ 8], at).unwrap();
     }
@@ -266,7 +267,8 @@ async fn a_damaged_page_is_named_by_the_backup_that_reads_it() {
         ("index source.public.q_i of table q", vec![3], 1),
         ("TOAST data of table source.public.long", vec![2], 1),
     ];
-    assert!(found.len() == 3 && wanted.iter().all(|w| found.contains(w)), "{damaged:?}");
+    assert!(found.len() == 3, "{damaged:?}");
+    assert!(wanted.iter().all(|w| found.contains(w)), "{damaged:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -286,7 +288,8 @@ async fn a_dump_that_runs_for_hours_holds_up_no_hold() {
 async fn a_script_changes_every_row_or_fails() {
     let bed = Bed::new().await;
     let node = bed.primary("masked").await;
-    let (user, scripts) = (client(&node).await, bed.engine.abilities().scripts.unwrap());
+    let user = client(&node).await;
+    let scripts = bed.engine.abilities().scripts.unwrap();
     user.batch_execute("CREATE TABLE people (name text); INSERT INTO people VALUES ('Ada'), ('Bob')").await.unwrap();
     scripts.run(&node, "BEGIN; UPDATE people SET name = 'x'").await.unwrap();
     assert_eq!(count(&node, "people WHERE name = 'x'").await, 2, "a transaction that was left open counts");

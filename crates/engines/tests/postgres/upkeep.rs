@@ -6,7 +6,9 @@ use super::*;
 async fn changed_collations_are_noticed_until_their_indexes_are_rebuilt() {
     let bed = Bed::new().await;
     let node = bed.primary("sorted").await;
-    let (user, admin, upkeep) = (client(&node).await, admin_in(&node, "sorted").await, bed.engine.abilities().upkeep.unwrap());
+    let user = client(&node).await;
+    let admin = admin_in(&node, "sorted").await;
+    let upkeep = bed.engine.abilities().upkeep.unwrap();
     user.batch_execute(
         "CREATE TABLE words (word text PRIMARY KEY, german text COLLATE \"de-x-icu\", bytes text COLLATE \"C\", n int);
          CREATE INDEX ON words (german); CREATE INDEX ON words (bytes); CREATE INDEX ON words (n); INSERT INTO words VALUES ('a')",
@@ -34,7 +36,8 @@ async fn changed_collations_are_noticed_until_their_indexes_are_rebuilt() {
     );
 
     let refused = upkeep.reindex(&node, &Progress::default()).await.unwrap_err().message;
-    assert!(refused.contains("public.words_pkey") && refused.contains("(word)=(a)"), "{refused}");
+    assert!(refused.contains("public.words_pkey"), "{refused}");
+    assert!(refused.contains("(word)=(a)"), "{refused}");
     assert_eq!(upkeep.changed_collations(&node).await, Ok(changed));
 
     user.batch_execute("DELETE FROM words WHERE ctid = '(0,2)'").await.unwrap();
@@ -47,7 +50,8 @@ async fn changed_collations_are_noticed_until_their_indexes_are_rebuilt() {
 async fn roles_that_an_earlier_upgrade_took_away_are_given_back() {
     let bed = Bed::new().await;
     let node = migration::newest(&bed, "postgres", "upgraded").await.unwrap();
-    let (user, admin) = (client(&node).await, admin_in(&node, "upgraded").await);
+    let user = client(&node).await;
+    let admin = admin_in(&node, "upgraded").await;
     // As `pg_upgrade` leaves them.
     admin.batch_execute("CREATE ROLE analyst LOGIN; CREATE ROLE readers; GRANT readers, pg_write_all_data TO analyst").await.unwrap();
     let manage = "ALTER ROLE analyst NOLOGIN; REVOKE readers, pg_write_all_data FROM analyst";
@@ -91,7 +95,8 @@ async fn a_mask_leaves_no_original_value_and_no_original_login() {
     let script = "UPDATE people SET mail = 'hidden'; DELETE FROM secrets; ALTER ROLE tester LOGIN PASSWORD 'staging'";
     let notes = bed.engine.abilities().scripts.unwrap().mask(&node, script, &["postcodes".into()]).await.unwrap().join("\n");
     let now = shown().await;
-    assert!(!now.contains("real") && now.contains("hidden"), "{now}");
+    assert!(!now.contains("real"), "{now}");
+    assert!(now.contains("hidden"), "{now}");
     assert_eq!((count(&node, "first WHERE later = 'hidden'").await, count(&node, "broken").await), (1, -1));
     assert_eq!(count(&node, "pg_database WHERE datname IN ('Personal Data', 'postcodes')").await, 1);
     for (role, password, works) in [("analyst", "production", false), ("tester", "production", false), ("tester", "staging", true)] {
@@ -106,7 +111,8 @@ async fn a_mask_leaves_no_original_value_and_no_original_login() {
 async fn a_mask_keeps_only_the_databases_in_which_it_has_statements() {
     let bed = Bed::new().await;
     let node = bed.primary("masked").await;
-    let (scripts, user) = (bed.engine.abilities().scripts.unwrap(), client(&node).await);
+    let scripts = bed.engine.abilities().scripts.unwrap();
+    let user = client(&node).await;
     for statement in ["CREATE TABLE secrets AS SELECT 1 AS n", "CREATE DATABASE orders", "CREATE DATABASE idle"] {
         user.batch_execute(statement).await.unwrap();
     }
@@ -114,7 +120,8 @@ async fn a_mask_keeps_only_the_databases_in_which_it_has_statements() {
                 CREATE MATERIALIZED VIEW mails AS TABLE people; ANALYZE people";
     scripts.run(&node, fill).await.unwrap();
     let elsewhere = scripts.run(&node, "DELETE FROM people").await.unwrap_err().message;
-    assert!(elsewhere.contains("line 1 in database masked") && elsewhere.contains("\\c NAME"), "{elsewhere}");
+    assert!(elsewhere.contains("line 1 in database masked"), "{elsewhere}");
+    assert!(elsewhere.contains("\\c NAME"), "{elsewhere}");
     let mistyped = scripts.mask(&node, "\\c ordres\nDELETE FROM people", &[]).await.unwrap_err().message;
     assert!(mistyped.contains("database ordres"), "{mistyped}");
 
@@ -127,5 +134,6 @@ async fn a_mask_keeps_only_the_databases_in_which_it_has_statements() {
     let everything =
         "SELECT concat((SELECT array_agg(s) FROM pg_stats s WHERE schemaname = 'public'), (SELECT array_agg(v) FROM public.mails v))";
     let left: String = admin_in(&node, "orders").await.query_one(everything, &[]).await.unwrap().get(0);
-    assert!(left.contains("hidden") && !left.contains("real"), "{left}");
+    assert!(left.contains("hidden"), "{left}");
+    assert!(!left.contains("real"), "{left}");
 }

@@ -31,13 +31,15 @@ async fn users_own_the_data_and_not_the_server() {
         let mut bare = redis::Client::open((node.plan.address.to_string(), node.plan.port)).unwrap().get_connection().unwrap();
         assert!(cmd("PING").query::<()>(&mut bare).unwrap_err().to_string().contains("uthentication"));
         let mut peer = login(&node, "mainstay-replication", node.plan.accounts.replication.reveal()).await.unwrap();
-        assert!(try_run::<()>(&mut peer, "GET k").await.is_err() && try_run::<()>(&mut peer, "ACL LIST").await.is_err());
+        assert!(try_run::<()>(&mut peer, "GET k").await.is_err());
+        assert!(try_run::<()>(&mut peer, "ACL LIST").await.is_err());
 
         let service = bed.engine.server().unwrap().service(&node);
         for file in &service.files {
             assert_eq!(std::fs::metadata(&file.path).unwrap().permissions().mode() & 0o777, 0o600, "{}", file.path.display());
             let text = String::from_utf8_lossy(&file.content).into_owned();
-            assert!(!text.contains("admin-secret") && !text.contains("ss \\\"w"), "{}", file.path.display());
+            assert!(!text.contains("admin-secret"), "{}", file.path.display());
+            assert!(!text.contains("ss \\\"w"), "{}", file.path.display());
         }
         let pid = bed.runtime.pid(&instance(&node)).unwrap();
         let said = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap();
@@ -54,7 +56,8 @@ async fn new_passwords_leave_sessions_alone_and_outlive_a_crash() {
     for bed in beds().await {
         let mut primary = bed.primary("rotate").await;
         let mut replica = bed.replica(&primary, 2).await;
-        let (mut old, old_password) = (client(&primary).await, USER_PASSWORD);
+        let mut old = client(&primary).await;
+        let old_password = USER_PASSWORD;
         let keeper = bed.engine.abilities().accounts.unwrap();
         for node in [&mut primary, &mut replica] {
             node.plan.accounts.user.password = Secret::new("new-password");

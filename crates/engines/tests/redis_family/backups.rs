@@ -27,10 +27,13 @@ struct Load {
 impl Load {
     /// Writers whose every transaction leaves `left` and `right` equal and adds a key.
     async fn on(node: &Node) -> Load {
-        let (stop, transactions) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let transactions = Arc::new(AtomicU64::new(0));
         let mut tasks = vec![];
         for writer in 0..2 {
-            let (mut link, stop, transactions) = (client(node).await, stop.clone(), transactions.clone());
+            let mut link = client(node).await;
+            let stop = stop.clone();
+            let transactions = transactions.clone();
             tasks.push(tokio::spawn(async move {
                 while !stop.load(Ordering::Relaxed) {
                     let n = transactions.fetch_add(1, Ordering::Relaxed);
@@ -78,9 +81,11 @@ async fn a_backup_under_writes_is_one_moment_and_comes_back_for_good() {
         let mut seen = vec![];
         for (crash, round) in [(false, "first"), (true, "after a stop"), (false, "after a crash")] {
             bed.start(&node).await;
-            let (left, right): (u64, u64) = (run(&node, "GET left").await, run(&node, "GET right").await);
+            let left: u64 = run(&node, "GET left").await;
+            let right: u64 = run(&node, "GET right").await;
             assert_eq!(left, right, "{round}: half a transaction");
-            assert!(left > 0 && left <= written, "{round}");
+            assert!(left > 0, "{round}");
+            assert!(left <= written, "{round}");
             assert_eq!(run::<u64>(&node, "DBSIZE").await, facts.exact["keys.db0"], "{round}");
             assert_eq!(run::<u64>(&node, "DBSIZE").await, left + 2 + 8 + EVERYTHING.len() as u64, "{round}");
             for words in EVERYTHING {
@@ -178,7 +183,8 @@ async fn damaged_files_never_reach_service() {
         let good = bed.dir.path().join("good");
         let facts = bed.capture(&primary, &good).await.unwrap();
         let bytes = std::fs::read(good.join("dump.rdb")).unwrap();
-        let (mut flipped, half) = (bytes.clone(), bytes[..bytes.len() / 2].to_vec());
+        let mut flipped = bytes.clone();
+        let half = bytes[..bytes.len() / 2].to_vec();
         flipped[bytes.len() / 2] ^= 1;
         for (name, content) in [("flipped", flipped), ("half", half), ("nothing", vec![])] {
             let bad = bed.dir.path().join(name);

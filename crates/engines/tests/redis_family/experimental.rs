@@ -3,7 +3,8 @@
 use super::*;
 
 async fn dragonfly() -> Bed {
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), Arc::new(TestRuntime::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = Arc::new(TestRuntime::default());
     std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
     std::fs::create_dir_all(dir.path().join("usr/bin")).unwrap();
     std::fs::copy(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/stubs/dragonfly"), dir.path().join("usr/bin/dragonfly")).unwrap();
@@ -20,7 +21,8 @@ async fn dragonfly_is_reached_without_a_port() {
     bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
     bed.start(&node).await;
     let checks = bed.backups().check(&node, &Facts::default()).await.unwrap();
-    assert!(!checks.is_empty() && failed(&checks).is_empty(), "{checks:?}");
+    assert!(!checks.is_empty(), "{checks:?}");
+    assert!(failed(&checks).is_empty(), "{checks:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

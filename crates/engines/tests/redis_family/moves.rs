@@ -60,7 +60,8 @@ async fn a_key_that_both_shards_have_keeps_both_values() {
             admin::<()>(&source, &format!("HSET {key} {at_source}")).await;
         }
         let report = move_slot(&bed, &source, &target).await.unwrap_err();
-        assert!(report.code == ErrorCode::KeysInDoubt && report.message.starts_with("1 key had"), "{report}");
+        assert!(report.code == ErrorCode::KeysInDoubt, "{report}");
+        assert!(report.message.starts_with("1 key had"), "{report}");
         move_slot(&bed, &source, &target).await.unwrap();
         let kept: Vec<String> = admin(&target, "KEYS mainstay-conflict:*").await;
         assert_eq!(kept.len(), 1, "{kept:?}");

@@ -12,7 +12,8 @@ async fn a_storage_that_pauses_for_longer_than_the_server_waits_gets_all_of_it()
         let read = tokio::task::spawn_blocking(move || {
             let entry = source.next().unwrap().unwrap();
             let EntryKind::File { open, .. } = entry.kind else { panic!("not a stream") };
-            let (mut reader, mut piece) = (open().unwrap(), vec![0; 4 << 20]);
+            let mut reader = open().unwrap();
+            let mut piece = vec![0; 4 << 20];
             reader.read_exact(&mut piece).unwrap();
             // The server looks once a second.
             std::thread::sleep(Duration::from_secs(7));
@@ -40,7 +41,9 @@ async fn a_server_whose_clients_hold_every_connection_says_so() {
             assert!(pool.len() <= 100);
         }
         let refused = bed.backups().capture(&node, &Progress::default()).await.err().unwrap();
-        assert!(refused.code == "connections_full" && refused.message.contains("maxclients") && refused.is_transient(), "{refused:?}");
+        assert!(refused.code == "connections_full", "{refused:?}");
+        assert!(refused.message.contains("maxclients"), "{refused:?}");
+        assert!(refused.is_transient(), "{refused:?}");
         let seen = bed.probe(&node).await;
         assert!(seen.detail.as_ref().is_some_and(|d| d.contains("no free connection")), "{seen:?}");
         drop(pool);

@@ -15,7 +15,8 @@ async fn a_primary_and_a_replica_are_there_at_once() {
 
         let at = format!("{}:{}", replica.plan.address, replica.plan.port);
         eventually("the primary sees it", || async { bed.probe(&primary).await.replicas == [at.as_str()] }).await;
-        let (p, r) = (bed.probe(&primary).await, bed.probe(&replica).await);
+        let p = bed.probe(&primary).await;
+        let r = bed.probe(&replica).await;
         assert_eq!((p.role, p.link_up, p.detail), (Some(NodeRole::Primary), None, None));
         assert_eq!((r.role, r.link_up, r.detail), (Some(NodeRole::Replica), Some(true), None));
         assert_eq!(p.position.as_ref().map(|p| &p.history), r.position.as_ref().map(|p| &p.history));
@@ -35,12 +36,14 @@ async fn a_primary_and_a_replica_are_there_at_once() {
 async fn a_hand_over_under_writes_loses_nothing_and_copies_nothing_anew() {
     for bed in beds().await {
         let old = bed.primary("hand-over").await;
-        let (new, other) = (bed.replica(&old, 2).await, bed.replica(&old, 3).await);
+        let new = bed.replica(&old, 2).await;
+        let other = bed.replica(&old, 3).await;
         run::<()>(&old, "SET first 1").await;
         let mut writers = vec![];
         let next = Arc::new(AtomicU64::new(0));
         for _ in 0..4 {
-            let (mut link, next) = (client(&old).await, next.clone());
+            let mut link = client(&old).await;
+            let next = next.clone();
             writers.push(tokio::spawn(async move {
                 let mut acknowledged = vec![];
                 loop {
@@ -126,7 +129,8 @@ async fn stopped_writes_stay_stopped_until_somebody_resumes_them() {
         let mut far = bed.failover().position(&primary).await.unwrap();
         far.bytes += 1_000_000;
         let late = bed.failover().wait_for(&replica, &far, Duration::from_millis(50)).await.unwrap_err();
-        assert!(late.kind == Kind::TimedOut && late.message.contains("bytes"), "{late}");
+        assert!(late.kind == Kind::TimedOut, "{late}");
+        assert!(late.message.contains("bytes"), "{late}");
         far.history = "f".repeat(40);
         assert_eq!(bed.failover().wait_for(&replica, &far, Duration::from_secs(5)).await.unwrap_err().code, "other_history");
 

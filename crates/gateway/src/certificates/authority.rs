@@ -49,7 +49,8 @@ impl Authority {
     /// Reads the CA of this directory, or creates it where there is none. A certificate without its key is refused:
     /// a new key would make every client that trusts the certificate fail.
     pub fn open(dir: &Path, now: Time) -> Result<Self> {
-        let (cert, key) = (Self::certificate_file(dir), Self::key_file(dir));
+        let cert = Self::certificate_file(dir);
+        let key = Self::key_file(dir);
         if !key.exists() && !cert.exists() {
             private_parent(&key)?;
             write_atomically(&key, KeyPair::generate().map_err(Error::internal)?.serialize_pem().as_bytes())?;
@@ -64,7 +65,8 @@ impl Authority {
 
     /// Reads the CA of this directory.
     pub fn read(dir: &Path, now: Time) -> Result<Self> {
-        let (cert, key) = (Self::certificate_file(dir), Self::key_file(dir));
+        let cert = Self::certificate_file(dir);
+        let key = Self::key_file(dir);
         if !key.exists() {
             let why = format!(
                 "the key of the CA, {}, is missing: restore it from a backup, or delete {} and restart Mainstay to create a new CA, \
@@ -192,8 +194,12 @@ mod tests {
 
         let own = rustls::server::ParsedCertificate::try_from(&chain[0]).unwrap();
         let has = |name: &str| rustls::client::verify_server_name(&own, &rustls::pki_types::ServerName::try_from(name).unwrap()).is_ok();
-        assert!(has("10.0.0.5") && has("db.example") && has(NODE_MARK));
-        assert!(!has("localhost") && !has("127.0.0.1") && !has(&Role::ControlPlane.name()));
+        assert!(has("10.0.0.5"));
+        assert!(has("db.example"));
+        assert!(has(NODE_MARK));
+        assert!(!has("localhost"));
+        assert!(!has("127.0.0.1"));
+        assert!(!has(&Role::ControlPlane.name()));
 
         let mut roots = rustls::RootCertStore::empty();
         roots.add(authority.certificate().clone()).unwrap();
@@ -206,14 +212,16 @@ mod tests {
     #[test]
     fn a_lost_key_is_not_replaced_silently() {
         let dir = tempfile::tempdir().unwrap();
-        let (dir, now) = (dir.path().join("tls"), Time::from_micros(1_795_000_000_000_000));
+        let dir = dir.path().join("tls");
+        let now = Time::from_micros(1_795_000_000_000_000);
         assert_eq!(Authority::read(&dir, now).err().unwrap().code, "ca_key_missing");
         let first = Authority::open(&dir, now).unwrap();
         assert_eq!(Authority::open(&dir, now.plus_days(9)).unwrap().certificate(), first.certificate());
 
         fs::remove_file(dir.join("ca.key")).unwrap();
         let error = Authority::open(&dir, now).err().unwrap();
-        assert!(error.code == "ca_key_missing" && error.message.contains("ca.pem"), "{error}");
+        assert!(error.code == "ca_key_missing", "{error}");
+        assert!(error.message.contains("ca.pem"), "{error}");
         assert!(!dir.join("ca.key").exists());
 
         fs::remove_file(dir.join("ca.pem")).unwrap();

@@ -41,7 +41,8 @@ impl Foreign {
     /// `to` is a host and a port. The caller limits the time.
     pub async fn connect(&self, to: &str) -> io::Result<TlsStream<TcpStream>> {
         let host = to.rsplit_once(':').map_or(to, |(host, _)| host).trim_matches(['[', ']']);
-        let (name, stream) = (ServerName::try_from(host.to_string()).map_err(io::Error::other)?, TcpStream::connect(to).await?);
+        let name = ServerName::try_from(host.to_string()).map_err(io::Error::other)?;
+        let stream = TcpStream::connect(to).await?;
         tune(&stream);
         self.0.connect(name, stream).await
     }

@@ -150,7 +150,8 @@ impl Certificates {
         let file = TlsNotes::file(&options.dir);
         let notes = std::fs::read(&file).ok().and_then(|text| serde_json::from_slice(&text).ok());
         let notes: TlsNotes = notes.unwrap_or_else(|| (*before.notes).clone());
-        let (ca, key) = (Authority::certificate_file(&options.dir), Authority::key_file(&options.dir));
+        let ca = Authority::certificate_file(&options.dir);
+        let key = Authority::key_file(&options.dir);
         let given = notes.given.iter().flat_map(|(cert, key)| [cert, key]);
         let files = [&file, &ca, &key].into_iter().chain(given).map(|file| std::fs::read(file).ok()).collect::<Vec<_>>();
         if files == before.files {
@@ -244,12 +245,14 @@ mod tests {
         DAY.fetch_add(1, SeqCst);
         assert!(!Arc::ptr_eq(&first, &shown(&certificates)), "the key in memory still signs");
         let without = Certificates::open(Some(options));
-        assert!(!without.are_there() && without.config(here, None).is_err());
+        assert!(!without.are_there());
+        assert!(without.config(here, None).is_err());
         // Where `mainstay up` creates another CA, clients are shown its certificates.
         fs::remove_file(dir.join("ca.pem")).unwrap();
         Authority::open(&dir, clock()).unwrap();
         without.read();
-        assert!(without.are_there() && without.config(here, None).is_ok());
+        assert!(without.are_there());
+        assert!(without.config(here, None).is_ok());
     }
 
     #[test]
@@ -257,7 +260,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         Authority::open(dir.path(), clock()).unwrap();
         let own = rcgen::generate_simple_self_signed(vec!["db.example".into(), "10.0.0.5".into()]).unwrap();
-        let (cert, key) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
+        let cert = dir.path().join("cert.pem");
+        let key = dir.path().join("key.pem");
         fs::write(&cert, own.cert.pem()).unwrap();
         fs::write(&key, own.signing_key.serialize_pem()).unwrap();
         TlsNotes { given: Some((cert, key)), ..TlsNotes::default() }.write(dir.path()).unwrap();

@@ -125,7 +125,8 @@ impl Server {
             let stream = socket.accept().await;
             // The semaphore is never closed; without room the caller is hung up on.
             let Ok(place) = room.clone().try_acquire_owned() else { continue };
-            let (server, caller) = (self.clone(), caller.clone());
+            let server = self.clone();
+            let caller = caller.clone();
             tokio::spawn(async move {
                 let _place = place;
                 server.converse(stream, caller).await;

@@ -38,7 +38,9 @@ impl Endpoint {
         if let Err(error) = &first {
             report(cluster, side, &listen, error).await;
         }
-        let (cluster, at, stopped) = (cluster.clone(), listen.clone(), stop.clone());
+        let cluster = cluster.clone();
+        let at = listen.clone();
+        let stopped = stop.clone();
         let task = tokio::spawn(async move {
             let serve = async {
                 let listener = match first {

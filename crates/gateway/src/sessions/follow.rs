@@ -101,7 +101,8 @@ impl Followed<'_> {
                 (None, _) if self.session.policy.route.read_write.target.is_held() => standing = Standing::Busy,
                 (None, _) => (self.blame, standing) = (None, Standing::Busy),
             }
-            let (link, known) = (self.link.as_mut().ok_or(Cut)?, pause.as_ref().map(|_| standing));
+            let link = self.link.as_mut().ok_or(Cut)?;
+            let known = pause.as_ref().map(|_| standing);
             match (self.session.watch(&link.at, poll_fn(|cx| pump.poll(cx, client, &mut link.backend, known))).await?, pause) {
                 (Some(None), _) => return Ok(()),
                 (Some(Some(Standing::AtRest)), Some(pause)) => {

@@ -231,7 +231,8 @@ async fn seek(
         return tell(&cluster.network, targets, &message).await;
     }
     let turn = cluster.next_turn(side);
-    let (mut limit, mut pause) = (CONNECT_LIMIT, FIRST_PAUSE);
+    let mut limit = CONNECT_LIMIT;
+    let mut pause = FIRST_PAUSE;
     loop {
         let mut in_turn: Vec<_> = (0..targets.len()).map(|n| &targets[turn.wrapping_add(n) % targets.len()]).collect();
         in_turn.sort_by_cached_key(|at| cluster.network.meters.was_silent(at));

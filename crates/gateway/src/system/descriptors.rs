@@ -67,7 +67,8 @@ mod tests {
     #[tokio::test]
     async fn more_files_than_fit_into_one_message_arrive_in_order() {
         let (here, there) = UnixStream::pair().unwrap();
-        let (empty, last) = (tempfile::tempfile().unwrap(), tempfile::tempfile().unwrap());
+        let empty = tempfile::tempfile().unwrap();
+        let last = tempfile::tempfile().unwrap();
         last.set_len(7).unwrap();
         let mut files = vec![empty.as_fd(); 300];
         files.push(last.as_fd());

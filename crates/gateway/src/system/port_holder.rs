@@ -32,7 +32,8 @@ fn listener(is_meant: impl Fn(SocketAddr) -> bool) -> Option<Stat> {
 /// Whether two listeners get in each other's way: the same port, and the same address or one of
 /// them the wildcard. The IPv6 wildcard takes IPv4 too.
 fn clashes(a: SocketAddr, b: SocketAddr) -> bool {
-    let (x, y) = (a.ip().to_canonical(), b.ip().to_canonical());
+    let x = a.ip().to_canonical();
+    let y = b.ip().to_canonical();
     let covers = |wide: IpAddr, other: IpAddr| wide.is_unspecified() && (wide.is_ipv6() || other.is_ipv4());
     a.port() == b.port() && (x == y || covers(x, y) || covers(y, x))
 }

@@ -21,7 +21,8 @@ impl Threads {
     pub(crate) fn start() -> io::Result<Threads> {
         let mut threads = Threads { runtimes: vec![], stop: CancellationToken::new() };
         for _ in 0..thread::available_parallelism().map_or(1, |count| count.get().min(MOST_THREADS)) {
-            let (runtime, stop) = (Builder::new_current_thread().enable_all().build()?, threads.stop.clone());
+            let runtime = Builder::new_current_thread().enable_all().build()?;
+            let stop = threads.stop.clone();
             threads.runtimes.push(Arc::new(runtime.handle().clone()));
             thread::Builder::new().name("connections".into()).spawn(move || runtime.block_on(stop.cancelled()))?;
         }

@@ -97,7 +97,8 @@ impl Network {
         let _changing = self.changing.lock().await;
         if **self.table.borrow() != table {
             if !self.listening.is_draining() {
-                let (file, bytes) = (self.options()?.file.clone(), serde_json::to_vec(&table).map_err(Error::internal)?);
+                let file = self.options()?.file.clone();
+                let bytes = serde_json::to_vec(&table).map_err(Error::internal)?;
                 tokio::task::spawn_blocking(move || write_atomically(&file, &bytes)).await.map_err(Error::internal)??;
             }
             self.table.send_replace(Arc::new(table));

@@ -144,7 +144,9 @@ async fn no_change_under_a_storm_lets_a_stranger_in_or_keeps_a_friend_out() {
     let storm: Vec<_> = [FRIEND, STRANGER, FRIEND, STRANGER]
         .into_iter()
         .map(|peer| {
-            let (over, tries, at) = (over.clone(), tries.clone(), route.read_write.listen.clone());
+            let over = over.clone();
+            let tries = tries.clone();
+            let at = route.read_write.listen.clone();
             tokio::spawn(async move {
                 while !over.load(SeqCst) {
                     assert_eq!(reached(peer, &at).await.is_some(), peer == FRIEND, "{peer}");
@@ -158,7 +160,8 @@ async fn no_change_under_a_storm_lets_a_stranger_in_or_keeps_a_friend_out() {
         let (inside, outside) = if n % 2 == 0 { (SECOND, FIRST) } else { (FIRST, SECOND) };
         route.generation += 1;
         route.allow_list = allow(&["127.0.0.2", &format!("127.0.0.{inside}")]);
-        let (mut cut, at) = (connect_from(outside, &route.read_write.listen).await.unwrap(), &route.read_write.listen);
+        let mut cut = connect_from(outside, &route.read_write.listen).await.unwrap();
+        let at = &route.read_write.listen;
         world.client.set(&route).await.unwrap();
         if greeting(&mut cut).await.is_some() {
             assert!(!echoes(&mut cut, "still here").await, "change {n} left a session open");
@@ -171,7 +174,8 @@ async fn no_change_under_a_storm_lets_a_stranger_in_or_keeps_a_friend_out() {
         storming.await.unwrap();
     }
     let [strangers, friends] = [tries[0].load(SeqCst), tries[1].load(SeqCst)];
-    assert!(strangers > 200 && friends > 200, "a storm of {strangers} strangers and {friends} friends proves little");
+    assert!(strangers > 200, "a storm of {strangers} strangers and {friends} friends proves little");
+    assert!(friends > 200, "a storm of {strangers} strangers and {friends} friends proves little");
 }
 
 #[tokio::test]

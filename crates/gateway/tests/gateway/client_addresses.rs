@@ -25,14 +25,18 @@ async fn arrives(client: &mut TcpStream, node: &TcpListener) -> (TcpStream, Sock
 
 #[tokio::test]
 async fn on_the_same_host_and_through_a_tunnel() {
-    let (near, far) = (World::new().await, World::new().await);
-    let (near_id, far_id) = (HostId::new(), HostId::new());
+    let near = World::new().await;
+    let far = World::new().await;
+    let near_id = HostId::new();
+    let far_id = HostId::new();
     let ca = Authority::open(&near.dir.path().join("ca"), now()).unwrap();
     host(near.dir.path(), &ca, &[Role::Host(&near_id)], now());
     host(far.dir.path(), &ca, &[Role::Host(&far_id)], now());
-    let (at, gateway) = (fresh(), addr(&fresh()));
+    let at = fresh();
+    let gateway = addr(&fresh());
     let node = TcpListener::bind(addr(&at)).await.unwrap();
-    let (here, there) = (route(fresh(), Target::To(vec![at.clone()])), route(fresh(), Target::To(vec![at.clone()])));
+    let here = route(fresh(), Target::To(vec![at.clone()]));
+    let there = route(fresh(), Target::To(vec![at.clone()]));
     let inward = Tunnels { listen: Some(gateway), near: vec![NearNode { address: addr(&at), from: vec![far_id] }], ..Tunnels::default() };
     let far_node = FarNode { cluster: there.cluster.clone(), node: NodeId::new(), address: addr(&at), host: near_id, gateway };
     near.client.set_tunnels(&inward).await.unwrap();

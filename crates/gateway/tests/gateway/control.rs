@@ -30,7 +30,8 @@ async fn an_older_generation_is_refused_and_the_same_one_is_done_already() {
     older.read_write.target = Target::Closed;
     let error = world.client.set(&older).await.unwrap_err();
     assert_eq!((error.kind, error.code.as_str()), (Kind::Conflict, "stale_generation"));
-    assert!(error.message.contains('4') && error.message.contains('5'), "{error}");
+    assert!(error.message.contains('4'), "{error}");
+    assert!(error.message.contains('5'), "{error}");
     assert!(echoes(&mut session, "untouched").await);
 
     // Within a generation the list may change.
@@ -121,7 +122,8 @@ async fn an_address_of_another_machine_is_a_problem_and_no_failure() {
     let mut listen = fresh();
     listen.host = "192.0.2.77".into();
     let problem = world.client.set(&route(listen, Target::Hold)).await.unwrap().problem.unwrap();
-    assert!(problem.contains("192.0.2.77") && problem.contains("cannot be opened"), "{problem}");
+    assert!(problem.contains("192.0.2.77"), "{problem}");
+    assert!(problem.contains("cannot be opened"), "{problem}");
 }
 
 #[tokio::test]

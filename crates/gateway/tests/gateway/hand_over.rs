@@ -32,12 +32,14 @@ async fn ends(gateway: JoinHandle<Result<()>>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_connection_is_refused_and_the_former_gateway_ends_with_its_last_one() {
-    let (mut world, backend) = (World::new().await, Backend::new("one").await);
+    let mut world = World::new().await;
+    let backend = Backend::new("one").await;
     let route = route(fresh(), led_to(&backend));
     world.client.set(&route).await.unwrap();
     let mut open = session(&route).await;
     let stop = CancellationToken::new();
-    let (listen, stopped) = (route.read_write.listen.clone(), stop.clone());
+    let listen = route.read_write.listen.clone();
+    let stopped = stop.clone();
     let connecting = tokio::spawn(async move {
         while !stopped.is_cancelled() {
             assert_eq!(reached(3, &listen).await.as_deref(), Some("one"));
@@ -64,7 +66,9 @@ async fn no_connection_is_refused_and_the_former_gateway_ends_with_its_last_one(
 
 #[tokio::test]
 async fn a_draining_gateway_obeys_every_change() {
-    let (mut world, old, new) = (World::new().await, Backend::new("old").await, Backend::new("new").await);
+    let mut world = World::new().await;
+    let old = Backend::new("old").await;
+    let new = Backend::new("new").await;
     let changes: [&dyn Fn(&mut ClusterRoute); 4] = [
         &|route| route.read_write.target = led_to(&new),
         &|route| route.read_write.target = Target::HoldAndCut,
@@ -102,7 +106,9 @@ async fn a_draining_gateway_obeys_every_change() {
 
 #[tokio::test]
 async fn a_lease_is_taken_over_and_renewed_and_ends_in_both_gateways() {
-    let (mut world, node, id) = (World::new().await, Backend::new("node").await, NodeId::new());
+    let mut world = World::new().await;
+    let node = Backend::new("node").await;
+    let id = NodeId::new();
     let route = ClusterRoute { hold_ms: 0, ..route(fresh(), led_to(&node)) };
     let gate = |ms: u64| [Gate { address: addr(&node.at), until: boot_time() + ms, freezes: false }];
     world.client.set(&route).await.unwrap();
@@ -116,14 +122,19 @@ async fn a_lease_is_taken_over_and_renewed_and_ends_in_both_gateways() {
     sleep(Duration::from_millis(1_600)).await;
     assert!(echoes(&mut before, "renewed").await);
     world.client.set_gates(&id, &gate(0)).await.unwrap();
-    assert!(is_cut(&mut before).await && is_cut(&mut after).await);
+    assert!(is_cut(&mut before).await);
+    assert!(is_cut(&mut after).await);
 }
 
 #[tokio::test]
 async fn tunnels_stay_until_they_are_ended() {
-    let (mut world, node) = (World::new().await, Backend::new("node").await);
+    let mut world = World::new().await;
+    let node = Backend::new("node").await;
     let ca = Authority::open(&world.dir.path().join("ca"), now()).unwrap();
-    let (own, friend, gateway, at) = (HostId::new(), HostId::new(), addr(&fresh()), addr(&node.at));
+    let own = HostId::new();
+    let friend = HostId::new();
+    let gateway = addr(&fresh());
+    let at = addr(&node.at);
     host(world.dir.path(), &ca, &[Role::Host(&own)], now());
     let caller = host(&world.dir.path().join("friend"), &ca, &[Role::Host(&friend)], now());
     let near = vec![NearNode { address: at, from: vec![friend.clone()] }];
@@ -142,7 +153,8 @@ async fn tunnels_stay_until_they_are_ended() {
 
 #[tokio::test]
 async fn at_most_three_drain_and_they_end_with_the_serving_gateway() {
-    let (mut world, backend) = (World::new().await, Backend::new("one").await);
+    let mut world = World::new().await;
+    let backend = Backend::new("one").await;
     let route = route(fresh(), led_to(&backend));
     world.client.set(&route).await.unwrap();
     let mut formers = vec![];
@@ -166,7 +178,8 @@ async fn at_most_three_drain_and_they_end_with_the_serving_gateway() {
 
 #[tokio::test]
 async fn a_successor_that_hangs_or_dies_leaves_the_gateway_serving() {
-    let (world, backend) = (World::new().await, Backend::new("one").await);
+    let world = World::new().await;
+    let backend = Backend::new("one").await;
     let mut route = route(fresh(), led_to(&backend));
     world.client.set(&route).await.unwrap();
     for hangs in [true, false] {

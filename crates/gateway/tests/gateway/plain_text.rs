@@ -51,7 +51,9 @@ async fn every_endpoint_refuses_plain_text_but_the_pooler_may_use_it() {
     let world = world().await;
     let node = echoing().await;
     let side = || Route { listen: fresh(), target: Target::To(vec![node.clone()]) };
-    let (read_write, read_only, own) = (side(), side(), side());
+    let read_write = side();
+    let read_only = side();
+    let own = side();
     let pooled = PooledRoute { listen: fresh(), pooler: node.clone(), back: fresh() };
     let route = requiring(ClusterRoute {
         read_only: Some(read_only.clone()),
@@ -85,11 +87,13 @@ async fn the_switch_closes_sessions_without_tls_and_judges_silent_ones_later() {
     let silent = connect_from(4, &at).await.unwrap();
     let mut plain = connect_from(2, &at).await.unwrap();
     let mut secure = secured(&trusting(&ca(world.dir.path()), None), connect_from(3, &at).await.unwrap()).await.unwrap();
-    assert!(echoes(&mut plain, "before").await && echoes(&mut secure, "before").await);
+    assert!(echoes(&mut plain, "before").await);
+    assert!(echoes(&mut secure, "before").await);
 
     let route = requiring(route);
     world.client.set(&route).await.unwrap();
-    assert!(is_cut(&mut plain).await && echoes(&mut secure, "after").await);
+    assert!(is_cut(&mut plain).await);
+    assert!(echoes(&mut secure, "after").await);
     let open = world.client.connections(&route.cluster).await.unwrap().open;
     assert_eq!(open.iter().map(|open| (open.client, open.tls)).collect::<Vec<_>>(), [(Some([127, 0, 0, 3].into()), Some(true))]);
     assert_eq!(answer(silent, b"late").await, REFUSAL);

@@ -11,7 +11,8 @@ use tokio::{
 #[tokio::test]
 async fn a_new_primary_ends_the_old_sessions_and_gets_the_new_ones() {
     let world = World::new().await;
-    let (old, new) = (Backend::new("old").await, Backend::new("new").await);
+    let old = Backend::new("old").await;
+    let new = Backend::new("new").await;
     let mut route = route(fresh(), led_to(&old));
     world.client.set(&route).await.unwrap();
     let mut session = connect_from(2, &route.read_write.listen).await.unwrap();
@@ -28,7 +29,8 @@ async fn a_new_primary_ends_the_old_sessions_and_gets_the_new_ones() {
 #[tokio::test]
 async fn a_hold_is_a_pause_and_early_bytes_arrive() {
     let world = World::new().await;
-    let (old, new) = (Backend::new("old").await, Backend::new("new").await);
+    let old = Backend::new("old").await;
+    let new = Backend::new("new").await;
     let mut route = route(fresh(), led_to(&old));
     world.client.set(&route).await.unwrap();
     let mut before = connect_from(2, &route.read_write.listen).await.unwrap();
@@ -71,7 +73,8 @@ async fn the_hold_limit_counts_from_acceptance() {
     world.client.set(&route).await.unwrap();
     assert_eq!(greeting(&mut stream).await, None);
     let waited = since.elapsed();
-    assert!(waited > Duration::from_millis(3_500) && waited < Duration::from_millis(7_000), "{waited:?}");
+    assert!(waited > Duration::from_millis(3_500), "{waited:?}");
+    assert!(waited < Duration::from_millis(7_000), "{waited:?}");
     assert_eq!(world.status(&route).await.waiting, 0);
 }
 
@@ -137,7 +140,8 @@ async fn a_stopped_cluster_closes_at_once() {
 async fn replicas_take_turns_and_one_that_refuses_is_passed_over() {
     let world = World::new().await;
     let primary = Backend::new("primary").await;
-    let (one, two) = (Backend::new("one").await, Backend::new("two").await);
+    let one = Backend::new("one").await;
+    let two = Backend::new("two").await;
     let mut route = route(fresh(), led_to(&primary));
     let listen = fresh();
     let target = Target::To(vec![one.at.clone(), fresh(), two.at.clone()]);
@@ -167,7 +171,8 @@ async fn replicas_take_turns_and_one_that_refuses_is_passed_over() {
 #[tokio::test]
 async fn of_several_primaries_the_first_that_accepts_gets_all() {
     let world = World::new().await;
-    let (one, two) = (Backend::new("one").await, Backend::new("two").await);
+    let one = Backend::new("one").await;
+    let two = Backend::new("two").await;
     let route = ClusterRoute { in_order: true, ..route(fresh(), Target::To(vec![one.at.clone(), two.at.clone()])) };
     world.client.set(&route).await.unwrap();
     for _ in 0..3 {
@@ -195,8 +200,11 @@ async fn each_half_closes_by_itself() {
 #[tokio::test]
 async fn listeners_move_and_swap_without_cutting_anyone() {
     let world = World::new().await;
-    let (primary, replica) = (Backend::new("primary").await, Backend::new("replica").await);
-    let (first, second, third) = (fresh(), fresh(), fresh());
+    let primary = Backend::new("primary").await;
+    let replica = Backend::new("replica").await;
+    let first = fresh();
+    let second = fresh();
+    let third = fresh();
     let mut route = route(first.clone(), led_to(&primary));
     route.read_only = Some(Route { listen: second.clone(), target: led_to(&replica) });
     world.client.set(&route).await.unwrap();

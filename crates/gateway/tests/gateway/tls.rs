@@ -222,7 +222,8 @@ async fn a_renewed_certificate_cuts_nobody() {
     DAYS_AGO.store(0, SeqCst);
     let mut new = connect().await;
     assert_ne!(shown(&old), shown(&new));
-    assert!(echoes(&mut old, "still here").await && echoes(&mut new, "here").await);
+    assert!(echoes(&mut old, "still here").await);
+    assert!(echoes(&mut new, "here").await);
 }
 
 #[tokio::test]

@@ -22,7 +22,8 @@ pub fn host(dir: &Path, ca: &Authority, roles: &[Role], at: Time) -> Identity {
 
 /// The connection, if the node has taken it.
 pub async fn through<S: AsyncRead + AsyncWrite + Unpin>(stream: std::io::Result<S>, node: SocketAddr) -> Option<S> {
-    let (mut stream, node) = (stream.ok()?, node.to_string());
+    let mut stream = stream.ok()?;
+    let node = node.to_string();
     stream.write_all(&[&[node.len() as u8], node.as_bytes()].concat()).await.ok()?;
     stream.read_u8().await.ok()?;
     greeting(&mut stream).await.map(|_| stream)
@@ -30,10 +31,15 @@ pub async fn through<S: AsyncRead + AsyncWrite + Unpin>(stream: std::io::Result<
 
 #[tokio::test]
 async fn only_the_hosts_and_nodes_of_the_table() {
-    let (world, node, other_node) = (World::new().await, Backend::new("node").await, Backend::new("other").await);
+    let world = World::new().await;
+    let node = Backend::new("node").await;
+    let other_node = Backend::new("other").await;
     let dir = |name: &str| world.dir.path().join(name);
     let (ca, other_ca) = (Authority::open(&dir("ca"), now()).unwrap(), Authority::open(&dir("other-ca"), now()).unwrap());
-    let (own, friend, gateway, at) = (HostId::new(), HostId::new(), addr(&fresh()), addr(&node.at));
+    let own = HostId::new();
+    let friend = HostId::new();
+    let gateway = addr(&fresh());
+    let at = addr(&node.at);
     host(world.dir.path(), &ca, &[Role::Host(&own), Role::ControlPlane], now());
     let table = Tunnels {
         listen: Some(gateway),
@@ -58,7 +64,8 @@ async fn only_the_hosts_and_nodes_of_the_table() {
     }
     assert!(connect_to_join(gateway, &other_ca.fingerprint()).await.is_err());
     let nameless = connect_to_join(gateway, &ca.fingerprint()).await;
-    assert!(nameless.is_ok() && through(nameless, at).await.is_none());
+    assert!(nameless.is_ok());
+    assert!(through(nameless, at).await.is_none());
     assert_eq!((node.seen(), other_node.seen()), (1, 0));
 
     world.client.set_tunnels(&Tunnels { near: vec![], ..table }).await.unwrap();
@@ -68,15 +75,21 @@ async fn only_the_hosts_and_nodes_of_the_table() {
 #[test]
 fn a_certificate_for_another_key_replaces_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let (ca, id) = (Authority::open(&dir.path().join("ca"), now()).unwrap(), HostId::new());
-    let (one, other) = (host(&dir.path().join("one"), &ca, &[Role::Host(&id)], now()), Identity::of(&dir.path().join("other")));
+    let ca = Authority::open(&dir.path().join("ca"), now()).unwrap();
+    let id = HostId::new();
+    let one = host(&dir.path().join("one"), &ca, &[Role::Host(&id)], now());
+    let other = Identity::of(&dir.path().join("other"));
     let foreign = ca.sign_host(&other.public_key().unwrap(), [10, 0, 0, 2].into(), &[Role::Host(&id)], &[], now()).unwrap().0;
-    assert!(one.install(&foreign).is_err() && one.install("").is_err());
+    assert!(one.install(&foreign).is_err());
+    assert!(one.install("").is_err());
 }
 
 #[tokio::test]
 async fn a_gate_closes_by_itself_and_stays_closed_through_a_restart() {
-    let (mut world, node, id, listen) = (World::new().await, Backend::new("node").await, NodeId::new(), fresh());
+    let mut world = World::new().await;
+    let node = Backend::new("node").await;
+    let id = NodeId::new();
+    let listen = fresh();
     world.client.set(&mainstay_model::route::ClusterRoute { hold_ms: 0, ..route(listen.clone(), led_to(&node)) }).await.unwrap();
     let mut session = tokio::net::TcpStream::connect(addr(&listen)).await.unwrap();
     greeting(&mut session).await.unwrap();
@@ -84,7 +97,8 @@ async fn a_gate_closes_by_itself_and_stays_closed_through_a_restart() {
     world.client.set_gates(&id, &gate(60_000)).await.unwrap();
     assert!(echoes(&mut session, "leased").await);
     world.client.set_gates(&id, &gate(100)).await.unwrap();
-    assert!(is_cut(&mut session).await && reached(1, &listen).await.is_none());
+    assert!(is_cut(&mut session).await);
+    assert!(reached(1, &listen).await.is_none());
 
     world.client.set_gates(&id, &gate(60_000)).await.unwrap();
     assert!(reached(1, &listen).await.is_some());
@@ -104,7 +118,9 @@ async fn a_node_is_frozen_while_its_own_gate_is_closed() {
             let _ = (self.0.kill(), self.0.wait());
         }
     }
-    let (mut world, id, address) = (World::new().await, NodeId::new(), addr(&fresh()));
+    let mut world = World::new().await;
+    let id = NodeId::new();
+    let address = addr(&fresh());
     let listener = std::os::fd::OwnedFd::from(std::net::TcpListener::bind(address).unwrap());
     let engine = Engine(std::process::Command::new("sleep").arg("600").stdin(listener).spawn().unwrap());
     let is_frozen = || procfs::process::Process::new(engine.0.id().cast_signed()).unwrap().stat().unwrap().state == 'T';

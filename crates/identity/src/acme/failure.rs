@@ -96,8 +96,10 @@ mod tests {
             let detail = Some(format!("not\ntoday {}", "x".repeat(9000)));
             let problem = Problem { r#type: Some(format!("urn:ietf:params:acme:error:{kind}")), detail, status: None, subproblems: vec![] };
             let reason = explain(&Error::Api(problem), &settings);
-            assert!(reason.starts_with("the CA at ca.test refused the order (not today") && reason.contains(advice), "{reason}");
-            assert!(reason.len() < 700 && !reason.contains("access-key"), "{reason}");
+            assert!(reason.starts_with("the CA at ca.test refused the order (not today"), "{reason}");
+            assert!(reason.contains(advice), "{reason}");
+            assert!(reason.len() < 700, "{reason}");
+            assert!(!reason.contains("access-key"), "{reason}");
         }
     }
 }

@@ -491,6 +491,7 @@ pub struct Allow {
 
 pub fn assignment(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
-    let (name, value) = (name.trim(), value.trim());
+    let name = name.trim();
+    let value = value.trim();
     if name.is_empty() { Err("the name is missing before the =".into()) } else { Ok((name.into(), value.into())) }
 }

@@ -386,7 +386,8 @@ mod tests {
     #[test]
     fn every_noun_says_what_it_is() {
         let help = Args::command_line().render_help().to_string();
-        assert!(help.contains("Create and manage clusters") && !help.contains("What every verb takes"), "{help}");
+        assert!(help.contains("Create and manage clusters"), "{help}");
+        assert!(!help.contains("What every verb takes"), "{help}");
     }
 
     #[test]
@@ -412,7 +413,8 @@ mod tests {
             };
             assert_eq!(of.name().as_deref(), Some("shop"), "{line}");
         }
-        assert!(read("recover --from /a --key k -o json").is_ok() && read("recover --from /a").is_err());
+        assert!(read("recover --from /a --key k -o json").is_ok());
+        assert!(read("recover --from /a").is_err());
     }
 
     #[test]
@@ -444,7 +446,8 @@ mod tests {
         };
         assert_eq!(up("up"), (4 << 30, 600));
         assert_eq!(up("up --log-spool 64 --copy-again-after 5"), up("up --log-spool 64MiB --copy-again-after 5s"));
-        assert!(read("up --log-spool 31").is_err() && read("up --copy-again-after 2d").is_err());
+        assert!(read("up --log-spool 31").is_err());
+        assert!(read("up --copy-again-after 2d").is_err());
     }
 
     #[test]

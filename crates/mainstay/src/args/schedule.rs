@@ -214,13 +214,15 @@ mod tests {
         for (typed, days) in [("30", 30), ("30d", 30), ("30 days", 30), ("2w", 14), ("-1", -1)] {
             assert_eq!(some_days(typed), Ok(Rule(Some(days))), "{typed}");
         }
-        assert!(some_days("36h").is_err() && some_days("soon").is_err());
+        assert!(some_days("36h").is_err());
+        assert!(some_days("soon").is_err());
         assert_eq!(size("2GiB"), Ok(Rule(Some(2 << 30))));
         assert_eq!(gfs("daily=7, weekly=4"), Ok(Rule(Some(Gfs { daily: 7, weekly: 4, ..Gfs::default() }))));
         for bad in ["", "daily", "daily=x", "fortnightly=1", "daily=-1"] {
             assert!(gfs(bad).is_err(), "{bad}");
         }
-        assert!(rule::<u32>("-1").is_err() && size("much").is_err());
+        assert!(rule::<u32>("-1").is_err());
+        assert!(size("much").is_err());
     }
 
     #[test]
@@ -228,7 +230,8 @@ mod tests {
         use crate::args::backup::{copies_days, copy_days};
         assert_eq!(copy_days("local=7"), Ok(("local".into(), 7)));
         for bad in ["", "local", "=7", "local=", "local=week", "7"] {
-            assert!(copy_days(bad).is_err() && copies_days(bad).is_err(), "{bad}");
+            assert!(copy_days(bad).is_err(), "{bad}");
+            assert!(copies_days(bad).is_err(), "{bad}");
         }
         for both in ["local=7,far=30", "local=7; far=30 days", "local=7 far=30", "local=1w\nfar=30"] {
             assert_eq!(copies_days(both), Ok(vec![("local".into(), 7), ("far".into(), 30)]), "{both}");

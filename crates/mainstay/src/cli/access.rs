@@ -141,7 +141,8 @@ mod tests {
 
     #[test]
     fn an_address_is_its_own_network() {
-        assert!(same("192.0.2.7/32", "192.0.2.7") && same("::1/128", "::1"));
+        assert!(same("192.0.2.7/32", "192.0.2.7"));
+        assert!(same("::1/128", "::1"));
         assert!(!same("192.0.2.0/24", "192.0.2.0"));
     }
 }

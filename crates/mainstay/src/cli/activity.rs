@@ -99,7 +99,8 @@ impl Report {
             let prepared = one.blocked_by_prepared.then(|| "a prepared transaction".to_string());
             let waits_for = one.blocked_by.iter().map(u64::to_string).chain(prepared).collect::<Vec<_>>().join(", ");
             let state = if waits_for.is_empty() { word(&one.state).replace('_', " ") } else { format!("blocked by {waits_for}") };
-            let (database, blocking) = (or_dash(one.database.clone(), String::from), Some(blocked_by(one)).filter(|n| *n > 0));
+            let database = or_dash(one.database.clone(), String::from);
+            let blocking = Some(blocked_by(one)).filter(|n| *n > 0);
             let blocking = or_dash(blocking, |n| count(n, "session"));
             let application = or_dash(one.application.as_deref(), |name| cut(name, 30));
             vec![
@@ -133,7 +134,8 @@ fn top_queries(top: &TopQueries) -> String {
     let header = ["total", "calls", "mean", "rows", "database", "query"];
     section(format!("top queries{period}"), &header, &top.queries[..top.queries.len().min(SHOWN)], |one: &QueryStats| {
         let mean = format!("{:.2} ms", one.total_seconds * 1000.0 / one.calls.max(1) as f64);
-        let (rows, database) = (or_dash(one.rows, |rows| rows.to_string()), or_dash(one.database.clone(), String::from));
+        let rows = or_dash(one.rows, |rows| rows.to_string());
+        let database = or_dash(one.database.clone(), String::from);
         vec![seconds(one.total_seconds), one.calls.to_string(), mean, rows, database, query(&one.query)]
     })
 }

@@ -43,7 +43,8 @@ impl Show for DataItems {
             return String::new();
         }
         let cells = |item: &DataItem| {
-            let (rows, ttl) = (or_dash(item.rows, |rows| rows.to_string()), or_dash(item.ttl_seconds, |seconds| format!("{seconds} s")));
+            let rows = or_dash(item.rows, |rows| rows.to_string());
+            let ttl = or_dash(item.ttl_seconds, |seconds| format!("{seconds} s"));
             vec![item.name.clone(), item.kind.clone(), rows, or_dash(item.size_bytes, bytes), ttl]
         };
         verbatim_grid(&["name", "type", "rows", "size", "ttl"], self.items.iter().map(cells))

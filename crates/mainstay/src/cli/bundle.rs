@@ -26,7 +26,8 @@ const BAR_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn bundle(common: &Common, a: Bundle) -> Outcome {
     let catalogue = up::catalogue(&a.source)?;
-    let (builds, file) = (choose(&catalogue, &a.engines, &a.with, &a.arch)?, std::path::absolute(&a.file).map_err(Error::from)?);
+    let builds = choose(&catalogue, &a.engines, &a.with, &a.arch)?;
+    let file = std::path::absolute(&a.file).map_err(Error::from)?;
     if file.is_dir() {
         return Err(Failure::usage(format!("{} is a directory; name a file, such as engines.tar", file.display())));
     }
@@ -50,7 +51,8 @@ pub(crate) async fn bundle(common: &Common, a: Bundle) -> Outcome {
 
 pub(crate) async fn unpack(common: &Common, a: &Install, dir: &Path) -> Outcome {
     let catalogue = up::catalogue(&Source::of_environment().map_err(Failure::usage)?)?;
-    let (builds, dir) = (choose(&catalogue, &a.engines, &a.with, ARCH)?, std::path::absolute(dir).map_err(Error::from)?);
+    let builds = choose(&catalogue, &a.engines, &a.with, ARCH)?;
+    let dir = std::path::absolute(dir).map_err(Error::from)?;
     let [build] = builds.as_slice() else { return Err(Failure::usage("--into takes one engine")) };
     if dir.symlink_metadata().is_ok() && !std::fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_none()) {
         return Err(Failure::usage(format!("{} exists and is not an empty directory", dir.display())));
@@ -67,7 +69,8 @@ pub(crate) async fn unpack(common: &Common, a: &Install, dir: &Path) -> Outcome 
 /// Each build's successor in the channel, or the build itself if it has none.
 async fn newest(catalogue: &Catalogue, builds: Vec<Build>) -> Outcome<Vec<Build>> {
     let scratch = tempfile::tempdir().map_err(Error::from)?;
-    let (installs, progress) = (Installs::open(scratch.path().into()), Progress::default());
+    let installs = Installs::open(scratch.path().into());
+    let progress = Progress::default();
     note("searching the channel for newer builds");
     let searches = Channel::new(catalogue, &installs, &progress)?.search(&builds, true).await?;
     if let Some(failed) = searches.iter().find(|search| search.is_failed()) {
@@ -98,7 +101,8 @@ async fn fetch(catalogue: &Catalogue, builds: &[Build], target: &Path) -> Outcom
     let cache = Cache::at(scratch.path().join("cache"));
     for build in builds {
         note(format!("downloading {} ({})", entry(build).label(), about(cache.missing_bytes(build))));
-        let (progress, bar) = (Progress::default(), byte_bar(Some(cache.missing_bytes(build))));
+        let progress = Progress::default();
+        let bar = byte_bar(Some(cache.missing_bytes(build)));
         let shown = async {
             loop {
                 tokio::time::sleep(BAR_INTERVAL).await;

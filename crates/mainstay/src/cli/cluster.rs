@@ -9,7 +9,9 @@ pub(crate) async fn get(s: &Session, name: &str) -> Outcome<Cluster> {
 
 /// `None` where nothing was said of it: a server that does not know the field yet takes the request.
 pub(super) fn first_schedule(a: FirstSchedule) -> Option<SetSchedule> {
-    let (times, time_zone, storages) = (a.backup_times, a.backup_time_zone, a.backup_storages.concat());
+    let times = a.backup_times;
+    let time_zone = a.backup_time_zone;
+    let storages = a.backup_storages.concat();
     let storages = (!storages.is_empty()).then_some(storages);
     let times = times.map(|times| times.into_iter().collect());
     let is_said = times.is_some() || time_zone.is_some() || storages.is_some();

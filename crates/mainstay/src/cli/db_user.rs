@@ -175,7 +175,8 @@ impl Row for ReplicationSlot {
     const HEADER: &'static [&'static str] = &["slot", "database", "status", "wal held back", "limit", "follows a promotion"];
     fn cells(&self) -> Vec<String> {
         let status = if self.lost { "lost" } else { ["no consumer", "connected"][usize::from(self.active)] };
-        let (retained, limit) = (or_dash(self.retained_bytes, bytes), or_dash(self.limit_bytes, bytes));
+        let retained = or_dash(self.retained_bytes, bytes);
+        let limit = or_dash(self.limit_bytes, bytes);
         vec![self.name.clone(), self.database.clone(), status.into(), retained, limit, yes_no(self.failover)]
     }
 }

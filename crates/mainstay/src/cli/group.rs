@@ -46,7 +46,8 @@ async fn create(s: &Session, body: CreateGroup) -> Outcome<()> {
 /// Of the members as they are now; those that were deleted are no members of the next backup.
 async fn set(s: &Session, a: args::Set) -> Outcome<()> {
     let group = s.get(routes::show_group(&a.name)).await?;
-    let (add, remove) = (a.add.concat(), a.remove.concat());
+    let add = a.add.concat();
+    let remove = a.remove.concat();
     for name in &remove {
         if !group.members.contains(name) {
             return Err(Error::not_found("member", name).into());

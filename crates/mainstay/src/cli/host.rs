@@ -240,7 +240,8 @@ impl Row for Host {
     const NONE: &'static str = "no hosts";
     const HEADER: &'static [&'static str] = &["host", "role", "status", "address", "region", "nodes", "CPUs", "memory used", "disk used"];
     fn cells(&self) -> Vec<String> {
-        let (address, region) = (or_dash(self.address.clone(), |address| address), or_dash(self.region.clone(), |region| region));
+        let address = or_dash(self.address.clone(), |address| address);
+        let region = or_dash(self.region.clone(), |region| region);
         [self.name.clone(), role(self), word(&self.status), address, region, self.node_count.to_string()]
             .into_iter()
             .chain(usage(self))

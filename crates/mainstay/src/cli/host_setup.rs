@@ -18,7 +18,8 @@ use std::path::PathBuf;
 const USUAL_KEYS: [&str; 3] = ["id_ed25519", "id_ecdsa", "id_rsa"];
 
 pub(super) async fn add(s: &Session, a: Add) -> Outcome<()> {
-    let (address, labels) = (a.address.map(|address| address.to_string()), a.labels.into_iter().collect());
+    let address = a.address.map(|address| address.to_string());
+    let labels = a.labels.into_iter().collect();
     let mut body = AddHost { name: a.name, address, labels, no_etcd: a.no_etcd, ..AddHost::default() };
     if let Some(login) = a.ssh {
         body.region = a.region;
@@ -45,9 +46,11 @@ pub(super) async fn access<R, O>(
     request: impl Fn(SshAccess) -> Request<R, O>,
 ) -> Outcome<SshAccess> {
     let known = mainstay_providers::known_fingerprint(&SshLogin::parse(&login, None)?);
-    let (ssh_key, password) = (input::optional(a.key_file)?.map(Secret::new), input::secret(a.password_file.as_deref())?);
+    let ssh_key = input::optional(a.key_file)?.map(Secret::new);
+    let password = input::secret(a.password_file.as_deref())?;
     let is_given = ssh_key.is_some() || password.is_some();
-    let (mut keys, mut refusal) = (if is_given { vec![] } else { usual_keys(s) }.into_iter(), None);
+    let mut keys = if is_given { vec![] } else { usual_keys(s) }.into_iter();
+    let mut refusal = None;
     let mut access = SshAccess { login, fingerprint: a.fingerprint.or(known), ssh_key, password };
     loop {
         let Err(e) = s.try_plan(&request(access.clone())).await else { return Ok(access) };

@@ -59,7 +59,8 @@ fn impossible() -> Failure {
 }
 
 async fn check(s: &Session, a: Check) -> Outcome {
-    let (trust_source, method) = (a.access.trust_source, method(&a.access));
+    let trust_source = a.access.trust_source;
+    let method = method(&a.access);
     let source = Some(source(&a.from, a.access)?);
     let request = MigrationRequest { cluster: a.cluster, source, trust_source, method, cut_over: false };
     let plan = checked(s, &request).await?;
@@ -68,7 +69,8 @@ async fn check(s: &Session, a: Check) -> Outcome {
 }
 
 async fn start(s: &Session, a: Start) -> Outcome {
-    let (trust_source, method) = (a.access.trust_source, method(&a.access));
+    let trust_source = a.access.trust_source;
+    let method = method(&a.access);
     let source = a.from.as_deref().map(|from| source(from, a.access)).transpose()?;
     match &a.file {
         Some(file) if s.is_dry_run() => drop(open(file).await?),
@@ -186,7 +188,8 @@ fn source(from: &str, access: Access) -> Outcome<MigrationSource> {
     if login.contains(':') {
         return Err(Failure::usage("--from: leave the password out, as other users of this machine can see it; use --password-file"));
     }
-    let (user, database) = (decoded(login).ok_or_else(form)?, decoded(database).ok_or_else(form)?);
+    let user = decoded(login).ok_or_else(form)?;
+    let database = decoded(database).ok_or_else(form)?;
     let (host, port) = host::with_port("--from", host)?;
     let tls = match access.tls {
         None | Some(Tls::Verify) => SourceTls::Verify,

@@ -80,7 +80,8 @@ async fn add(s: &Session, name: String, kind: String, endpoint: Option<String>, 
     if token.is_none() && secret_key.is_none() {
         return Err(Failure::usage("give --token-file, or for ec2 --access-key and --secret-key-file"));
     }
-    let (would, ssh_public_keys) = (format!("add provider {name}"), ssh_public_keys.unwrap_or_default());
+    let would = format!("add provider {name}");
+    let ssh_public_keys = ssh_public_keys.unwrap_or_default();
     let body = AddProvider { name, kind, token, access_key, secret_key, endpoint, image, ssh_public_keys, max_machines };
     let Some(provider) = s.at_once(routes::add_provider(&body), &would).await? else { return Ok(()) };
     s.show(&provider)?;
@@ -106,7 +107,8 @@ async fn destroy(s: &Session, machine: &str) -> Outcome<()> {
 /// With the price that it has now, so that the request fails if that changes. `plan` is taken if there is a provider.
 pub(super) async fn order(s: &Session, a: NewMachines, plan: &mut Option<String>) -> Outcome<Option<MachineOrder>> {
     let Some(provider) = a.provider else { return Ok(None) };
-    let (region, plan) = (a.region.unwrap_or_default(), plan.take().unwrap_or_default());
+    let region = a.region.unwrap_or_default();
+    let plan = plan.take().unwrap_or_default();
     let found = plans(s, &provider, &region).await?.into_iter().find(|found| found.name.eq_ignore_ascii_case(&plan));
     let price_per_month = found.and_then(|found| found.price).map(|price| price.per_month);
     Ok(Some(MachineOrder { provider, region, plan, price_per_month, no_etcd: a.no_etcd }))
@@ -156,8 +158,8 @@ impl Row for MachinePlan {
     const NONE: &'static str = "the provider lists no plans in this region";
     const HEADER: &'static [&'static str] = &["plan", "CPUs", "memory", "disk", "per hour", "per month", "available"];
     fn cells(&self) -> Vec<String> {
-        let ([hour, month], available) =
-            (prices(self.price.as_ref()), self.unavailable.as_ref().map_or("yes".into(), |why| format!("no: {why}")));
+        let [hour, month] = prices(self.price.as_ref());
+        let available = self.unavailable.as_ref().map_or("yes".into(), |why| format!("no: {why}"));
         vec![self.name.clone(), self.cpus.to_string(), bytes(self.memory_bytes), bytes(self.storage_bytes), hour, month, available]
     }
 }
@@ -176,7 +178,8 @@ impl Row for Machine {
     const NONE: &'static str = "no machines";
     const HEADER: &'static [&'static str] = &["machine", "provider", "region", "plan", "address", "per month", "status"];
     fn cells(&self) -> Vec<String> {
-        let ([_, month], address) = (prices(self.price.as_ref()), or_dash(self.address.clone(), |address| address));
+        let [_, month] = prices(self.price.as_ref());
+        let address = or_dash(self.address.clone(), |address| address);
         let status = word(&self.status).replace('_', " ") + &self.status_reason.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
         vec![self.name.clone(), self.provider.clone(), self.region.clone(), self.plan.clone(), address, month, status]
     }

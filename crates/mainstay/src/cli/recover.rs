@@ -93,7 +93,8 @@ async fn at_server(s: &Session, from: Source, wanted: &Wanted, key: &Secret) -> 
     let (storage, place) = from.parts();
     let key = key.reveal().to_string();
     let cluster = wanted.cluster.as_deref().unwrap_or_default();
-    let (backup, name) = (wanted.backup.clone(), wanted.name.clone());
+    let backup = wanted.backup.clone();
+    let name = wanted.name.clone();
     let as_of = wanted.as_of.map(|time| time.to_string());
     let body = mainstay_api_types::Recover {
         as_of,
@@ -192,7 +193,8 @@ async fn control_plane(common: &Common, kit: Kit, backup: Option<&str>) -> Outco
     for warning in &rebuilt.warnings {
         note(format!("warning: {warning}"));
     }
-    let (hosts, has_ca) = (rebuilt.settled.hosts.join(", "), rebuilt.has_ca);
+    let hosts = rebuilt.settled.hosts.join(", ");
+    let has_ca = rebuilt.has_ca;
     let back = Back::from(rebuilt);
     output::show(&back, common.output.unwrap_or_default())?;
     for name in &back.unseen {

@@ -50,7 +50,10 @@ pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
         ..up::Config::local(recover_sources::data_dir_of(&common), named_dirs(&a.engine_dirs))
     };
     let backup = a.backup.clone().filter(|backup| !mainstay_model::restore::is_latest(backup));
-    let (is_rehearsal, report, keep_hosts, has_new_login) = (a.all.rehearse, a.all.report.clone(), a.all.keep_hosts, a.place.is_some());
+    let is_rehearsal = a.all.rehearse;
+    let report = a.all.report.clone();
+    let keep_hosts = a.all.keep_hosts;
+    let has_new_login = a.place.is_some();
     report.as_deref().map_or(Ok(()), rehearsal::refuse_file)?;
     let specs = recover_sources::specs(a, key.storages, &key.key).await?;
     let storages = specs.into_iter().filter(|(_, is_offsite)| *is_offsite || !is_rehearsal).map(|(spec, _)| spec).collect();

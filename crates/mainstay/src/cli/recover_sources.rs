@@ -61,7 +61,8 @@ impl Looking<'_> {
 
     /// Of several, those that can be looked into; with none of them the last one's trouble.
     async fn each(&self, sources: &[Source]) -> Outcome<Vec<(usize, Vec<Found>)>> {
-        let (mut all, mut trouble) = (vec![], None);
+        let mut all = vec![];
+        let mut trouble = None;
         for (at, source) in sources.iter().enumerate() {
             match self.at(source.clone()).await {
                 Ok(found) => all.push((at, found)),

@@ -23,8 +23,8 @@ struct Overview {
 }
 
 pub(crate) async fn run(s: &Session) -> Outcome {
-    let (clusters, alerts) =
-        (s.list(routes::list_clusters()).await?, s.list(routes::list_alerts().with_query(&[("state", "open")])).await?);
+    let clusters = s.list(routes::list_clusters()).await?;
+    let alerts = s.list(routes::list_alerts().with_query(&[("state", "open")])).await?;
     let mut operations = vec![];
     for status in ["stuck", "unwinding", "running", "queued"] {
         operations.extend(s.list(routes::list_operations().with_query(&[("status", status)])).await?);

@@ -104,7 +104,8 @@ impl Lock {
     /// Ends when the data directory was deleted or replaced: another process may have locked the new one.
     pub fn lost(&self, data_dir: &Path) -> impl Future<Output = Error> + use<> {
         let inode = |m: &Metadata| (m.dev(), m.ino());
-        let (ours, path) = (self.0.metadata().ok().map(|m| inode(&m)), lock_path(data_dir));
+        let ours = self.0.metadata().ok().map(|m| inode(&m));
+        let path = lock_path(data_dir);
         let why = format!(
             "the data directory {} was deleted or replaced, so Mainstay stops. Its databases keep running until they are stopped: copy \
              data that you need from them now",
@@ -263,7 +264,8 @@ mod tests {
         let lock = Lock::take(&dir).unwrap();
         assert_eq!(holder(&dir), Some(std::process::id() as i32));
         let e = Lock::take(&dir).err().unwrap();
-        assert!(e.kind == Kind::Conflict && e.message.contains(&std::process::id().to_string()), "{e}");
+        assert!(e.kind == Kind::Conflict, "{e}");
+        assert!(e.message.contains(&std::process::id().to_string()), "{e}");
         drop(lock);
         assert_eq!(holder(&dir), None);
         std::fs::remove_dir_all(dir).unwrap();

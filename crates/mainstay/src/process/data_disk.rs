@@ -110,7 +110,8 @@ pub fn why_missing(dir: &Path) -> Option<String> {
 
 fn describe(missing: &Missing, dir: &Path) -> String {
     let file = marker_file();
-    let (dir, marker) = (dir.display(), file.display());
+    let dir = dir.display();
+    let marker = file.display();
     match missing {
         Missing::FstabMount(point) => format!(
             "the data directory {dir} is on a disk that /etc/fstab mounts at {}, and that disk is not mounted. Mount it; if the disk is \

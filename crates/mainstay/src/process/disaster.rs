@@ -128,7 +128,8 @@ async fn staged(request: Request, storages: &dyn Storages) -> Result<Planned> {
     if let Some(storage) = staged.storage_id().filter(|_| request.has_new_login) {
         prepare::note_new_login(&staged.store, &storage, up::now()).await?;
     }
-    let (storage, at) = (staged.storage_name().await, staged.backup.created_at);
+    let storage = staged.storage_name().await;
+    let at = staged.backup.created_at;
     let mut steps = vec![
         format!("Mainstay's own data of {at} comes from storage {storage}, and goes to {}", dir.display()),
         "passwords, database users, schedules and settings are those of that time".into(),
@@ -179,8 +180,11 @@ pub(super) async fn unknown_clusters(staged: &Staged) -> Result<Vec<ClusterResul
             "cluster {id} was created after Mainstay's last own backup. When Mainstay runs, get it back with `mainstay project \
              recovery-key {name} --with-storages --file project.kit` and `mainstay recover --key project.kit --project {name} --cluster {id}`"
         );
-        let (project, engine, endpoint) = (name.to_string(), String::new(), String::new());
-        let (result, reason) = (Outcome::Failed, Some(reason));
+        let project = name.to_string();
+        let engine = String::new();
+        let endpoint = String::new();
+        let result = Outcome::Failed;
+        let reason = Some(reason);
         unknown.push(ClusterResult { project, cluster: id, engine, result, data_as_of: None, endpoint, reason, notes: vec![] });
     }
     Ok(unknown)

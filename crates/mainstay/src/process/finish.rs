@@ -191,7 +191,8 @@ mod tests {
 
     /// The seconds at which it tries, if it looks each second and sees whether Mainstay runs and clients wait.
     fn tried(seconds: u64, sees: impl Fn(u64) -> (bool, bool)) -> Vec<u64> {
-        let (begun, mut tries) = (Instant::now(), Tries::default());
+        let begun = Instant::now();
+        let mut tries = Tries::default();
         (0..seconds).filter(|&s| tries.is_due(begun + Duration::from_secs(s), sees(s).0, sees(s).1)).collect()
     }
 

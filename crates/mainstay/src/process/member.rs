@@ -98,7 +98,8 @@ async fn resolve(server: &str) -> Result<SocketAddr> {
 
 /// The package starts an empty installation on every machine. One that was used does not become an agent.
 async fn refuse_installation(data_dir: &Path) -> Result<()> {
-    let (database, mut is_used) = (data_dir.join("mainstay.db"), data_dir.join(mainstay_agent::STANDBY).exists());
+    let database = data_dir.join("mainstay.db");
+    let mut is_used = data_dir.join(mainstay_agent::STANDBY).exists();
     if has_joined(data_dir) {
         return Ok(());
     }

@@ -35,7 +35,8 @@ use tokio_util::sync::CancellationToken;
 /// Cancelled by the first SIGTERM or SIGINT. The second ends the process at once.
 pub fn shutdown_on_signals() -> Result<CancellationToken> {
     let token = CancellationToken::new();
-    let (mut term, mut int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut term = signal(SignalKind::terminate())?;
+    let mut int = signal(SignalKind::interrupt())?;
     let stop = token.clone();
     tokio::spawn(async move {
         for again in [false, true] {

@@ -96,8 +96,9 @@ pub(crate) async fn serve<F>(listener: TcpListener, data_dir: &Path, admit: F) -
 where
     F: Fn(&Peer, IpAddr) -> Option<(Arc<dyn Performer>, Option<Duration>)> + Clone + Send + 'static,
 {
-    let (identity, strangers, (admitted, connections)) =
-        (Identity::of(data_dir), Arc::new(Semaphore::new(MOST_STRANGERS)), mpsc::channel(16));
+    let identity = Identity::of(data_dir);
+    let strangers = Arc::new(Semaphore::new(MOST_STRANGERS));
+    let (admitted, connections) = mpsc::channel(16);
     let accept = async {
         loop {
             let Ok((stream, from)) = listener.accept().await else {
@@ -105,7 +106,9 @@ where
                 continue;
             };
             let Ok(stranger) = strangers.clone().try_acquire_owned() else { continue };
-            let (identity, admit, admitted) = (identity.clone(), admit.clone(), admitted.clone());
+            let identity = identity.clone();
+            let admit = admit.clone();
+            let admitted = admitted.clone();
             tokio::spawn(async move {
                 let accepted = identity.accept(stream).await.inspect_err(|e| tracing::debug!("{from} could not connect: {e}"));
                 let (mut stream, peer) = accepted.ok()?;

@@ -48,7 +48,9 @@ pub(super) async fn find(storages: &dyn Storages, kit: &Kit, backup: Option<&str
         async |spec: &StorageSpec| recover::refuse_unencrypted(spec).map(|()| recovery::survey(storages, spec, &kit.key, up::now()))?.await;
     let surveys = futures::future::join_all(kit.storages.iter().map(survey)).await;
     let mut candidates = Candidates { backups: vec![], found: vec![], warnings: vec![] };
-    let (mut unread, mut refusal, mut example) = (vec![], None, None);
+    let mut unread = vec![];
+    let mut refusal = None;
+    let mut example = None;
     for (spec, survey) in kit.storages.iter().zip(surveys) {
         let found = match survey {
             Ok(found) => found,

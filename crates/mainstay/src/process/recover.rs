@@ -172,7 +172,8 @@ fn publish_ca(staging: &Path, tls: &Path) -> Result<bool> {
     }
     data_dir::private(tls)?;
     for name in CA {
-        let (recovered, file) = (std::fs::read(staging.join(name))?, tls.join(name));
+        let recovered = std::fs::read(staging.join(name))?;
+        let file = tls.join(name);
         if std::fs::read(&file).is_ok_and(|there| there != recovered) {
             std::fs::rename(&file, tls.join(format!("{name}.before-recovery")))?;
         }

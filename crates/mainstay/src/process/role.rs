@@ -24,7 +24,8 @@ const STALE_AFTER: u64 = 12_000;
 /// Serves until a signal. Engines and the gateway go on after it.
 pub(crate) async fn run(config: up::Config) -> Result<()> {
     outlive_hangups()?;
-    let (program, shutdown) = (std::env::current_exe()?, shutdown_on_signals()?);
+    let program = std::env::current_exe()?;
+    let shutdown = shutdown_on_signals()?;
     let Some(waited) = shutdown.run_until_cancelled(data_disk::wait(&config.data_dir)).await else { return Ok(()) };
     waited?;
     data_disk::remember(&config.data_dir);
@@ -132,7 +133,9 @@ async fn keep(lease: Lease, term: i64, mut confirmed: u64) -> &'static str {
 
 /// Returns when this host has begun a term. A host becomes a standby, or stops being one, while it runs.
 async fn stand_by(data_dir: &Path) -> Begun {
-    let (mut connected, mut seen, mut trouble) = (None, None::<(Beat, u64)>, None);
+    let mut connected = None;
+    let mut seen = None::<(Beat, u64)>;
+    let mut trouble = None;
     loop {
         sleep(EVERY).await;
         let Ok(Some(Seat { own, shared })) = Seat::read(data_dir) else { continue };

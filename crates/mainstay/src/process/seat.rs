@@ -65,7 +65,8 @@ impl Seat {
     /// The seat after a start with these flags. The first start with a URL moves the database.
     pub async fn prepare(config: &up::Config, data_dir: &Path) -> Result<Option<Seat>> {
         let given = config.store_file.as_deref().map(url).transpose()?;
-        let (known, mut given) = (Seat::read(data_dir)?, given);
+        let known = Seat::read(data_dir)?;
+        let mut given = given;
         if let (Some(seat), Some(url)) = (&known, &given)
             && seat.shared.url != *url
             && let Err(e) = require(url, Found::InUse).await
@@ -102,7 +103,8 @@ impl Seat {
 
     fn of(config: &up::Config, own: Standby, url: Secret, key: Secret, ca: [Secret; 2]) -> Result<Seat> {
         let up::Config { listen, public_url, log_spool_bytes, copy_again_after, storage_roots, etcd, .. } = config.clone();
-        let (origin, has_endpoint_address) = (own.host.clone(), config.endpoint_address.is_some());
+        let origin = own.host.clone();
+        let has_endpoint_address = config.endpoint_address.is_some();
         let origin_dir = (data_dir::resolve(&config.data_dir)?, own.name.clone());
         let shared = Shared {
             url,
@@ -140,7 +142,8 @@ impl Seat {
 
     /// Makes the data directory that of the first host, and returns the flags for that: those of the origin, with this host's address.
     pub fn lead(&self, own: up::Config, data_dir: &Path) -> Result<up::Config> {
-        let (shared, address) = (self.shared.clone(), self.own.address);
+        let shared = self.shared.clone();
+        let address = self.own.address;
         if self.is_set_by(&own) {
             return Ok(own);
         }

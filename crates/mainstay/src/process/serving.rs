@@ -101,7 +101,9 @@ pub(super) async fn serve_agent_of(
         tracing::info!("found node {} ({:?}, wanted {:?})", found.name, found.state, found.wanted);
     }
     let socket = data_dir::socket(data_dir, "agent.sock")?;
-    let (path, served, stopped) = (socket.clone(), agent.clone(), stop.clone().cancelled_owned());
+    let path = socket.clone();
+    let served = agent.clone();
+    let stopped = stop.clone().cancelled_owned();
     let task = tokio::spawn(async move {
         if let Err(e) = mainstay_rpc::serve(&path, served, stopped).await {
             tracing::error!("the agent can no longer be reached: {e}");

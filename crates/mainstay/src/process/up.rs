@@ -267,7 +267,8 @@ fn stop_without_data(
     lost: impl Future<Output = Error> + Send + 'static,
     shutdown: &CancellationToken,
 ) -> JoinHandle<Option<Error>> {
-    let (runner, shutdown) = (app.runner.clone(), shutdown.clone());
+    let runner = app.runner.clone();
+    let shutdown = shutdown.clone();
     let restart = app.leadership.restart.clone();
     tokio::spawn(async move {
         let fatal = async {
@@ -348,8 +349,10 @@ pub(super) async fn open_app(
     };
     let agent = mainstay_rpc::Agent::on_socket(serving.socket.clone())?;
     let notifiers = Arc::new(mainstay_notifiers::OpenNotifiers);
-    let (providers, ssh) = (Arc::new(mainstay_providers::OpenProviders), Arc::new(mainstay_providers::OpenSsh));
-    let (clock, runner_options) = (Arc::new(SystemClock), RunnerOptions::default());
+    let providers = Arc::new(mainstay_providers::OpenProviders);
+    let ssh = Arc::new(mainstay_providers::OpenSsh);
+    let clock = Arc::new(SystemClock);
+    let runner_options = RunnerOptions::default();
     let parts = Parts { store, agent, clock, options, runner_options, notifiers, providers, ssh };
     let app = App::open(parts).await?;
     hosts::open(

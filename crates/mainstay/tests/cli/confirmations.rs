@@ -10,7 +10,9 @@ fn a_dangerous_verb_without_a_terminal_needs_yes() {
     let server = mock_server(|_| (200, CLUSTER.into()));
     for line in ["cluster delete abc", "cluster stop abc", "cluster resync abc"] {
         let s = run(&[&words(line)[..], &["--server", &server, "--token", "t"]].concat());
-        assert!(s.code == 2 && s.err.contains("--yes") && s.out.is_empty(), "{line}: {} {}", s.code, s.err);
+        assert!(s.code == 2, "{line}: {} {}", s.code, s.err);
+        assert!(s.err.contains("--yes"), "{line}: {} {}", s.code, s.err);
+        assert!(s.out.is_empty(), "{line}: {} {}", s.code, s.err);
     }
 }
 
@@ -40,10 +42,13 @@ fn disk_use(cluster: &str, kind: &str, bytes: u64) -> Value {
 #[test]
 fn freeing_replaced_data_asks_unless_there_is_none() {
     let s = free_replaced_data(json!([disk_use("abc", "log", 10), disk_use("other", "replaced_data", 20)]), &[]);
-    assert!(s.code == 0 && s.out.trim() == "freed 1 B" && s.err.contains("no replaced data"), "{} {}", s.out, s.err);
+    assert!(s.code == 0, "{} {}", s.out, s.err);
+    assert!(s.out.trim() == "freed 1 B", "{} {}", s.out, s.err);
+    assert!(s.err.contains("no replaced data"), "{} {}", s.out, s.err);
     for uses in [json!([disk_use("abc", "replaced_data", 20)]), Value::Null] {
         let s = free_replaced_data(uses.clone(), &[]);
-        assert!(s.code == 2 && s.err.contains("--yes"), "{uses}: {} {}", s.out, s.err);
+        assert!(s.code == 2, "{uses}: {} {}", s.out, s.err);
+        assert!(s.err.contains("--yes"), "{uses}: {} {}", s.out, s.err);
         assert_eq!(free_replaced_data(uses, &["--yes"]).out.trim(), "freed 2 B");
     }
 }
@@ -51,5 +56,7 @@ fn freeing_replaced_data_asks_unless_there_is_none() {
 #[test]
 fn the_dry_run_of_freeing_shows_sizes() {
     let s = free_replaced_data(json!([disk_use("abc", "log", 10), disk_use("abc", "replaced_data", 20)]), &["--dry-run"]);
-    assert!(s.code == 0 && s.out.contains("logs take 10 B") && s.out.contains("replaced data (20 B)"), "{} {}", s.out, s.err);
+    assert!(s.code == 0, "{} {}", s.out, s.err);
+    assert!(s.out.contains("logs take 10 B"), "{} {}", s.out, s.err);
+    assert!(s.out.contains("replaced data (20 B)"), "{} {}", s.out, s.err);
 }

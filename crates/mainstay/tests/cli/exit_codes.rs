@@ -26,7 +26,8 @@ fn a_change_that_was_sent_and_not_answered_may_have_been_made() {
     ];
     for (server, line, unknown) in table {
         let s = run(&[&words(line)[..], &["--server", server, "--token", "t"]].concat());
-        assert!(s.code == 7 && s.err.contains(&format!("no answer from {server}")), "{line}: {} {}", s.code, s.err);
+        assert!(s.code == 7, "{line}: {} {}", s.code, s.err);
+        assert!(s.err.contains(&format!("no answer from {server}")), "{line}: {} {}", s.code, s.err);
         assert_eq!(s.err.contains("may have been carried out"), unknown, "{line}: {}", s.err);
     }
 }
@@ -52,7 +53,9 @@ fn answers_have_their_exit_codes() {
         let server = answering(status, code);
         let s = run(&["audit", "verify", "--server", &server, "--token", "t", "--output", "json"]);
         assert_eq!(s.code, exit, "{status} {code}: {}", s.err);
-        assert!(s.out.is_empty() && s.err.starts_with("error: it is so") && !s.err.contains('\x1b'), "{:?}", s.err);
+        assert!(s.out.is_empty(), "{:?}", s.err);
+        assert!(s.err.starts_with("error: it is so"), "{:?}", s.err);
+        assert!(!s.err.contains('\x1b'), "{:?}", s.err);
         assert_eq!(s.err.lines().count(), 1, "one sentence: {:?}", s.err);
     }
 }
@@ -61,7 +64,8 @@ fn answers_have_their_exit_codes() {
 fn no_token_at_all_is_the_callers_mistake() {
     let server = answering(401, "unauthenticated");
     let s = run(&["cluster", "list", "--server", &server]);
-    assert!(s.code == 2 && s.err.contains("MAINSTAY_TOKEN"), "{} {}", s.code, s.err);
+    assert!(s.code == 2, "{} {}", s.code, s.err);
+    assert!(s.err.contains("MAINSTAY_TOKEN"), "{} {}", s.code, s.err);
 }
 
 #[test]
@@ -70,7 +74,8 @@ fn patience_ends_with_6_and_a_signal_with_130() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let server = format!("http://{}", listener.local_addr().unwrap());
     let s = run(&["cluster", "list", "--server", &server, "--token", "t", "--timeout", "1"]);
-    assert!(s.code == 6 && s.out.is_empty(), "{} {}", s.code, s.err);
+    assert!(s.code == 6, "{} {}", s.code, s.err);
+    assert!(s.out.is_empty(), "{} {}", s.code, s.err);
     let home = tempfile::tempdir().unwrap();
     let mut c = command(home.path());
     c.args(["cluster", "list", "--server", &server, "--token", "t"]).stderr(Stdio::piped());
@@ -79,5 +84,6 @@ fn patience_ends_with_6_and_a_signal_with_130() {
     let pid = rustix::process::Pid::from_raw(child.id() as i32).unwrap();
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
     let s = said(&child.wait_with_output().unwrap());
-    assert!(s.code == 130 && s.err.contains("interrupted"), "{} {}", s.code, s.err);
+    assert!(s.code == 130, "{} {}", s.code, s.err);
+    assert!(s.err.contains("interrupted"), "{} {}", s.code, s.err);
 }

@@ -29,7 +29,8 @@ fn it_is_the_backup_that_the_server_names() {
         ["backup show", "backup verify", "backup test", "backup pin", "backup copy --storage far", "restore steps", download.as_str()]
     {
         let (said, requests) = run_with(200, &backup, &format!("{verb} latest --from-cluster shop"));
-        assert!(requests.contains("/backups/bk_2") && said.err.contains("using backup bk_2"), "{verb}: {requests} {}", said.err);
+        assert!(requests.contains("/backups/bk_2"), "{verb}: {requests} {}", said.err);
+        assert!(said.err.contains("using backup bk_2"), "{verb}: {requests} {}", said.err);
     }
 }
 
@@ -45,6 +46,8 @@ fn it_is_refused_where_it_needs_a_guess_or_could_delete_a_backup() {
         ("backup unpin latest --from-cluster shop", 2, "--from-cluster"),
     ] {
         let (said, requests) = run_with(409, &problem, line);
-        assert!(said.code == code && said.err.contains(why) && !requests.contains("/backups/"), "{line}: {} {}", said.code, said.err);
+        assert!(said.code == code, "{line}: {} {}", said.code, said.err);
+        assert!(said.err.contains(why), "{line}: {} {}", said.code, said.err);
+        assert!(!requests.contains("/backups/"), "{line}: {} {}", said.code, said.err);
     }
 }

@@ -59,21 +59,27 @@ fn a_server_of_this_machine_is_found_and_kept_to_one() {
     let s = up.ask(&["cluster", "list", "--output", "json"]);
     assert_eq!((s.code, s.out.trim()), (0, "[]"), "{}", s.err);
     let s = up.ask(&["cluster", "list"]);
-    assert!(s.code == 0 && s.out.is_empty() && s.err.contains("no clusters"), "{} {}", s.out, s.err);
+    assert!(s.code == 0, "{} {}", s.out, s.err);
+    assert!(s.out.is_empty(), "{} {}", s.out, s.err);
+    assert!(s.err.contains("no clusters"), "{} {}", s.out, s.err);
     for form in ["table", "json", "yaml"] {
         let s = up.ask(&["storage", "list", "--output", form]);
-        assert!(s.code == 0 && s.out.contains("local"), "{form}: {} {}", s.out, s.err);
+        assert!(s.code == 0, "{form}: {} {}", s.out, s.err);
+        assert!(s.out.contains("local"), "{form}: {} {}", s.out, s.err);
     }
     assert_eq!(up.ask(&["cluster", "show", "nobody"]).code, 3);
     assert_eq!(up.ask(&["cluster", "list", "--token", "mst_wrong"]).code, 5);
     let s = up.ask(&["cluster", "create", "abc", "--engine", "x\x1b[0m", "--output", "json"]);
-    assert!(s.code == 2 && s.out.is_empty() && !s.err.contains('\x1b'), "{} {}", s.code, s.err);
+    assert!(s.code == 2, "{} {}", s.code, s.err);
+    assert!(s.out.is_empty(), "{} {}", s.code, s.err);
+    assert!(!s.err.contains('\x1b'), "{} {}", s.code, s.err);
     assert_eq!(up.ask(&["storage", "add", "Bad Name", "--kind", "local", "--path", "/x"]).code, 2);
     let s = up.ask(&["audit", "verify"]);
     assert_eq!(s.code, 0, "{}", s.err);
 
     let second = said(&command(up.home.path()).args(["up", "--listen", "127.0.0.1:0", "--data-dir"]).arg(&up.data).output().unwrap());
-    assert!(second.code == 4 && second.err.contains(&up.child.id().to_string()), "{} {}", second.code, second.err);
+    assert!(second.code == 4, "{} {}", second.code, second.err);
+    assert!(second.err.contains(&up.child.id().to_string()), "{} {}", second.code, second.err);
 }
 
 #[test]
@@ -127,7 +133,8 @@ fn a_waiting_verb_outlives_its_server() {
         let err = lines.collect::<Vec<_>>().join("\n");
         let s = Said { err, ..said(&waiting.wait_with_output().unwrap()) };
         let cluster: serde_json::Value = serde_json::from_str(&s.out).unwrap_or_else(|e| panic!("{e}: {} {}", s.code, s.err));
-        assert!(s.code == 0 && cluster["status"] == "running", "{} {cluster}", s.code);
+        assert!(s.code == 0, "{} {cluster}", s.code);
+        assert!(cluster["status"] == "running", "{} {cluster}", s.code);
         if s.err.contains("connection to the server was lost") {
             return;
         }
@@ -139,7 +146,8 @@ fn a_waiting_verb_outlives_its_server() {
 fn a_dry_run_does_nothing() {
     let up = Up::start();
     let s = up.ask(&["storage", "add", "second", "--kind", "local", "--path", "/x", "--dry-run", "--output", "json"]);
-    assert!(s.code == 0 && s.out.contains("would add"), "{} {}", s.out, s.err);
+    assert!(s.code == 0, "{} {}", s.out, s.err);
+    assert!(s.out.contains("would add"), "{} {}", s.out, s.err);
     let s = up.ask(&["token", "create", "abc", "--role", "viewer", "--dry-run"]);
     assert_eq!(s.code, 0);
     assert!(!up.ask(&["storage", "list", "--output", "json"]).out.contains("second"));
@@ -153,7 +161,9 @@ fn a_token_is_revoked_by_its_name() {
     assert_eq!(s.code, 0, "{}", s.err);
     let s = up.ask(&["token", "revoke", "ci", "--output", "json"]);
     let token: serde_json::Value = serde_json::from_str(&s.out).unwrap();
-    assert!(token["role"] == "owner" && token["expires_at"].is_null() && token["revoked_at"].is_string(), "{token}");
+    assert!(token["role"] == "owner", "{token}");
+    assert!(token["expires_at"].is_null(), "{token}");
+    assert!(token["revoked_at"].is_string(), "{token}");
 }
 
 #[test]
@@ -161,9 +171,11 @@ fn messages_name_the_project() {
     let up = Up::start();
     assert_eq!(up.ask(&["project", "create", "store"]).code, 0);
     let s = up.ask(&["cluster", "show", "shop"]);
-    assert!(s.code == 3 && s.err.contains("in project default; choose another with --project"), "{}", s.err);
+    assert!(s.code == 3, "{}", s.err);
+    assert!(s.err.contains("in project default; choose another with --project"), "{}", s.err);
     let s = up.ask(&["cluster", "list", "--project", "store"]);
-    assert!(s.err.contains("in project store") && s.err.contains("mainstay --project store cluster create"), "{}", s.err);
+    assert!(s.err.contains("in project store"), "{}", s.err);
+    assert!(s.err.contains("mainstay --project store cluster create"), "{}", s.err);
 
     let s = up.ask(&["token", "create", "reader", "--role", "viewer", "--output", "json"]);
     let created: serde_json::Value = serde_json::from_str(&s.out).unwrap();

@@ -49,14 +49,18 @@ fn wrong_usage_is_2_and_says_so_on_standard_error() {
     for line in wrong {
         let args: Vec<&str> = if line.is_empty() { vec![] } else { words(line) };
         let s = run(&args);
-        assert!(s.code == 2 && s.out.is_empty() && !s.err.is_empty(), "{line}: {} {} {}", s.code, s.out, s.err);
+        assert!(s.code == 2, "{line}: {} {} {}", s.code, s.out, s.err);
+        assert!(s.out.is_empty(), "{line}: {} {} {}", s.code, s.out, s.err);
+        assert!(!s.err.is_empty(), "{line}: {} {} {}", s.code, s.out, s.err);
     }
 }
 
 #[test]
 fn what_is_echoed_steers_no_terminal() {
     let s = run(&["cluster", "\x1b[31mevil\u{202e}"]);
-    assert!(s.code == 2 && !s.err.contains('\x1b') && !s.err.contains('\u{202e}'), "{:?}", s.err);
+    assert!(s.code == 2, "{:?}", s.err);
+    assert!(!s.err.contains('\x1b'), "{:?}", s.err);
+    assert!(!s.err.contains('\u{202e}'), "{:?}", s.err);
 }
 
 #[test]
@@ -64,11 +68,13 @@ fn without_a_server_or_a_token_it_says_what_to_give() {
     let s = run(&["cluster", "list"]);
     // As root another Mainstay of this machine may be the default one.
     if !Path::new("/var/lib/mainstay/server.json").exists() {
-        assert!(s.code == 7 && s.err.contains("MAINSTAY_SERVER"), "{} {}", s.code, s.err);
+        assert!(s.code == 7, "{} {}", s.code, s.err);
+        assert!(s.err.contains("MAINSTAY_SERVER"), "{} {}", s.code, s.err);
     }
     for bad in ["127.0.0.1:8420", "nonsense", "http://", "ftp://127.0.0.1"] {
         let s = run(&["cluster", "list", "--server", bad, "--token", "t"]);
-        assert!(s.code == 2 && s.err.contains("is not an address such as"), "{bad}: {} {}", s.code, s.err);
+        assert!(s.code == 2, "{bad}: {} {}", s.code, s.err);
+        assert!(s.err.contains("is not an address such as"), "{bad}: {} {}", s.code, s.err);
     }
 }
 
@@ -79,13 +85,15 @@ fn a_reader_that_went_away_is_no_error() {
     drop(child.stdout.take());
     let output = child.wait_with_output().unwrap();
     let s = said(&output);
-    assert!(s.code == 0 && s.err.is_empty(), "{} {}", s.code, s.err);
+    assert!(s.code == 0, "{} {}", s.code, s.err);
+    assert!(s.err.is_empty(), "{} {}", s.code, s.err);
 }
 
 #[test]
 fn openapi_prints_the_document() {
     let s = run(&["openapi"]);
     let document: serde_json::Value = serde_json::from_str(&s.out).unwrap();
-    assert!(s.code == 0 && document["openapi"].as_str().unwrap().starts_with("3.1"));
+    assert!(s.code == 0);
+    assert!(document["openapi"].as_str().unwrap().starts_with("3.1"));
     assert!(document["paths"].as_object().unwrap().len() > 20);
 }

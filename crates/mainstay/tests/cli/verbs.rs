@@ -239,7 +239,9 @@ fn every_verb_has_help_with_an_example() {
         let verb: Vec<&str> = words(line)[..2].to_vec();
         let s = run(&[&verb[..], &["--help"]].concat());
         assert_eq!(s.code, 0, "{line}: {}", s.err);
-        assert!(s.out.contains("Usage: mainstay") && s.out.contains("--output") && s.err.is_empty(), "{line}: {}", s.out);
+        assert!(s.out.contains("Usage: mainstay"), "{line}: {}", s.out);
+        assert!(s.out.contains("--output"), "{line}: {}", s.out);
+        assert!(s.err.is_empty(), "{line}: {}", s.out);
         assert!(s.out.contains("Example"), "{line} has no example: {}", s.out);
     }
     for line in
@@ -273,6 +275,7 @@ fn an_unreachable_server_is_7_for_every_verb() {
         let s = run(&[&words(line)[..], &["--server", &server, "--token", "t", "--output", "json"]].concat());
         assert!([7, 2].contains(&s.code), "{line}: {} {}", s.code, s.err);
         assert!(s.code == 7 || line.contains("mainstay-cli-nowhere"), "{line}: {} {}", s.code, s.err);
-        assert!(s.out.is_empty() && s.err.contains("error: "), "{line}: {} {}", s.out, s.err);
+        assert!(s.out.is_empty(), "{line}: {} {}", s.out, s.err);
+        assert!(s.err.contains("error: "), "{line}: {} {}", s.out, s.err);
     }
 }

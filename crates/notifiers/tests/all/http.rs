@@ -49,7 +49,8 @@ impl Receiver {
 
     async fn start(does: Does) -> Receiver {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, got) = (listener.local_addr().unwrap(), Arc::new(Mutex::new(vec![])));
+        let address = listener.local_addr().unwrap();
+        let got = Arc::new(Mutex::new(vec![]));
         let seen = got.clone();
         let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {

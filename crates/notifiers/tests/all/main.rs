@@ -54,7 +54,9 @@ fn email(smtp: String, ca: Option<String>, login: Option<(&str, &str)>) -> Arc<d
 
 fn no_secret_in(e: &Error) {
     let all = format!("{e:?}");
-    assert!(!all.contains(SECRET) && !all.contains("hunter2") && !all.contains("/token-in-path"), "{all}");
+    assert!(!all.contains(SECRET), "{all}");
+    assert!(!all.contains("hunter2"), "{all}");
+    assert!(!all.contains("/token-in-path"), "{all}");
 }
 
 // ---- webhook ----
@@ -62,7 +64,8 @@ fn no_secret_in(e: &Error) {
 #[tokio::test]
 async fn a_webhook_is_signed_over_its_time_and_body() {
     let receiver = Receiver::answering("200 OK").await;
-    let (hook, notice) = (webhook(receiver.url("/token-in-path")), notice());
+    let hook = webhook(receiver.url("/token-in-path"));
+    let notice = notice();
     assert_eq!(hook.send(&notice, NOW).await.unwrap().answer, "200 OK");
     assert_eq!(hook.send(&notice, NOW.plus_seconds(60)).await.unwrap().answer, "200 OK");
     let got = receiver.got();
@@ -95,7 +98,8 @@ async fn webhooks_that_fail_say_how_and_whether_to_try_again() {
         let receiver = Receiver::answering(answer).await;
         let e = webhook(receiver.url("/token-in-path")).send(&notice(), NOW).await.unwrap_err();
         assert_eq!(e.kind, kind, "{answer}: {e}");
-        assert!(e.message.contains(&answer[..3]) && !e.message.contains("private words"), "{e}");
+        assert!(e.message.contains(&answer[..3]), "{e}");
+        assert!(!e.message.contains("private words"), "{e}");
         no_secret_in(&e);
     }
 }
@@ -179,7 +183,8 @@ async fn mail_over_tls_with_a_login() {
         mail.check().await.unwrap();
         assert!(sink.got().is_empty(), "a check sends nothing");
         let said = mail.send(&notice, NOW).await.unwrap().answer;
-        assert!(said.starts_with("250") && said.contains("queued as 7"), "{speaks:?}: {said}");
+        assert!(said.starts_with("250"), "{speaks:?}: {said}");
+        assert!(said.contains("queued as 7"), "{speaks:?}: {said}");
         arrived(&sink, &notice);
         assert!(sink.got()[0].encrypted, "{speaks:?}");
     }
@@ -198,19 +203,23 @@ async fn refused_recipients_do_not_keep_the_mail_from_the_others() {
     let refusals = mixed.send(&notice, NOW).await.unwrap().refusals;
     arrived(&sink, &notice);
     assert_eq!(refusals.len(), 3, "{refusals:?}");
-    assert!(refusals[0].starts_with("gone@example.com: ") && refusals[0].contains("550 no such user"), "{refusals:?}");
+    assert!(refusals[0].starts_with("gone@example.com: "), "{refusals:?}");
+    assert!(refusals[0].contains("550 no such user"), "{refusals:?}");
 
     let e = mail_to(&["gone@example.com", "full@example.com"]).send(&notice, NOW).await.unwrap_err();
-    assert!(e.is_transient() && e.message.contains("452"), "{e}");
+    assert!(e.is_transient(), "{e}");
+    assert!(e.message.contains("452"), "{e}");
     assert_eq!(sink.got().len(), 1);
 }
 
 #[tokio::test]
 async fn a_certificate_nobody_vouches_for_is_refused() {
     for speaks in [Speaks::Tls, Speaks::StartTls] {
-        let (sink, other) = (Sink::new(speaks).start().await, Sink::new(speaks).start().await);
+        let sink = Sink::new(speaks).start().await;
+        let other = Sink::new(speaks).start().await;
         let e = email(sink.url(), Some(other.ca()), None).send(&notice(), NOW).await.unwrap_err();
-        assert!(e.is_transient() && e.message.contains("--ca-file"), "{e}");
+        assert!(e.is_transient(), "{e}");
+        assert!(e.message.contains("--ca-file"), "{e}");
         assert!(sink.got().is_empty());
     }
 }
@@ -236,15 +245,19 @@ async fn mail_servers_that_refuse_put_off_close_or_hang() {
         e
     };
     let e = refused(Speaks::Refuses).await;
-    assert!(e.kind == Kind::Failed && e.message.contains("550") && e.message.contains("no such user"), "{e}");
+    assert!(e.kind == Kind::Failed, "{e}");
+    assert!(e.message.contains("550"), "{e}");
+    assert!(e.message.contains("no such user"), "{e}");
     let e = refused(Speaks::PutsOff).await;
-    assert!(e.kind == Kind::Unavailable && e.message.contains("451"), "{e}");
+    assert!(e.kind == Kind::Unavailable, "{e}");
+    assert!(e.message.contains("451"), "{e}");
     assert_eq!(refused(Speaks::Closes).await.kind, Kind::Unavailable);
     let begun = Instant::now();
     assert!(refused(Speaks::Hangs).await.is_transient());
     assert!(begun.elapsed() < Duration::from_secs(40), "{:?}", begun.elapsed());
     let sink = Sink::new(Speaks::Tls).login("mainstay", "other").start().await;
     let e = email(sink.url(), Some(sink.ca()), Some(("mainstay", "hunter2"))).check().await.unwrap_err();
-    assert!(e.kind == Kind::Failed && e.message.contains("535"), "{e}");
+    assert!(e.kind == Kind::Failed, "{e}");
+    assert!(e.message.contains("535"), "{e}");
     no_secret_in(&e);
 }

@@ -106,9 +106,11 @@ impl<S: Scenario> Trial<'_, S> {
 
     /// Runs the operation with one fault at each of these points. Returns the points that it did not reach.
     async fn play(&self, places: &[Place]) -> Result<Vec<Place>> {
-        let (deep, verdict) = (self.deep, self.verdict.clone());
+        let deep = self.deep;
+        let verdict = self.verdict.clone();
         let left = std::sync::Arc::new(Mutex::new(places.to_vec()));
-        let (to_come, passed) = (left.clone(), Mutex::new(vec![]));
+        let to_come = left.clone();
+        let passed = Mutex::new(vec![]);
         let script = Script::new(move |p: &Point, _| {
             let place = pass(&mut passed.lock(), p);
             if let Some(deep) = deep.filter(|d| d.is_at(p)) {

@@ -66,7 +66,8 @@ async fn a_lease_that_expires_is_taken_over(store: Arc<Store>) {
     assert!(two.world.log().is_empty(), "the lease holds");
     two.clock.0.store(2 * 3_600_000_000, Ordering::Relaxed);
     assert_eq!(two.wait(&id).await.status, Status::Succeeded);
-    assert!(!two.world.saw("make") && two.world.saw("tune"));
+    assert!(!two.world.saw("make"));
+    assert!(two.world.saw("tune"));
 }
 
 async fn a_cancel_reaches_another_runner(store: Arc<Store>) {
@@ -80,7 +81,8 @@ async fn a_cancel_reaches_another_runner(store: Arc<Store>) {
     assert!(two.world.log().is_empty(), "a heart that beats keeps its lease");
     two.runner.cancel(&id, "bob").await.unwrap();
     assert_eq!(two.wait(&id).await.status, Status::Cancelled);
-    assert!(one.world.saw("undo tune") && two.world.log().is_empty());
+    assert!(one.world.saw("undo tune"));
+    assert!(two.world.log().is_empty());
 }
 
 async fn a_commit_that_fails_is_not_repeated_blindly(store: Arc<Store>) {
@@ -145,7 +147,8 @@ async fn a_newer_journal_is_refused_unchanged(store: Arc<Store>) {
     store.run("UPDATE operation_schema SET version = 1000").await;
     let refused = Journal::open(store.clone()).await.err().expect("a newer one is refused");
     assert_eq!(refused.code, "store_too_new");
-    assert!(refused.message.contains("1000") && refused.message.contains("newer Mainstay"), "{refused}");
+    assert!(refused.message.contains("1000"), "{refused}");
+    assert!(refused.message.contains("newer Mainstay"), "{refused}");
     assert_eq!(store.number("SELECT version FROM operation_schema").await, 1000);
 }
 
@@ -219,7 +222,8 @@ fn a_failed_disk_is_fatal() {
         .output()
         .expect("strace is installed");
     let said = String::from_utf8_lossy(&done.stdout);
-    assert!(done.status.success() && said.contains("died of the disk"), "{said}\n{}", String::from_utf8_lossy(&done.stderr));
+    assert!(done.status.success(), "{said}\n{}", String::from_utf8_lossy(&done.stderr));
+    assert!(said.contains("died of the disk"), "{said}\n{}", String::from_utf8_lossy(&done.stderr));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -229,7 +233,8 @@ async fn under_a_failing_disk() {
     }
     let store = Store::sqlite().await;
     let bench = Bench::with(&store, Arc::default(), quick()).await;
-    let (mut refused, mut round) = (None, 0);
+    let mut refused = None;
+    let mut round = 0;
     while refused.is_none() && round < 200 {
         round += 1;
         refused = bench.try_submit("draft", &format!("k{round}"), Lock::Exclusive).await.err();

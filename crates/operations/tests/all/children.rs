@@ -18,7 +18,8 @@ async fn children_work_under_their_parents_lock(store: Arc<Store>) {
     let bench = one_at_a_time(&store).await;
     let view = bench.play("family").await;
     assert_eq!(view.status, Status::Succeeded, "{:?}", view.error);
-    assert!(bench.world.saw("got \"one\"") && bench.world.saw("got \"two\""));
+    assert!(bench.world.saw("got \"one\""));
+    assert!(bench.world.saw("got \"two\""));
     let children = bench.runner.list(Filter { kind: Some("draft".into()), ..Filter::default() }, None, 10).await.unwrap().items;
     assert_eq!(children.len(), 2);
     for child in children {
@@ -35,7 +36,8 @@ async fn a_failed_child_is_the_steps_error(store: Arc<Store>) {
     assert_eq!(error.message, "draft failed: the toy is away");
     assert_eq!(bench.world.times("children"), 1, "the child had its own retries");
     assert_eq!(bench.world.times("raze"), 1, "an undo may run a child too");
-    assert!(store.toys().await.is_empty() && bench.world.things().is_empty());
+    assert!(store.toys().await.is_empty());
+    assert!(bench.world.things().is_empty());
 }
 
 async fn a_cancelled_parent_cancels_its_children(store: Arc<Store>) {
@@ -48,5 +50,6 @@ async fn a_cancelled_parent_cancels_its_children(store: Arc<Store>) {
     assert_eq!(bench.world.times("undo make"), 2);
     let children = bench.runner.list(Filter { status: Some(Status::Cancelled), ..Filter::default() }, None, 10).await.unwrap().items;
     assert_eq!(children.len(), 3);
-    assert!(store.toys().await.is_empty() && bench.world.things().is_empty());
+    assert!(store.toys().await.is_empty());
+    assert!(bench.world.things().is_empty());
 }

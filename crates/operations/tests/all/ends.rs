@@ -53,7 +53,8 @@ async fn succeeds_and_is_watched(store: Arc<Store>) {
     assert!(last.steps.iter().all(|s| s.status == StepStatus::Done && s.started_at.is_some() && s.finished_at >= s.started_at));
     let tune = &last.steps[2];
     assert!(tune.finished_at.unwrap().seconds_since(tune.started_at.unwrap()) >= 0.3, "as long as it talked: {tune:?}");
-    assert!(last.finished_at.unwrap() >= last.created_at && last.point_of_no_return_passed);
+    assert!(last.finished_at.unwrap() >= last.created_at);
+    assert!(last.point_of_no_return_passed);
     assert_eq!(bench.world.log(), ["choose", "make", "tune", "switch", "record", "finished", "finished succeeded"]);
     assert_eq!(store.toys().await, ["a chosen", "a recorded"]);
     assert_eq!(bench.runner.watch(&id).collect::<Vec<_>>().await, std::slice::from_ref(last), "a finished one is shown once");
@@ -71,7 +72,8 @@ async fn unwinds_in_reverse(store: Arc<Store>) {
     assert_eq!(log[4..], undone, "the failed effect is undone too, and first");
     use StepStatus::*;
     assert_eq!(statuses(&view), [Undone, Undone, Undone, Undone, Pending]);
-    assert!(store.toys().await.is_empty() && bench.world.things().is_empty());
+    assert!(store.toys().await.is_empty());
+    assert!(bench.world.things().is_empty());
     assert!(bench.runner.holder("k1").await.unwrap().is_none());
 }
 
@@ -93,7 +95,8 @@ async fn past_the_return_it_is_stuck_until_chosen(store: Arc<Store>) {
     bench.world.when("record", Act::Fail(broken()));
     let stuck = bench.play("build").await;
     assert_eq!((stuck.status, stuck.step.as_deref(), stuck.point_of_no_return_passed), (Status::Stuck, Some("record"), true));
-    assert!(stuck.sentence.contains("record") && stuck.sentence.contains(&format!("retry {}", stuck.id)), "{}", stuck.sentence);
+    assert!(stuck.sentence.contains("record"), "{}", stuck.sentence);
+    assert!(stuck.sentence.contains(&format!("retry {}", stuck.id)), "{}", stuck.sentence);
     assert_eq!(bench.world.times("record"), 3, "tried again although it is no passing error");
     assert_eq!(bench.runner.holder("k1").await.unwrap().map(|h| h.id), Some(stuck.id.clone()));
     let refused = bench.runner.cancel(&stuck.id, "ann").await.unwrap_err();
@@ -105,7 +108,8 @@ async fn past_the_return_it_is_stuck_until_chosen(store: Arc<Store>) {
     let done = bench.wait(&stuck.id).await;
     assert_eq!((done.status, done.error), (Status::Succeeded, None));
     assert_eq!(store.toys().await, ["a chosen", "a recorded"]);
-    assert!(bench.world.saw("finished stuck") && bench.world.saw("finished succeeded"));
+    assert!(bench.world.saw("finished stuck"));
+    assert!(bench.world.saw("finished succeeded"));
     for refused in [
         bench.runner.retry(&stuck.id, "ann").await,
         bench.runner.skip(&stuck.id, "ann").await,
@@ -134,7 +138,8 @@ async fn a_stuck_operation_can_be_abandoned(store: Arc<Store>) {
     assert_eq!(gone.status, Status::Failed);
     let error = gone.error.unwrap();
     assert_eq!(error.code, "abandoned");
-    assert!(error.message.contains("bob") && error.message.contains("the toy broke"), "{error}");
+    assert!(error.message.contains("bob"), "{error}");
+    assert!(error.message.contains("the toy broke"), "{error}");
     assert!(bench.world.saw("finished abandoned"));
     assert!(bench.runner.holder("k1").await.unwrap().is_none(), "the lock is free");
     assert_eq!(store.toys().await, ["a chosen"], "and the world is as it was left");
@@ -152,7 +157,8 @@ async fn a_stuck_undo_can_be_retried_and_skipped(store: Arc<Store>) {
     bench.runner.retry(&stuck.id, "ann").await.unwrap();
     let view = bench.wait(&stuck.id).await;
     assert_eq!((view.status, view.error.unwrap().code.as_str()), (Status::Failed, "broken"), "the cause is not forgotten");
-    assert!(store.toys().await.is_empty() && bench.world.things().is_empty());
+    assert!(store.toys().await.is_empty());
+    assert!(bench.world.things().is_empty());
 
     bench.world.when("switch", Act::Fail(broken()));
     bench.world.when("undo make", Act::Fail(away()));
@@ -171,8 +177,10 @@ async fn a_cancel_before_the_return_unwinds(store: Arc<Store>) {
     bench.runner.cancel(&id, "bob").await.unwrap();
     let view = bench.wait(&id).await;
     assert_eq!((view.status, view.error.clone(), view.sentence.as_str()), (Status::Cancelled, None, "cancelled by bob"));
-    assert!(bench.world.saw("undo tune") && bench.world.saw("finished cancelled"));
-    assert!(store.toys().await.is_empty() && bench.world.things().is_empty());
+    assert!(bench.world.saw("undo tune"));
+    assert!(bench.world.saw("finished cancelled"));
+    assert!(store.toys().await.is_empty());
+    assert!(bench.world.things().is_empty());
     let again = bench.runner.cancel(&id, "bob").await.unwrap_err();
     assert_eq!(again.code, "already_finished");
 }
@@ -220,7 +228,8 @@ async fn a_panic_is_a_failure(store: Arc<Store>) {
         bench.world.when(step, Act::Panic);
         let view = bench.play("draft").await;
         assert_eq!((view.status, view.error.unwrap().kind), (Status::Failed, Kind::Internal), "{step}");
-        assert!(store.toys().await.is_empty() && bench.world.things().is_empty());
+        assert!(store.toys().await.is_empty());
+        assert!(bench.world.things().is_empty());
     }
 }
 
@@ -241,7 +250,8 @@ async fn the_last_note_may_fail(store: Arc<Store>) {
     bench.world.when("finished", Act::FailTimes(1, broken()));
     let view = bench.play("draft").await;
     assert_eq!((view.status, view.error.unwrap().code.as_str()), (Status::Failed, "broken"));
-    assert!(store.toys().await.is_empty() && bench.world.things().is_empty());
+    assert!(store.toys().await.is_empty());
+    assert!(bench.world.things().is_empty());
     bench.world.when("finished", Act::Fail(broken()));
     let view = bench.play("build").await;
     assert_eq!(view.status, Status::Stuck);

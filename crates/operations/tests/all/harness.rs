@@ -66,7 +66,8 @@ async fn sound_operations_survive_everything(store: Arc<Store>) {
         assert_eq!(points("fail_each_step"), failures, "{kind}");
         assert_eq!(points("undo_fails"), undos, "{kind}");
         assert!(points("crash_everywhere") > 40, "{reports:?}");
-        assert!(points("lost_reply") > 20 && points("run_twice") > 5, "{reports:?}");
+        assert!(points("lost_reply") > 20, "{reports:?}");
+        assert!(points("run_twice") > 5, "{reports:?}");
     }
 }
 
@@ -80,12 +81,15 @@ async fn known_faults_are_caught(store: Arc<Store>) {
     let forgetful = toy("draft_forgetful", &store);
     let calm = harness::undisturbed(&forgetful).await.unwrap();
     let forgetful = message(harness::fail_each_step(&forgetful, &calm).await);
-    assert!(forgetful.contains("draft_forgetful") && forgetful.contains("make fails") && forgetful.contains("--- found"), "{forgetful}");
+    assert!(forgetful.contains("draft_forgetful"), "{forgetful}");
+    assert!(forgetful.contains("make fails"), "{forgetful}");
+    assert!(forgetful.contains("--- found"), "{forgetful}");
 
     let counting = toy("build_counting", &store);
     let calm = harness::undisturbed(&counting).await.unwrap();
     let twice = message(harness::run_twice(&counting, &calm).await);
-    assert!(twice.contains("every effect twice") && twice.contains("a×2"), "{twice}");
+    assert!(twice.contains("every effect twice"), "{twice}");
+    assert!(twice.contains("a×2"), "{twice}");
     let crash = message(harness::crash_everywhere(&counting, &calm).await);
     assert!(crash.contains("(make AfterEffectBeforeRecord)"), "{crash}");
     let lost = message(harness::lost_reply(&counting, &calm).await);

@@ -17,7 +17,9 @@ async fn listed(bench: &Bench, filter: Filter) -> Vec<OperationId> {
 async fn old_ones_are_deleted_but_not_the_newest_or_the_active(store: Arc<Store>) {
     let bench = Bench::new(&store).await;
     bench.world.when("switch", Act::Fail(Error::failed("broken".into(), "the toy broke")));
-    let (first, second, third) = (bench.play("draft").await, bench.play("draft").await, bench.play("draft").await);
+    let first = bench.play("draft").await;
+    let second = bench.play("draft").await;
+    let third = bench.play("draft").await;
     assert_eq!(bench.runner.active_since().await, Ok(None));
     bench.world.when("undo make", Act::Fail(Error::failed("jammed".into(), "the toy jammed")));
     let stuck = bench.play("draft").await;

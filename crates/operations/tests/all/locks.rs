@@ -70,8 +70,10 @@ async fn shared_and_exclusive_never_meet(store: Arc<Store>) {
         let locks = (0..8).map(|i| if i % 2 == 0 { Lock::Shared } else { Lock::Exclusive });
         let all = futures::future::join_all(locks.map(|lock| bench.try_submit("draft", &key, lock))).await;
         let got: Vec<bool> = all.iter().map(|r| r.is_ok()).collect();
-        let (shared, exclusive) = (got.iter().step_by(2).filter(|g| **g).count(), got.iter().skip(1).step_by(2).filter(|g| **g).count());
-        assert!(exclusive <= 1 && (exclusive == 0) == (shared > 0), "{shared} shared beside {exclusive} exclusive");
+        let shared = got.iter().step_by(2).filter(|g| **g).count();
+        let exclusive = got.iter().skip(1).step_by(2).filter(|g| **g).count();
+        assert!(exclusive <= 1, "{shared} shared beside {exclusive} exclusive");
+        assert!((exclusive == 0) == (shared > 0), "{shared} shared beside {exclusive} exclusive");
     }
 }
 
@@ -148,7 +150,8 @@ async fn lists_are_filtered_and_paged(store: Arc<Store>) {
     assert_eq!(list(Filter { project: Some("shop".into()), active_only: true, ..Filter::default() }).await.len(), 7);
     assert_eq!(list(Filter { project: Some("other".into()), ..Filter::default() }).await.len(), 0);
     assert_eq!(list(Filter { status: Some(Status::Succeeded), ..Filter::default() }).await.len(), 0);
-    let (mut cursor, mut seen): (Option<String>, Vec<_>) = (None, vec![]);
+    let mut cursor: Option<String> = None;
+    let mut seen: Vec<_> = vec![];
     loop {
         let page = bench.runner.list(Filter::default(), cursor.as_deref(), 3).await.unwrap();
         seen.extend(page.items.into_iter().map(|v| v.id));

@@ -110,7 +110,8 @@ async fn a_parent_is_stuck_with_its_child(store: Arc<Store>) {
     bench.world.calm();
     bench.runner.retry(&parent.id, "ann").await.unwrap();
     // They were being undone, and are now; so is the parent, whichever ends first.
-    let (end, left) = (bench.wait(&parent.id).await, (store.toys().await.len(), bench.world.things().len()));
+    let end = bench.wait(&parent.id).await;
+    let left = (store.toys().await.len(), bench.world.things().len());
     assert_eq!((end.status, left), (Status::Failed, (0, 0)));
     assert!(end.error.unwrap().message.contains("the toy broke"), "{}", end.sentence);
 }
@@ -132,7 +133,8 @@ async fn a_parent_goes_on_when_its_child_does(store: Arc<Store>) {
         end = bench.wait(&parent.id).await;
     }
     assert_eq!(end.status, Status::Failed, "{}", end.sentence);
-    assert!(store.toys().await.is_empty() && bench.world.things().is_empty());
+    assert!(store.toys().await.is_empty());
+    assert!(bench.world.things().is_empty());
 }
 
 /// Between hearing of its stuck children and noting that it is stuck with them.

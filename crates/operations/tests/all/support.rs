@@ -53,7 +53,8 @@ impl Database for Store {
             return Err(Error::unavailable(ErrorCode::StoreUnavailable, "the store is away"));
         }
         // In a task, as the real store does: dropped halfway, sqlx leaves the transaction open for the pool's next reader.
-        let (pool, begin) = (self.pool.clone(), self.begin);
+        let pool = self.pool.clone();
+        let begin = self.begin;
         tokio::spawn(async move { pool.begin_with(begin).await })
             .await
             .unwrap()

@@ -70,8 +70,11 @@ mod tests {
 
     #[test]
     fn the_newest_that_most_storages_hold() {
-        let (a, b) = (StorageId::new(), StorageId::new());
-        let (new, older, oldest) = (made("x-1", &[&a]), made("x-1", &[&a, &b]), made("x-1", &[&a, &b]));
+        let a = StorageId::new();
+        let b = StorageId::new();
+        let new = made("x-1", &[&a]);
+        let older = made("x-1", &[&a, &b]);
+        let oldest = made("x-1", &[&a, &b]);
         let all = [new.clone(), older.clone(), oldest];
         let both = choose(&all, &[a.clone(), b.clone()], "x-1").unwrap();
         assert_eq!((both.backup, both.snapshots.iter().flatten().count()), (older.id, 2));
@@ -91,13 +94,17 @@ mod tests {
         };
         let before = on(None);
         let bad = on(Some(&before));
-        let (first, full) = (on(Some(&bad)), on(None));
-        let (second, other, gone) = (on(Some(&first)), on(Some(&full)), on(Some(&first)));
+        let first = on(Some(&bad));
+        let full = on(None);
+        let second = on(Some(&first));
+        let other = on(Some(&full));
+        let gone = on(Some(&first));
         let lost = on(Some(&gone));
         let all = [&lost, &other, &second, &full, &first, &bad, &before].map(Clone::clone);
         assert_eq!(built_on(&all, &bad.id), [first.id.clone(), second.id, lost.id.clone()]);
         assert_eq!(built_on(&all, &other.id), std::slice::from_ref(&lost.id), "its base is unknown, and it was made later");
-        assert!(built_on(&all, &lost.id).is_empty() && built_on(&all, &BackupId::new()).is_empty());
+        assert!(built_on(&all, &lost.id).is_empty());
+        assert!(built_on(&all, &BackupId::new()).is_empty());
     }
 
     #[test]

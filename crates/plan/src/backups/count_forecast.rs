@@ -59,7 +59,8 @@ mod tests {
         ] {
             let found = in_a_year(&daily, &retention, now).unwrap();
             let age = (found.at.micros() - found.oldest.unwrap().micros()) / 86_400_000_000;
-            assert!(found.backups.abs_diff(backups) <= 2 && (age - days).abs() <= 31, "{retention:?}: {found:?}, {age} days");
+            assert!(found.backups.abs_diff(backups) <= 2, "{retention:?}: {found:?}, {age} days");
+            assert!((age - days).abs() <= 31, "{retention:?}: {found:?}, {age} days");
         }
     }
 }

@@ -92,10 +92,8 @@ mod tests {
             "{one}"
         );
         let many = emptied(&[0; 7].map(|_| table("a", 40_960))).unwrap();
-        assert!(
-            many.starts_with("7 unlogged tables are empty afterwards, up to 280 KB: a (40 KB); ") && many.contains("and 2 more;"),
-            "{many}"
-        );
+        assert!(many.starts_with("7 unlogged tables are empty afterwards, up to 280 KB: a (40 KB); "), "{many}");
+        assert!(many.contains("and 2 more;"), "{many}");
     }
 
     #[test]
@@ -119,7 +117,8 @@ mod tests {
             Facts { damaged: vec![DamagedTable { name: "q".into(), file: "f".into(), blocks: vec![1], count: 1 }], ..Facts::default() };
         let copies = vec![backups::good_copy(&StorageId::new())];
         let doubtful = |facts| Backup { proof: Proof::Suspicious, copies: copies.clone(), ..backups::backup(1, facts) };
-        assert!(is_damaged(&doubtful(facts.clone())) && !test_schedule::is_doubtful(&doubtful(facts)));
+        assert!(is_damaged(&doubtful(facts.clone())));
+        assert!(!test_schedule::is_doubtful(&doubtful(facts)));
         assert!(test_schedule::is_doubtful(&doubtful(Facts::default())));
     }
 

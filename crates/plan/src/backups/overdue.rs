@@ -235,7 +235,8 @@ fn schedule_overdue(schedule: &Schedule, found: &BackupSummary, intervals: &mut 
         return None;
     }
     let last = last.map_or("there is none".into(), |t| format!("the last one is from {t}"));
-    let (name, owner) = (&schedule.name, &schedule.owner);
+    let name = &schedule.name;
+    let owner = &schedule.owner;
     Some(format!("schedule {name} of {owner} should make a good backup in all its storages every {}, but {last}", span(interval)))
 }
 

@@ -65,7 +65,8 @@ mod tests {
     #[test]
     fn by_what_earlier_ones_added() {
         use BackupStatus::{Completed, Failed};
-        let (a, b) = (StorageId::new(), StorageId::new());
+        let a = StorageId::new();
+        let b = StorageId::new();
         let first = stored(&[(&a, Some(1000), Completed), (&b, Some(900), Completed)]);
         let second = stored(&[(&a, Some(40), Completed), (&b, None, Failed)]);
         let all = [second.clone(), first.clone()];
@@ -90,10 +91,12 @@ mod tests {
             assert_eq!(verdict.is_ok(), sane, "{seconds}");
             if let Err(e) = verdict {
                 let told = [now.to_string(), finished.to_string(), newest.id.to_string()].iter().all(|word| e.message.contains(word));
-                assert!(told && !e.is_transient(), "{e:?}");
+                assert!(told, "{e:?}");
+                assert!(!e.is_transient(), "{e:?}");
             }
         }
         newest.finished_at = None;
-        assert!(clock_is_sane(Time(0), Some(&newest)).is_ok() && clock_is_sane(Time(0), None).is_ok());
+        assert!(clock_is_sane(Time(0), Some(&newest)).is_ok());
+        assert!(clock_is_sane(Time(0), None).is_ok());
     }
 }

@@ -110,7 +110,8 @@ fn three_two_one(all: &[&Kept]) -> String {
         return format!("All backups of the last {RECENT_DAYS} days are on this host. Add off-site storage.");
     }
     let far = elsewhere.iter().find_map(|c| c.region.as_deref());
-    let (count, kinds) = (copies.len() + 1, copies.iter().map(|c| c.kind.as_str()).chain([HERE]).collect::<BTreeSet<_>>());
+    let count = copies.len() + 1;
+    let kinds = copies.iter().map(|c| c.kind.as_str()).chain([HERE]).collect::<BTreeSet<_>>();
     let missing = [
         (count < 3).then_some("one more copy"),
         far.is_none().then_some("a region label on the off-site storage (`storage set --region`)"),
@@ -158,15 +159,14 @@ mod tests {
             |newest: Option<DrillRecord>, passed: Option<DrillRecord>| sentence(Some(Time(0)), None, 1, 2, &Drills { newest, passed });
         let passed = Some(drill(DrillResult::Passed, Some(41.2), None));
         let s = said(passed.clone(), passed.clone());
-        assert!(s.contains("1 of 2 copies verified") && s.ends_with("restore tested in 41 s."), "{s}");
+        assert!(s.contains("1 of 2 copies verified"), "{s}");
+        assert!(s.ends_with("restore tested in 41 s."), "{s}");
         assert!(said(None, None).contains("restore not tested yet"));
         let full = Some(drill(DrillResult::NotDone, None, Some("not enough disk space on the host: 9 bytes are needed")));
         assert!(said(full.clone(), None).contains("restore not tested yet (not enough disk space on the host)"));
         let s = said(full, passed.clone());
-        assert!(
-            s.contains("restore not tested since") && s.contains("(not enough disk space on the host); the last successful test took 41 s"),
-            "{s}"
-        );
+        assert!(s.contains("restore not tested since"), "{s}");
+        assert!(s.contains("(not enough disk space on the host); the last successful test took 41 s"), "{s}");
         assert!(said(Some(drill(DrillResult::Failed, None, Some("rows"))), passed).contains("failed"));
     }
 
@@ -193,7 +193,10 @@ mod tests {
         };
         let borg_here = Kept { is_here: true, ..at("borg", Some("cellar")) };
         assert!(three_two_one(&[&at("local", None), &borg_here]).contains("are on this host"));
-        let (here, labelled, far, nowhere) = (at("local", None), at("local", Some("moon")), at("s3", Some("eu")), at("s3", None));
+        let here = at("local", None);
+        let labelled = at("local", Some("moon"));
+        let far = at("s3", Some("eu"));
+        let nowhere = at("s3", None);
         assert!(three_two_one(&[]).contains("No good backup"));
         assert!(three_two_one(&[&here, &labelled]).contains("Add off-site storage"));
         let beside = at(SNAPSHOT, Some("eu"));

@@ -307,7 +307,8 @@ impl<'a> Decision<'a> {
 
     fn decided(self) -> Plan {
         let mut plan = Plan::default();
-        let (mut going, mut good) = (0, 0);
+        let mut going = 0;
+        let mut good = 0;
         for (item, kept) in self.items.into_iter().zip(self.kept) {
             good += usize::from(item.lane == Lane::Good);
             match kept {

@@ -172,7 +172,8 @@ pub fn decide(now: Time, schedule: &Schedule, rules: Rules) -> Result<Decision> 
 /// The latest slots that are due, and how many older ones there are.
 fn due(schedule: &Schedule, after: Time, until: Time) -> Result<(VecDeque<Time>, u64)> {
     let from = after.max(until.plus_days(-LOOK_BACK_DAYS));
-    let (mut newest, mut uncounted) = (VecDeque::new(), 0);
+    let mut newest = VecDeque::new();
+    let mut uncounted = 0;
     for slot in slots(&schedule.timing, from)?.take_while(|slot| *slot <= until) {
         newest.push_back(slot);
         if newest.len() > MISSED + 1 {

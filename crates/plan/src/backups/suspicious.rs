@@ -54,8 +54,10 @@ const COUNTED: [(&str, &str, bool); 3] = [("keys.", "keys", true), ("tables.", "
 
 fn fewer(facts: &Facts, was: &Facts) -> Option<String> {
     COUNTED.iter().find_map(|(prefix, noun, none_is_zero)| {
-        let (now, then) = (counts(facts, prefix), counts(was, prefix));
-        let (mut rows, mut before) = (0u64, 0u64);
+        let now = counts(facts, prefix);
+        let then = counts(was, prefix);
+        let mut rows = 0u64;
+        let mut before = 0u64;
         for (name, count) in &then {
             let Some(now) = now.get(name).copied().or(none_is_zero.then_some(0)) else { continue };
             (rows, before) = (rows.saturating_add(now), before.saturating_add(*count));
@@ -193,8 +195,10 @@ mod tests {
         let earlier = |rows| counted(&[("tables.shop", 4)], &[("rows.shop", rows), ("rows.shop.public.a", rows)]);
         assert!(!fewer(&earlier(0), &earlier(5000)));
         // The numbers of a busy server are estimates, those of a quiet one are exact too.
-        let (quiet, busy) = (counted(&[("keys.db0", 100)], &[("keys.db0", 100)]), counted(&[], &[("keys.db0", 60)]));
-        assert!(!fewer(&busy, &quiet) && fewer(&counted(&[], &[]), &quiet));
+        let quiet = counted(&[("keys.db0", 100)], &[("keys.db0", 100)]);
+        let busy = counted(&[], &[("keys.db0", 60)]);
+        assert!(!fewer(&busy, &quiet));
+        assert!(fewer(&counted(&[], &[]), &quiet));
         assert!(!fewer(&counted(&[], &[("keys.db1", 100)]), &quiet), "moved to another database");
     }
 
@@ -225,11 +229,15 @@ mod tests {
             until: None,
         };
         let by = |restores: &[Restore]| measure(Some(last.clone()), restores).is_some();
-        assert!(by(&[]) && by(&[restore(9, RestoreStatus::Completed)]) && by(&[restore(11, RestoreStatus::Failed)]));
-        assert!(!by(&[restore(11, RestoreStatus::Completed)]) && !by(&[restore(11, RestoreStatus::Undone)]));
+        assert!(by(&[]));
+        assert!(by(&[restore(9, RestoreStatus::Completed)]));
+        assert!(by(&[restore(11, RestoreStatus::Failed)]));
+        assert!(!by(&[restore(11, RestoreStatus::Completed)]));
+        assert!(!by(&[restore(11, RestoreStatus::Undone)]));
         assert_eq!(measure(Some(made(10, backup::BackupKind::PreRestore)), &[]), None);
 
-        let (first, second) = (restore(11, RestoreStatus::Completed), restore(12, RestoreStatus::Completed));
+        let first = restore(11, RestoreStatus::Completed);
+        let second = restore(12, RestoreStatus::Completed);
         assert_eq!(source(&[first.clone(), second.clone(), restore(13, RestoreStatus::Failed)]), Some(&second));
         assert_eq!(source(&[first, restore(12, RestoreStatus::Undone)]), None, "what was there before is unknown");
     }

@@ -14,7 +14,8 @@ pub fn changed(cluster: &Cluster, nodes: &[(&Node, &Observed)]) -> Option<String
     let affected = nodes.iter().filter_map(|(node, seen)| Some((node, seen.changed_collations.as_ref().filter(|all| !all.is_empty())?)));
     let (node, all) = affected.min_by_key(|(node, _)| cluster.role_of(&node.id) != NodeRole::Primary)?;
     let more = if all.len() > NAMED { format!("; and {} more", all.len() - NAMED) } else { String::new() };
-    let (name, which) = (&node.name, format!("{}{more}", all[..all.len().min(NAMED)].join("; ")));
+    let name = &node.name;
+    let which = format!("{}{more}", all[..all.len().min(NAMED)].join("; "));
     Some(match cluster.role_of(&node.id) {
         NodeRole::Primary => format!(
             "the rules for sorting text have changed on {name} ({which}), so queries may miss rows and unique indexes may accept \

@@ -56,7 +56,8 @@ fn plan(name: &str, item: &Item) -> Result<SizePlan, Fault> {
         let meant = nearest(field, FIELDS.into_iter()).map(|near| format!("; did you mean {near}?")).unwrap_or_default();
         return Err(Fault::of(value, format!("a plan has no \"{}\"{meant}", shown(field))));
     }
-    let (memory, disk) = (size(table, "memory")?, size(table, "disk")?);
+    let memory = size(table, "memory")?;
+    let disk = size(table, "disk")?;
     Ok(sized(name, cpus(table)?, memory, disk, price(table)?))
 }
 
@@ -132,7 +133,8 @@ mod tests {
         ] {
             let good = "[small]\ncpus = 1\nmemory = \"2GB\"\ndisk = \"20GB\"\n";
             let said = read(&format!("{good}{text}")).unwrap_err();
-            assert!(said.starts_with(&format!("line {line}: ")) && said.contains(why), "{text}: {said}");
+            assert!(said.starts_with(&format!("line {line}: ")), "{text}: {said}");
+            assert!(said.contains(why), "{text}: {said}");
         }
         assert!(read("cpus = 1\n").unwrap_err().starts_with("line 1: \"cpus\" belongs to no plan"));
     }

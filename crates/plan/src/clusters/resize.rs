@@ -55,7 +55,9 @@ impl SizeWish {
 
 /// `the plan small (1 CPU, 2 GiB of memory, 20 GiB of disk space)`
 pub fn in_words(size: &SizePlan) -> String {
-    let (cpus, memory, disk) = (mainstay_model::text::count(size.cpus, "CPU"), about(size.memory_bytes), about(size.storage_bytes));
+    let cpus = mainstay_model::text::count(size.cpus, "CPU");
+    let memory = about(size.memory_bytes);
+    let disk = about(size.storage_bytes);
     let amounts = if size.shared { "no limits".into() } else { format!("{cpus}, {memory} of memory, {disk} of disk space") };
     format!("the plan {} ({amounts})", size.name)
 }
@@ -66,7 +68,8 @@ pub fn changes(cluster: &Cluster, old: &[RecommendedSetting], new: &[Recommended
     let names: BTreeSet<&String> = old.iter().chain(new).map(|r| &r.name).chain(cluster.setup.reasons.keys()).collect();
     let change = |name: &String| {
         let [old, new] = [old, new].map(|all| all.iter().find(|r| r.name == *name));
-        let (now, wanted) = (cluster.settings.get(name), new.map(|r| &r.value));
+        let now = cluster.settings.get(name);
+        let wanted = new.map(|r| &r.value);
         let is_left_out = now.is_none() && old.map(|r| &r.value) == wanted;
         (!cluster.is_chosen(name) && !is_left_out).then(|| (name.clone(), new.cloned()))
     };

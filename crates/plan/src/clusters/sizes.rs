@@ -62,7 +62,8 @@ fn fits(wanted: u64, there: u64) -> bool {
 pub fn together(plan: &SizePlan, nodes: u32, host: &HostFacts) -> Option<String> {
     let all = plan.memory_bytes.saturating_mul(nodes.into());
     (nodes > 1 && !fits(all, host.memory_bytes)).then(|| {
-        let (all, there) = (about(all), about(host.memory_bytes));
+        let all = about(all);
+        let there = about(host.memory_bytes);
         format!("{nodes} nodes of the plan {} need {all} of memory together, but this host has {there}", plan.name)
     })
 }

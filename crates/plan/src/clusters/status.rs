@@ -242,7 +242,8 @@ mod tests {
     #[test]
     fn clusters() {
         let row = |role, status| ("abc-1".to_string(), role, status, None);
-        let (p, r) = (NodeRole::Primary, NodeRole::Replica);
+        let p = NodeRole::Primary;
+        let r = NodeRole::Replica;
         let cases = [
             (vec![row(p, NodeStatus::Running)], ClusterStatus::Running),
             (vec![row(p, NodeStatus::Running), row(r, NodeStatus::Running)], ClusterStatus::Running),

@@ -86,14 +86,16 @@ pub fn bad_build<'a>(cluster: &'a Cluster, pending: &Pending) -> Option<&'a BadB
 
 impl Pending {
     pub fn sentences(&self, cluster: &Cluster, now: Time) -> Vec<PendingUpdate> {
-        let (name, version) = (&cluster.name, &cluster.version);
+        let name = &cluster.name;
+        let version = &cluster.version;
         let window = cluster.setup.maintenance_window.as_ref();
         let upgrades = window.is_some_and(|wanted| wanted.auto_upgrade);
         let way = |is_automatic: bool, command: &str| match is_automatic {
             true => format!("the next maintenance window applies that, or now: mainstay cluster {command}"),
             false => format!("to apply that: mainstay cluster {command}"),
         };
-        let (restart, upgrade) = (format!("restart {name}"), format!("upgrade {name}"));
+        let restart = format!("restart {name}");
+        let upgrade = format!("upgrade {name}");
         let new_build = self.new_build.as_ref().map(|to| {
             let is_automatic = upgrades && bad_build(cluster, self).is_none();
             format!("{} is available; {}", target(version, to), way(is_automatic, &format!("{upgrade} --to {to}")))
@@ -183,8 +185,10 @@ mod tests {
 
     #[test]
     fn a_patch_keeps_the_series() {
-        assert!(is_patch("7.0.15", "7.0.16", Some(2)) && is_patch("7.0.15", "7.0.15", None));
-        assert!(!is_patch("7.0.15", "8.0.2", Some(2)) && !is_patch("7.0.15", "7.0.16", None));
+        assert!(is_patch("7.0.15", "7.0.16", Some(2)));
+        assert!(is_patch("7.0.15", "7.0.15", None));
+        assert!(!is_patch("7.0.15", "8.0.2", Some(2)));
+        assert!(!is_patch("7.0.15", "7.0.16", None));
     }
 
     #[test]

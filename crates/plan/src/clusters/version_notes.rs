@@ -25,7 +25,8 @@ pub fn unscheduled(cluster: &Cluster) -> Option<String> {
 
 /// A package that was upgraded while the cluster ran.
 fn package(cluster: &Cluster, installed: &[String]) -> Option<String> {
-    let (name, version) = (&cluster.name, &cluster.version);
+    let name = &cluster.name;
+    let version = &cluster.version;
     let installed: Vec<&str> = installed.iter().map(String::as_str).filter(|version| !is_pinned(version)).collect();
     if is_pinned(version) || installed.is_empty() || installed.contains(&version.as_str()) {
         return None;
@@ -37,7 +38,8 @@ fn package(cluster: &Cluster, installed: &[String]) -> Option<String> {
 fn planned(cluster: &Cluster, now: Time) -> Option<String> {
     let planned = cluster.setup.planned_upgrade.as_ref()?;
     let begins = schedule::window(&planned.window, now).ok()??;
-    let (version, name) = (&planned.version, &cluster.name);
+    let version = &planned.version;
+    let name = &cluster.name;
     Some(format!("upgrades to version {version} at {begins}; to cancel: mainstay cluster upgrade {name} --cancel"))
 }
 
@@ -46,7 +48,8 @@ pub fn maintenance_at(cluster: &Cluster, now: Time) -> Option<Time> {
 }
 
 fn maintenance(cluster: &Cluster, now: Time) -> Option<String> {
-    let (planned, begins) = (cluster.setup.maintenance.as_ref()?, maintenance_at(cluster, now)?);
+    let planned = cluster.setup.maintenance.as_ref()?;
+    let begins = maintenance_at(cluster, now)?;
     let (verb, what) =
         planned.size.as_ref().map_or(("restart", String::new()), |size| ("resize", format!(" to {}", super::resize::in_words(size))));
     let problem = planned.problem.as_ref().map(|why| format!(", as it could not start before ({why})")).unwrap_or_default();

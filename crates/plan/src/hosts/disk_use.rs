@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn everything_but_the_node_itself_reads_its_log() {
-        let (first, second) = (NodeId::new(), NodeId::new());
+        let first = NodeId::new();
+        let second = NodeId::new();
         let reached = |readers: &ClusterReaders| readers.of_node(&first).iter().map(|reader| reader.reached).collect::<Vec<_>>();
         let mut readers = ClusterReaders { nodes: vec![(first.clone(), "shop-1".into(), 9)], ..ClusterReaders::default() };
         assert!(reached(&readers).is_empty());

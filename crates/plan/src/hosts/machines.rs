@@ -135,7 +135,8 @@ mod tests {
             (MachineFacts { is_packaged: true, ..fit.clone() }, Some("apt")),
         ] {
             let why = check(&facts, "x86_64").err().map(|e| e.message);
-            assert!(why.is_some() == word.is_some() && why.iter().zip(word).all(|(why, word)| why.contains(word)), "{facts:?}: {why:?}");
+            assert!(why.is_some() == word.is_some(), "{facts:?}: {why:?}");
+            assert!(why.iter().zip(word).all(|(why, word)| why.contains(word)), "{facts:?}: {why:?}");
         }
     }
 
@@ -153,13 +154,16 @@ mod tests {
         ] {
             let etcd = MachineEtcd { installed: installed.map(String::from), has_apt, package: package.map(String::from) };
             let why = check_etcd(&etcd, has_build).err().map(|e| e.message);
-            assert!(why.is_some() == word.is_some() && why.iter().zip(word).all(|(why, word)| why.contains(word)), "{etcd:?}: {why:?}");
+            assert!(why.is_some() == word.is_some(), "{etcd:?}: {why:?}");
+            assert!(why.iter().zip(word).all(|(why, word)| why.contains(word)), "{etcd:?}: {why:?}");
         }
     }
 
     #[test]
     fn only_a_public_address_is_announced_to_a_public_host() {
-        let (public, other, private) = ([203, 0, 113, 1].into(), [198, 51, 100, 1].into(), [10, 0, 0, 1].into());
+        let public = [203, 0, 113, 1].into();
+        let other = [198, 51, 100, 1].into();
+        let private = [10, 0, 0, 1].into();
         assert_eq!([announced(public, other), announced(private, other), announced(public, private)], [Some(other), None, None]);
     }
 

@@ -71,7 +71,8 @@ pub fn place_shards(rooms: &[Room], names: &[String], primaries: &[Option<HostId
     while names.is_empty() && (ring.is_empty() || ring.len() < rooms.iter().filter(|room| room.unfit.is_none()).count()) {
         ring.push(best(rooms, &ring, 0)?);
     }
-    let (mut primaries, mut taken) = (primaries.to_vec(), Vec::<&Room>::new());
+    let mut primaries = primaries.to_vec();
+    let mut taken = Vec::<&Room>::new();
     for _ in 0..shards {
         let first = (0..ring.len()).min_by_key(|n| primaries.iter().filter(|key| **key == ring[*n].key).count()).unwrap_or(0);
         primaries.push(ring[first].key.clone());
@@ -198,7 +199,8 @@ mod tests {
         assert_eq!([placed("a b", 2, "B", false), placed("a b", 2, "b a", false), placed("a/x/3 b", 3, "", true)], ["b b", "b a", "b b b"]);
         assert_eq!(placed("a b", 1, "c", false), "there is no host \"c\"; the hosts are a, b");
         assert_eq!(placed("a !b", 1, "b", false), "host b cannot take the node: it is drained");
-        assert!(placed("a b", 3, "a b", false).contains("one for each") && placed("a b", 2, "a b", true).contains("on one host"));
+        assert!(placed("a b", 3, "a b", false).contains("one for each"));
+        assert!(placed("a b", 2, "a b", true).contains("on one host"));
     }
 
     #[test]
@@ -212,7 +214,8 @@ mod tests {
         ] {
             let Placement { names, warnings, .. } = place_shards(&rooms(hosts), &[], &[], shards, 2).unwrap();
             assert_eq!(names.join(" "), expected);
-            assert!(warnings.concat().contains(warning) && warnings.is_empty() == warning.is_empty(), "{hosts}: {warnings:?}");
+            assert!(warnings.concat().contains(warning), "{hosts}: {warnings:?}");
+            assert!(warnings.is_empty() == warning.is_empty(), "{hosts}: {warnings:?}");
         }
     }
 

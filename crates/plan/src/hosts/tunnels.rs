@@ -34,7 +34,8 @@ pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> Tunnels {
 /// ports.
 pub fn peers(host: &Host, nodes: &[Node], engines: &BTreeMap<ClusterId, String>) -> Vec<Peer> {
     let with = |is_here: bool| nodes.iter().filter(|n| (n.host == host.key()) == is_here).map(|n| &n.cluster).collect::<BTreeSet<_>>();
-    let (here, elsewhere) = (with(true), with(false));
+    let here = with(true);
+    let elsewhere = with(false);
     let peer = |node: &Node| {
         let address = SocketAddr::new(node.address.host.parse().ok()?, node.address.port);
         Some((node.created_at, Peer { engine: engines.get(&node.cluster)?.clone(), node: node.id.clone(), address }))
@@ -72,13 +73,15 @@ mod tests {
     }
 
     fn node(cluster: &ClusterId, host: &Host, port: u16) -> Node {
-        let (id, address) = (NodeId::new(), SocketAddress { host: "127.64.0.2".into(), port });
+        let id = NodeId::new();
+        let address = SocketAddress { host: "127.64.0.2".into(), port };
         Node { id, cluster: cluster.clone(), name: String::new(), number: 1, host: host.key(), address, phase: None, created_at: Time(0) }
     }
 
     #[test]
     fn each_host_reaches_the_nodes_of_the_others() {
-        let (hosts, shop) = ([host(0), host(1), host(2)], ClusterId::new());
+        let hosts = [host(0), host(1), host(2)];
+        let shop = ClusterId::new();
         let nodes = [node(&shop, &hosts[1], 1), node(&shop, &hosts[0], 2)];
         let tables = hosts.each_ref().map(|host| table(host, &hosts, &nodes));
         let far = tables.each_ref().map(|table| table.far.iter().map(|far| far.address.port()).collect::<Vec<_>>());

@@ -82,7 +82,8 @@ mod tests {
 
     /// Checks every five seconds: `x` is bad, `.` good, `?` unknown. `A` is an alert.
     fn play(looks: &str) -> String {
-        let (mut pending, mut open) = (Pending::default(), None);
+        let mut pending = Pending::default();
+        let mut open = None;
         let look = |(i, c): (usize, char)| {
             let now = Time::from_micros(5_000_000 * i as i64);
             let bad = match c {

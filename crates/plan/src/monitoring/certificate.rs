@@ -50,7 +50,8 @@ mod tests {
         let certificate = Certificate { until, file: Some("/etc/tls/cert.pem".into()) };
         let said = |days: i64| expiring(&certificate, &ProjectId::new(), 14, until.plus_days(-days)).map(|c| c.sentence);
         assert_eq!(said(15), None);
-        assert!(said(14).unwrap().contains("expires at 2026-11-30") && said(0).unwrap().contains("expired"));
+        assert!(said(14).unwrap().contains("expires at 2026-11-30"));
+        assert!(said(0).unwrap().contains("expired"));
         assert!(said(1).unwrap().contains("/etc/tls/cert.pem"));
         let own = Certificate { file: None, ..certificate.clone() };
         assert!(expiring(&own, &ProjectId::new(), 14, until).unwrap().sentence.contains("create a new one"));

@@ -22,7 +22,8 @@ pub fn conditions(health: &ClusterHealth, open: &[Alert]) -> Vec<Condition> {
 }
 
 fn sentence(health: &ClusterHealth, node: &NodeHealth, damage: &str) -> String {
-    let (cluster, name) = (&health.cluster.name, &node.node.name);
+    let cluster = &health.cluster.name;
+    let name = &node.node.name;
     let resync = format!("rebuild this node with `mainstay cluster resync {cluster} --node {name}`");
     let advice = if health.nodes.len() == 1 {
         "Restore the last good backup as a new cluster, and copy the damaged table from there".into()
@@ -54,7 +55,8 @@ mod tests {
         assert_eq!(conditions(&health, &[]), []);
         health.nodes[0].seen.health.report = report(Some("database shop"));
         let alert = raised_at(conditions(&health, &[]).remove(0), at(0));
-        assert!(decides(&alert.condition) && alert.condition.sentence.contains("shop-primary"), "{alert:?}");
+        assert!(decides(&alert.condition), "{alert:?}");
+        assert!(alert.condition.sentence.contains("shop-primary"), "{alert:?}");
         for (reported, acknowledged_at, stays) in [
             (report(Some("database shop")), Some(at(1)), true),
             (report(None), None, true),

@@ -55,9 +55,12 @@ mod tests {
 
     #[test]
     fn a_server_that_is_away_is_waited_for_a_day() {
-        let (n, mut now, mut tries) = (notice(), THEN, 0);
+        let n = notice();
+        let mut now = THEN;
+        let mut tries = 0;
         while let Next::Again(at) = after_failure(&n, tries + 1, tries + 1, true, now) {
-            assert!(at > now && at <= now.plus_seconds(900));
+            assert!(at > now);
+            assert!(at <= now.plus_seconds(900));
             (now, tries) = (at, tries + 1);
         }
         assert!((86_400.0..=87_300.0).contains(&now.seconds_since(THEN)), "{now}");
@@ -68,7 +71,9 @@ mod tests {
     fn a_refused_message_soon_makes_way() {
         let n = notice();
         let gives_up = |tries, failures| after_failure(&n, tries, failures, false, THEN) == Next::GiveUp;
-        assert!(!gives_up(4, 4) && gives_up(5, 5) && !gives_up(1, 100));
+        assert!(!gives_up(4, 4));
+        assert!(gives_up(5, 5));
+        assert!(!gives_up(1, 100));
     }
 
     #[test]

@@ -223,11 +223,10 @@ mod tests {
     fn it_says_which_disk_how_long_and_what_to_type() {
         let said = |usage: DiskUsage| conditions(&[usage], |_, _| false).remove(0).sentence;
         let soon = said(DiskUsage { days_to_full: Some(2.6), ..usage(81.0, &[]) });
-        assert!(
-            soon.contains("/srv is more than 80 % full, and will be full in about 3 days") && soon.ends_with("On it: the cluster shop"),
-            "{soon}"
-        );
-        assert!(said(usage(100.0, &[])).contains("/srv is full") && said(usage(100.0, &[])).contains("`mainstay disk release` frees 1GB"));
+        assert!(soon.contains("/srv is more than 80 % full, and will be full in about 3 days"), "{soon}");
+        assert!(soon.ends_with("On it: the cluster shop"), "{soon}");
+        assert!(said(usage(100.0, &[])).contains("/srv is full"));
+        assert!(said(usage(100.0, &[])).contains("`mainstay disk release` frees 1GB"));
         assert!(!said(usage(81.0, &[])).contains("days"), "unknown is left out");
     }
 }

@@ -60,7 +60,9 @@ pub fn nodes_down(clusters: &[ClusterHealth], open: &[Alert], pending: &mut Pend
 /// One alert for each node that keeps answering too late.
 pub fn nodes_slow(clusters: &[ClusterHealth], open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
     let one = |(health, NodeHealth { node, seen, .. }): (&ClusterHealth, &NodeHealth)| {
-        let (kind, cluster, name) = (AlertKind::NodeSlow, &health.cluster.name, &node.name);
+        let kind = AlertKind::NodeSlow;
+        let cluster = &health.cluster.name;
+        let name = &node.name;
         let raised = open.iter().find(|a| a.condition.is(kind, node.id.as_str())).map(|a| a.raised_at);
         let delays = Delays { raise: STARTING_SECONDS, pause: 30.0, clear: 60.0 };
         pending.lasts((kind, node.id.as_str()), Some(seen.slow), delays, raised, now)?;
@@ -86,7 +88,8 @@ pub fn host_unreachable(
     let raise = if answered_at.is_some_and(|at| now.seconds_since(at) >= SILENT_SECONDS) { 3.0 } else { SILENT_SECONDS };
     let projects: std::collections::BTreeSet<&ProjectId> = there.iter().map(|c| &c.project).chain([project]).collect();
     let one = |project: &ProjectId| {
-        let (kind, object) = (AlertKind::HostUnreachable, format!("{project}:{}", host.id));
+        let kind = AlertKind::HostUnreachable;
+        let object = format!("{project}:{}", host.id);
         let raised = open.iter().find(|a| a.condition.is(kind, &object)).map(|a| a.raised_at);
         pending.lasts((kind, &object), is_silent, Delays { raise, pause: 10.0, clear: 10.0 }, raised, now)?;
         Some(Condition {
@@ -110,11 +113,14 @@ pub fn etcd_unwell(
     project: &ProjectId,
     (open, pending, now): (&[Alert], &mut Pending, Time),
 ) -> Option<Condition> {
-    let (kind, etcd) = (AlertKind::EtcdUnwell, String::from("etcd"));
+    let kind = AlertKind::EtcdUnwell;
+    let etcd = String::from("etcd");
     let told = open.iter().find(|a| a.condition.is(kind, &etcd));
     pending.lasts((kind, &etcd), Some(is_unwell), Delays { raise: 30.0, pause: 10.0, clear: 10.0 }, told.map(|a| a.raised_at), now)?;
     let sentence = told.filter(|_| !is_unwell).map_or(sentence, |a| a.condition.sentence.clone());
-    let (object_kind, object, clusters) = ("coordination".into(), etcd.clone(), vec![]);
+    let object_kind = "coordination".into();
+    let object = etcd.clone();
+    let clusters = vec![];
     Some(Condition {
         project: project.clone(),
         kind,
@@ -130,7 +136,8 @@ pub fn etcd_unwell(
 
 /// `why` is set while it is so.
 pub fn writes_blocked(cluster: &Cluster, why: Option<&String>, (open, pending, now): (&[Alert], &mut Pending, Time)) -> Option<Condition> {
-    let (kind, object) = (AlertKind::WritesBlocked, cluster.id.as_str());
+    let kind = AlertKind::WritesBlocked;
+    let object = cluster.id.as_str();
     let told = open.iter().find(|a| a.condition.is(kind, object));
     pending.lasts((kind, object), Some(why.is_some()), Delays { raise: 5.0, pause: 5.0, clear: 5.0 }, told.map(|a| a.raised_at), now)?;
     Some(Condition::of_cluster(cluster, kind, why.or(told.map(|a| &a.condition.sentence))?.clone()))
@@ -138,7 +145,8 @@ pub fn writes_blocked(cluster: &Cluster, why: Option<&String>, (open, pending, n
 
 /// The same alert for an engine that runs and refuses writes, as etcd does at its quota.
 pub fn writes_refused(health: &ClusterHealth, (open, pending, now): (&[Alert], &mut Pending, Time)) -> Option<Condition> {
-    let (cluster, kind) = (&health.cluster, AlertKind::WritesBlocked);
+    let cluster = &health.cluster;
+    let kind = AlertKind::WritesBlocked;
     let answers = |n: &&NodeHealth| n.seen.state == EngineState::Ready && now.seconds_since(n.seen.at) <= status::STALE_SECONDS;
     let mut known = health.nodes.iter().filter(answers).peekable();
     let is_known = known.peek().is_some();
@@ -175,7 +183,8 @@ fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>
 }
 
 fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, (since, now): (Time, Time)) -> Condition {
-    let (cluster, name) = (&health.cluster.name, &node.node.name);
+    let cluster = &health.cluster.name;
+    let name = &node.node.name;
     let follows =
         |n: &&NodeHealth| n.role == NodeRole::Replica && health.cluster.shard_of(&n.node.id) == health.cluster.shard_of(&node.node.id);
     let replicas: Vec<_> = health.nodes.iter().filter(follows).filter(|n| !n.node.is_fenced()).map(|n| (&n.node, &n.seen)).collect();
@@ -321,8 +330,8 @@ pub(crate) mod tests {
             ("stopped", Some("it is full"), true, None),
         ] {
             let nodes = vec![node(NodeRole::Primary, None, EngineState::Ready)];
-            let (mut health, mut pending) =
-                (ClusterHealth { cluster: cluster(wanted, None), nodes, is_worked_on: false }, Pending::default());
+            let mut health = ClusterHealth { cluster: cluster(wanted, None), nodes, is_worked_on: false };
+            let mut pending = Pending::default();
             health.nodes[0].seen.blocked = blocked.map(Into::into);
             let raised = (0..600).step_by(5).find_map(|seconds| {
                 health.nodes[0].seen.at = at(if is_probed { seconds } else { 0 });
@@ -337,10 +346,13 @@ pub(crate) mod tests {
     fn a_slow_primary_is_not_down_and_no_promotion_is_advised() {
         let mut nodes = vec![node(NodeRole::Primary, None, EngineState::Unknown), node(NodeRole::Replica, None, EngineState::Ready)];
         nodes[0].seen.slow = true;
-        let (health, mut pending) = ([ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false }], Pending::default());
+        let health = [ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false }];
+        let mut pending = Pending::default();
         let slow = (0..600).step_by(5).find_map(|seconds| Some((seconds, nodes_slow(&health, &[], &mut pending, at(seconds)).pop()?)));
         let (after, alert) = slow.unwrap();
-        assert!(after == 120 && alert.sentence.contains("responds slowly") && !alert.sentence.contains("promot"), "{alert:?}");
+        assert!(after == 120, "{alert:?}");
+        assert!(alert.sentence.contains("responds slowly"), "{alert:?}");
+        assert!(!alert.sentence.contains("promot"), "{alert:?}");
         let [health] = health;
         assert_eq!(raised(health), None);
     }
@@ -368,7 +380,8 @@ pub(crate) mod tests {
         let said = |health| raised(health).unwrap().1;
         let alone = said(health(NodeRole::Primary, vec![]));
         assert!(alone.starts_with("node shop-primary, the only node of cluster shop, has been down since 1970-01-01T00:00:00"), "{alone}");
-        assert!(alone.contains("exit code 1") && alone.contains("`mainstay node logs shop shop-primary`"), "{alone}");
+        assert!(alone.contains("exit code 1"), "{alone}");
+        assert!(alone.contains("`mainstay node logs shop shop-primary`"), "{alone}");
         let replica = node(NodeRole::Replica, None, EngineState::Ready);
         assert!(said(health(NodeRole::Primary, vec![replica])).ends_with("`mainstay cluster repair shop` shows what to do"));
         let mut attached = health(NodeRole::Primary, vec![]);
@@ -390,7 +403,8 @@ pub(crate) mod tests {
             let health = ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false };
             down(&health, &health.nodes[0], "its host does not answer", (at(0), at(120))).sentence
         };
-        assert!(said(true).contains("still feeds shop-3") && !said(true).contains("promote"), "{}", said(true));
+        assert!(said(true).contains("still feeds shop-3"), "{}", said(true));
+        assert!(!said(true).contains("promote"), "{}", said(true));
         assert!(said(false).contains("has been down since"), "{}", said(false));
     }
 
@@ -422,8 +436,10 @@ pub(crate) mod tests {
         let whole = operation(None);
         let found = stuck(&[operation(Some(&whole)), whole.clone(), operation(None)]);
         assert_eq!(found.len(), 2);
-        assert!(found[0].is(AlertKind::OperationStuck, whole.id.as_str()) && found[0].cluster_name.as_deref() == Some("shop"));
+        assert!(found[0].is(AlertKind::OperationStuck, whole.id.as_str()));
+        assert!(found[0].cluster_name.as_deref() == Some("shop"));
         let said = &found[0].sentence;
-        assert!(said.starts_with("could not restart shop: ") && said.contains(&format!("retry {}", whole.id)), "{said}");
+        assert!(said.starts_with("could not restart shop: "), "{said}");
+        assert!(said.contains(&format!("retry {}", whole.id)), "{said}");
     }
 }

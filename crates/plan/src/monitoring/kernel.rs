@@ -103,7 +103,8 @@ mod tests {
     fn a_kill_is_an_event_and_a_second_one_within_a_day_an_alert() {
         let health = killed(&[1], Some(512 << 20));
         let event = last_kill(&health.cluster, &health.nodes[0]).unwrap().detail;
-        assert!(event.contains("memory limit of 512MB") && event.contains("mainstay cluster resize shop"), "{event}");
+        assert!(event.contains("memory limit of 512MB"), "{event}");
+        assert!(event.contains("mainstay cluster resize shop"), "{event}");
         for (seconds, limit_bytes, alerts) in [
             (vec![90_000], None, 0),
             (vec![80_000, 90_000], None, 1),

@@ -100,7 +100,8 @@ impl Range {
         if since >= until.min(now) {
             return Err(Error::invalid("since", "the start of the period must be before its end, and in the past"));
         }
-        let (since, until) = (since.max(stored_since(now)), until.min(now));
+        let since = since.max(stored_since(now));
+        let until = until.min(now);
         let step = match now - since {
             ..=900 => STEP_SECONDS,
             901..=RECENT_SECONDS => 15,
@@ -162,7 +163,8 @@ mod tests {
 
     #[test]
     fn an_hour_has_the_average_of_its_averages_and_the_highest_of_its_maxima() {
-        let (a, b) = (NodeId::new(), NodeId::new());
+        let a = NodeId::new();
+        let b = NodeId::new();
         let fine = [
             bucket(HOUR, &[(&a, [Some(1.0), None], [Some(7.0), None])]),
             bucket(HOUR + 300, &[(&a, [Some(3.0), Some(5.0)], [Some(4.0), Some(6.0)]), (&b, [Some(0.0); 2], [Some(0.0); 2])]),
@@ -191,7 +193,8 @@ mod tests {
             let range = Range::parse(text).unwrap();
             let (to, times) = range.times(1_000_003);
             assert_eq!((times.len(), to - times.last().unwrap()), (count, range.step));
-            assert!(*times.last().unwrap() <= 1_000_003 && to > 1_000_003);
+            assert!(*times.last().unwrap() <= 1_000_003);
+            assert!(to > 1_000_003);
         }
         assert_eq!(Range::parse("2h").unwrap_err().field.as_deref(), Some("range"));
     }

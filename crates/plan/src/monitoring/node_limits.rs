@@ -156,7 +156,8 @@ mod tests {
     fn a_warning_has_the_real_use_and_says_that_nothing_is_refused_yet() {
         let mut health = with_limit(LimitName::Sequence, 93, LimitEffect::RefusesInserts);
         let sentence = after_a_minute(&mut health, &[]).remove(0).sentence;
-        assert!(sentence.contains("has used 93 % of") && sentence.contains("At 100 %, it will refuse inserts"), "{sentence}");
+        assert!(sentence.contains("has used 93 % of"), "{sentence}");
+        assert!(sentence.contains("At 100 %, it will refuse inserts"), "{sentence}");
     }
 
     #[test]

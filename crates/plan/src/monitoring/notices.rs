@@ -156,12 +156,14 @@ pub fn cluster_copy(r: &Restore, end: End<'_>) -> Option<Draft> {
 }
 
 fn restore_draft(r: &Restore, short: &str, what: &str, end: End<'_>) -> Option<Draft> {
-    let (ended, name) = (reason(end)?, &r.target_name);
+    let ended = reason(end)?;
+    let name = &r.target_name;
     let (title, text) = match &ended {
         Ok(()) => (format!("{name}: {short} succeeded"), format!("{what} succeeded; {name} accepts clients.")),
         Err((how, e)) => (format!("{name}: {short} {how}"), format!("{what} {how}: {}{}", e.message, stands(end))),
     };
-    let (cluster, object) = (Some(name.clone()), r.id.to_string());
+    let cluster = Some(name.clone());
+    let object = r.id.to_string();
     Some(Draft { kind: NoticeKind::RestoreDone, cluster, object_kind: "restore", object, good: ended.is_ok(), title, text })
 }
 
@@ -240,7 +242,8 @@ mod tests {
     #[test]
     fn a_drill_that_could_not_be_done_is_not_one_that_failed() {
         let b = made(&[BackupStatus::Completed]);
-        let (bad, away) = (Error::integrity("rows differ"), Error::unavailable("x".into(), "no room"));
+        let bad = Error::integrity("rows differ");
+        let away = Error::unavailable("x".into(), "no room");
         assert!(drill(&b, End::Failed(&bad)).unwrap().title.contains("failed"));
         assert!(drill(&b, End::Failed(&away)).unwrap().text.contains("unknown"));
         assert_eq!(drill(&b, End::Succeeded), None);
@@ -251,7 +254,9 @@ mod tests {
     #[test]
     fn a_group_is_told_of_as_a_whole() {
         let e = Error::failed(ErrorCode::GroupIncomplete, "billing did not come");
-        assert!(met_nobody(End::Failed(&e)) && !met_nobody(End::Failed(&Error::failed("x".into(), "y"))) && !met_nobody(End::Succeeded));
+        assert!(met_nobody(End::Failed(&e)));
+        assert!(!met_nobody(End::Failed(&Error::failed("x".into(), "y"))));
+        assert!(!met_nobody(End::Succeeded));
         let whole = |status, error: Option<&str>| GroupBackup {
             id: mainstay_model::GroupBackupId::new(),
             project: mainstay_model::ProjectId::new(),
@@ -271,10 +276,13 @@ mod tests {
             met: true,
             error: error.map(Into::into),
         };
-        let (done, partial) = (whole(GroupBackupStatus::Completed, None), whole(GroupBackupStatus::Partial, Some("shop: far: full")));
+        let done = whole(GroupBackupStatus::Completed, None);
+        let partial = whole(GroupBackupStatus::Partial, Some("shop: far: full"));
         let of = |end| group_backup("suite", "gr_1", &done, end).map(|d| (d.kind, d.good));
         let lacking = group_backup("suite", "gr_1", &partial, End::Succeeded).unwrap();
-        assert!(lacking.kind == NoticeKind::BackupPartial && !lacking.good && lacking.text.contains("shop: far: full"));
+        assert!(lacking.kind == NoticeKind::BackupPartial);
+        assert!(!lacking.good);
+        assert!(lacking.text.contains("shop: far: full"));
         assert_eq!(of(End::Succeeded), Some((NoticeKind::BackupSucceeded, true)));
         assert_eq!(of(End::Failed(&e)), Some((NoticeKind::BackupFailed, false)));
         assert_eq!(of(End::Cancelled), None);

@@ -42,7 +42,8 @@ pub fn conditions(health: &ClusterHealth, held: &Thresholds, open: &[Alert], pen
 }
 
 fn problem(kind: AlertKind, health: &ClusterHealth, node: &NodeHealth, report: &HealthReport, held: &Thresholds) -> Option<String> {
-    let (cluster, name) = (&health.cluster.name, &node.node.name);
+    let cluster = &health.cluster.name;
+    let name = &node.node.name;
     let beyond = |slow: Option<SlowSession>, threshold: Threshold| {
         let minutes = held.value(threshold);
         slow.filter(|slow| slow.seconds >= minutes * 60).map(|slow| (slow, count(minutes, "minute")))

@@ -55,7 +55,8 @@ pub fn machine(clusters: &[Held<'_>], name: &str, used: Use, open: &[Alert], pen
             (AlertKind::CpuHigh, Threshold::CpuPercent, used.processors, "CPU"),
             (AlertKind::MemoryHigh, Threshold::MemoryPercent, used.memory, "memory (without caches)"),
         ] {
-            let (percent, object) = (lowest(threshold), format!("{project}:{name}"));
+            let percent = lowest(threshold);
+            let object = format!("{project}:{name}");
             let told = open_alert(open, kind, &object);
             let bad = used.map(|used| used > percent as f64);
             let delays = delays(lowest(Threshold::UsageMinutes));
@@ -94,7 +95,8 @@ pub fn lagging(clusters: &[Held<'_>], open: &[Alert], pending: &mut Pending, now
     for (health, node, held) in replicas {
         let cluster = &health.cluster;
         let error = stopped_replicas::reason(&node.node, &node.seen, health.nodes.iter().map(|other| &other.seen));
-        let (kind, id) = (AlertKind::ReplicationLag, node.node.id.as_str());
+        let kind = AlertKind::ReplicationLag;
+        let id = node.node.id.as_str();
         let told = open_alert(open, kind, id);
         let usual = delays(held.value(Threshold::LagMinutes));
         let delays = if error.is_some() || node.seen.is_ahead { Delays { raise: STOPPED_SECONDS, ..usual } } else { usual };
@@ -129,14 +131,16 @@ fn is_behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds) -> Option<
 }
 
 fn ahead(cluster: &Cluster, node: &NodeHealth) -> Condition {
-    let (cluster_name, name) = (cluster.name.as_str(), &node.node.name);
+    let cluster_name = cluster.name.as_str();
+    let name = &node.node.name;
     let hint = mainstay_model::remedy::hint(cluster_name);
     let sentence = format!("the replica {name} of cluster {cluster_name} has writes that the primary lacks; {hint}");
     Condition::of_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
 }
 
 fn stopped(cluster: &Cluster, node: &NodeHealth, error: &str) -> Condition {
-    let (cluster_name, name) = (&cluster.name, &node.node.name);
+    let cluster_name = &cluster.name;
+    let name = &node.node.name;
     let sentence = format!(
         "the replica {name} of cluster {cluster_name} has stopped and will not catch up: {error}. Its data is old, so the read-only \
          endpoint sends it no clients; {}",
@@ -146,12 +150,14 @@ fn stopped(cluster: &Cluster, node: &NodeHealth, error: &str) -> Condition {
 }
 
 fn behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds, since: Time) -> Condition {
-    let (bytes, seconds) = (amount::about(held.value(Threshold::LagBytes)), held.value(Threshold::LagSeconds));
+    let bytes = amount::about(held.value(Threshold::LagBytes));
+    let seconds = held.value(Threshold::LagSeconds);
     let how = match node.seen.link_up {
         Some(false) => "has not been connected to the primary".into(),
         _ => format!("has been more than {bytes} or {seconds} s behind the primary"),
     };
-    let (name, node) = (&cluster.name, &node.node);
+    let name = &cluster.name;
+    let node = &node.node;
     let sentence = format!(
         "the replica {} of cluster {name} {how} since {since}: promoting it now would lose data. `mainstay node list {name}` shows how \
          far it is behind, and {}",
@@ -180,7 +186,8 @@ mod tests {
     fn minutes(used: Use, thresholds: &[(&str, u64)]) -> Option<i64> {
         let mut held = Thresholds::default();
         thresholds.iter().for_each(|(name, value)| held.set(name, Some(*value)).unwrap());
-        let (health, mut pending) = (health(vec![]), Pending::default());
+        let health = health(vec![]);
+        let mut pending = Pending::default();
         let one = [(&health, held)];
         (0..40).find(|minute| !machine(&one, "vm", used, &[], &mut pending, at(minute * 60)).is_empty())
     }
@@ -200,11 +207,13 @@ mod tests {
         let mut replica = node(NodeRole::Replica, None, EngineState::Ready);
         replica.seen.link_up = Some(false);
         replica.seen.apply_error = Some("Duplicate entry".into());
-        let (health, mut pending) = (health(vec![replica]), Pending::default());
+        let health = health(vec![replica]);
+        let mut pending = Pending::default();
         let clusters = [(&health, Thresholds::default())];
         let raised = (0..60).find_map(|seconds| Some((seconds, lagging(&clusters, &[], &mut pending, at(seconds)).pop()?)));
         let (seconds, alert) = raised.unwrap();
-        assert!(seconds == 10 && alert.sentence.contains("Duplicate entry"), "{seconds} {alert:?}");
+        assert!(seconds == 10, "{seconds} {alert:?}");
+        assert!(alert.sentence.contains("Duplicate entry"), "{seconds} {alert:?}");
     }
 
     #[test]

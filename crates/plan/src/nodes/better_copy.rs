@@ -38,7 +38,8 @@ mod tests {
         ];
         for (role, phase, state, seen_role, expected) in rows {
             let address = SocketAddress { host: String::new(), port: 1 };
-            let (id, cluster) = (NodeId::new(), ClusterId::new());
+            let id = NodeId::new();
+            let cluster = ClusterId::new();
             let node = Node { id, cluster, name: "shop-2".into(), number: 2, host: None, address, phase, created_at: Time(0) };
             let seen = Observed { state, role: Some(seen_role), ..Observed::unknown(Time(0), "") };
             assert_eq!(is_writable_replica(role, &node, &seen), expected, "{role:?} {phase:?} {state:?} {seen_role:?}");

@@ -124,7 +124,8 @@ pub fn no_better(cluster: &str, (node, seen): (&Node, &Observed), replicas: &[(&
         (None, Some(bytes)) if bytes > tolerated => format!("{} has writes that it lacks", better.name),
         _ => return Ok(()),
     };
-    let (name, better) = (&node.name, &better.name);
+    let name = &node.name;
+    let better = &better.name;
     let sentence = format!("{name} cannot be promoted: {why}. The better choice in {cluster} is {better}");
     Err(Error::conflict(ErrorCode::BetterCandidate, sentence))
 }
@@ -208,10 +209,12 @@ mod tests {
              lost"
         );
         let counted = Loss { unit: PositionUnit::Transactions, bytes: Some(4 * 1024), ..some };
-        assert!(counted.sentence("abc-2").starts_with("4 transactions will be lost") && counted.outcome().starts_with("4 transactions"));
+        assert!(counted.sentence("abc-2").starts_with("4 transactions will be lost"));
+        assert!(counted.outcome().starts_with("4 transactions"));
         assert!(said(Some(&known("h", 900))).sentence("abc-2").starts_with("the data loss is unknown: abc-2 has everything"));
         for unknown in [said(Some(&known("other", 1000))), said(None)] {
-            assert!(unknown.bytes.is_none() && unknown.sentence("abc-2").starts_with("the data loss is unknown"));
+            assert!(unknown.bytes.is_none());
+            assert!(unknown.sentence("abc-2").starts_with("the data loss is unknown"));
         }
         for (node, seen, code) in [
             (node(Some(mainstay_model::node::NodeStatus::Fenced)), here.clone(), "fenced"),
@@ -234,7 +237,8 @@ mod tests {
         };
         let at = |link, bytes| look(Ready, Replica, link, "h", bytes);
         let broken = |bytes| Observed { apply_error: Some("Duplicate entry".into()), ..at(false, bytes) };
-        let (chosen, other) = (node(2), node(3));
+        let chosen = node(2);
+        let other = node(3);
         for (what, seen, theirs, refusal) in [
             ("equal", at(false, 900), at(false, 900), None),
             ("behind", at(false, 899), at(true, 900), Some("shop-3 has writes")),
@@ -249,14 +253,16 @@ mod tests {
             let refused = no_better("shop", (&chosen, &seen), &[(&chosen, &seen), (&other, &theirs)], 500).err();
             assert_eq!(refused.is_some(), refusal.is_some(), "{what}: {refused:?}");
             for (refused, why) in refused.iter().zip(refusal) {
-                assert!(refused.message.contains(why) && refused.message.contains("in shop is shop-3"), "{what}: {refused}");
+                assert!(refused.message.contains(why), "{what}: {refused}");
+                assert!(refused.message.contains("in shop is shop-3"), "{what}: {refused}");
             }
         }
         let without_reads = |seen, theirs| outdated(&[(&chosen, seen), (&other, theirs)], Time(0));
         assert_eq!(without_reads(at(false, 1), at(true, 9)), std::slice::from_ref(&chosen.id));
         assert_eq!(without_reads(at(false, 1), at(false, 9)), [], "old data is better than none");
         let loss = may_force(&chosen, &broken(900), Some(&(at(false, 900).position.unwrap(), Time(0))), Time(0)).unwrap();
-        assert!(loss.bytes.is_none() && loss.sentence("shop-2").contains("Duplicate entry"), "{loss:?}");
+        assert!(loss.bytes.is_none(), "{loss:?}");
+        assert!(loss.sentence("shop-2").contains("Duplicate entry"), "{loss:?}");
     }
 
     #[test]

@@ -136,7 +136,8 @@ fn may_take_over(f: &Facts, c: &Candidate) -> Result<(), String> {
 }
 
 fn without_failover(f: &Facts, why: &str) -> String {
-    let (cluster, primary) = (f.cluster, &f.primary.name);
+    let cluster = f.cluster;
+    let primary = &f.primary.name;
     let what = if f.outage.held_back_for.is_empty() {
         "crashed and does not start again"
     } else {
@@ -216,12 +217,14 @@ mod tests {
 
     #[test]
     fn only_the_replica_that_a_primary_is_held_back_for_takes_over() {
-        let (primary, nodes) = (node(1), [node(2), node(3)]);
+        let primary = node(1);
+        let nodes = [node(2), node(3)];
         let held = Observed { held_back_for: vec![nodes[1].id.clone()], ..seen(EngineState::Crashed, Some(0), 0) };
         let decision = |best: Observed, is_on, second| {
             let candidates =
                 nodes.iter().zip([replica("h", 700), best]).map(|(node, seen)| Candidate { node, seen, free_bytes: Some(1 << 40) });
-            let (outage, candidates) = (outage(std::slice::from_ref(&held)), candidates.collect());
+            let outage = outage(std::slice::from_ref(&held));
+            let candidates = candidates.collect();
             decide(&Facts {
                 cluster: "shop",
                 is_on,
@@ -246,9 +249,13 @@ mod tests {
     #[test]
     fn a_replica_takes_over_where_it_is_able_and_does_not_share_the_cause() {
         let gone = outage(&[seen(EngineState::Ready, Some(0), 0), seen(EngineState::Crashed, Some(6), 1)]);
-        let (primary, nodes) = (node(1), [node(2), node(3)]);
+        let primary = node(1);
+        let nodes = [node(2), node(3)];
         let room = Some(1 << 40);
-        let (on, off, lately, once) = ((true, None), (false, None), (true, Some(at(-500))), (true, Some(at(-700))));
+        let on = (true, None);
+        let off = (false, None);
+        let lately = (true, Some(at(-500)));
+        let once = (true, Some(at(-700)));
         let known = Some((position("h", 900), at(0)));
         let stopped = seen(EngineState::Stopped, Some(0), 0);
         let one = |seen: Observed, free_bytes| vec![(&nodes[0], seen, free_bytes)];
@@ -292,7 +299,8 @@ mod tests {
 
     #[test]
     fn who_is_told_to_decide_is_told_what_to_type() {
-        let (primary, other) = (node(1), node(2));
+        let primary = node(1);
+        let other = node(2);
         let candidates = vec![Candidate { node: &other, seen: replica("h", 1), free_bytes: Some(0) }];
         let facts = Facts {
             cluster: "shop",

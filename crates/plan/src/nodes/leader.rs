@@ -174,8 +174,10 @@ pub fn outlook(f: &Facts) -> Outlook {
         (None, _) => "a replica takes over if the host of the primary is lost; no acknowledged write is lost".into(),
     };
     let nodes = f.nodes.iter().filter(|(node, _)| f.cluster.primary.as_ref() != Some(&node.id)).map(one).collect();
-    let (blockage, takeover) = (blockage(f), under_way(f).or_else(|| f.last.cloned()));
-    let (is_ready, is_blocked) = (hindrance.is_none() && blockage.is_none(), blockage.is_some());
+    let blockage = blockage(f);
+    let takeover = under_way(f).or_else(|| f.last.cloned());
+    let is_ready = hindrance.is_none() && blockage.is_none();
+    let is_blocked = blockage.is_some();
     let in_force = match (f.replication, f.waits) {
         (Replication::Async, None) | (_, Some(false)) => Some(Replication::Async),
         (Replication::Async, Some(true)) => Some(Replication::Sync),

@@ -23,7 +23,8 @@ pub fn too_few(nodes: u32) -> Option<String> {
 pub fn refuse_silent(cluster: &str, looks: &[(&Node, Observed)]) -> Result<()> {
     let is_silent = |(node, seen): &&(&Node, Observed)| !node.is_fenced() && !seen.missing && seen.state == EngineState::Unknown;
     let Some((node, seen)) = looks.iter().find(is_silent) else { return Ok(()) };
-    let (name, why) = (&node.name, seen.detail.as_deref().unwrap_or("no answer"));
+    let name = &node.name;
+    let why = seen.detail.as_deref().unwrap_or("no answer");
     let sentence = format!("it is unknown whether {name} serves clients, so {cluster} is not started anew: {why}");
     Err(Error::unavailable(ErrorCode::NodeSilent, sentence))
 }
@@ -48,7 +49,8 @@ pub fn newest<'a>(cluster: &str, found: &[(&'a Node, Result<Position>)]) -> Resu
         return refuse(format!("{cluster} has no node with complete data"));
     };
     if let Some((other, _)) = known.iter().find(|(_, position)| position.history != newest.history) {
-        let (one, two) = (&first.name, &other.name);
+        let one = &first.name;
+        let two = &other.name;
         return refuse(format!("{one} and {two} have data of different histories, which cannot be compared"));
     }
     // Of equal ones the last would win.
@@ -110,7 +112,8 @@ mod tests {
         assert_eq!(with([at("h", 7), at("h", 9), at("h", 8)]).unwrap(), "shop-2");
         assert_eq!(with([at("h", 9), at("h", 9), at("h", 8)]).unwrap(), "shop-1", "clients are sent there");
         let unknown = with([at("h", 7), Err(Error::unavailable("gone".into(), "its disk is missing")), at("h", 8)]).unwrap_err();
-        assert!(unknown.code == "newest_unknown" && unknown.message.contains("the data of shop-2"), "{unknown}");
+        assert!(unknown.code == "newest_unknown", "{unknown}");
+        assert!(unknown.message.contains("the data of shop-2"), "{unknown}");
         assert!(with([at("h", 7), at("x", 9), at("h", 8)]).unwrap_err().message.contains("shop-1 and shop-2"));
         assert_eq!(newest("shop", &[]).unwrap_err().code, "newest_unknown");
         let copy = |code: &str| Err(Error::conflict(code.into(), "it was being copied"));
@@ -119,13 +122,15 @@ mod tests {
 
     #[test]
     fn a_node_that_may_serve_is_left_alone() {
-        let (one, two) = (node(1), node(2));
+        let one = node(1);
+        let two = node(2);
         let silent = Observed::unknown(mainstay_model::Time(0), "clients use all connections");
         let stopped = Observed { state: EngineState::Stopped, ..silent.clone() };
         let missing = Observed { missing: true, ..silent.clone() };
         assert!(refuse_silent("shop", &[(&one, stopped.clone()), (&two, missing)]).is_ok());
         let refused = refuse_silent("shop", &[(&one, stopped), (&two, silent)]).unwrap_err();
-        assert!(refused.message.contains("shop-2") && refused.message.contains("clients use all connections"), "{refused}");
+        assert!(refused.message.contains("shop-2"), "{refused}");
+        assert!(refused.message.contains("clients use all connections"), "{refused}");
     }
 
     #[test]

@@ -106,7 +106,9 @@ mod tests {
         let replica = |state, link_up| Observed { link_up, ..node(NodeRole::Replica, None, state).seen };
         let crashed_at =
             |at| Observed { crash: Some(Crash { at: Time(at), detail: String::new(), is_noticed_late: false }), ..primary(Ready) };
-        let (connected, dead, cut_off) = (replica(Ready, Some(true)), replica(Crashed, None), replica(Ready, Some(false)));
+        let connected = replica(Ready, Some(true));
+        let dead = replica(Crashed, None);
+        let cut_off = replica(Ready, Some(false));
         for (what, seen, primary, expected) in [
             ("connected", connected.clone(), crashed_at(9), "covered"),
             ("dead, and the primary has served ever since", dead.clone(), crashed_at(4), "covered"),

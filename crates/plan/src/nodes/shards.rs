@@ -70,7 +70,8 @@ pub fn status(
     is_resharding: bool,
     (status, reason): (ClusterStatus, Option<String>),
 ) -> (ClusterStatus, Option<String>) {
-    let (name, shards) = (&cluster.name, &cluster.setup.shards);
+    let name = &cluster.name;
+    let shards = &cluster.setup.shards;
     if !cluster.is_sharded() || !matches!(status, ClusterStatus::Running | ClusterStatus::Degraded) {
         return (status, reason);
     }
@@ -97,7 +98,8 @@ pub fn unreadable(cluster: &Cluster, looks: &Looks) -> Option<String> {
 }
 
 pub fn unfinished_move(cluster: &Cluster, looks: &Looks) -> Option<String> {
-    let (name, shards) = (&cluster.name, &cluster.setup.shards);
+    let name = &cluster.name;
+    let shards = &cluster.setup.shards;
     shards.iter().any(|shard| state(shard, looks).is_some_and(|state| !state.open.is_empty())).then(|| {
         format!("a move of slots was not finished, so no backup can be made; run `mainstay cluster shards {name} --set {}`", shards.len())
     })
@@ -218,8 +220,9 @@ pub(crate) mod tests {
 
     /// Each shard as the hosts of its nodes, the primary first: `"ab bc ca"`.
     pub fn sharded(layout: &str) -> (Cluster, Vec<(Node, Observed)>) {
-        let (mut cluster, mut all, hosts) =
-            (Cluster { mode: Mode::Sharded, ..cluster("running", None) }, vec![], [(); 8].map(|()| HostId::new()));
+        let mut cluster = Cluster { mode: Mode::Sharded, ..cluster("running", None) };
+        let mut all = vec![];
+        let hosts = [(); 8].map(|()| HostId::new());
         let mut shards = vec![];
         for ((number, on), slots) in (1..).zip(layout.split(' ')).zip(HashSlots::even(layout.split(' ').count())) {
             let first = all.len();

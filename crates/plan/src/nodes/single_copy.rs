@@ -17,7 +17,8 @@ use mainstay_model::{
 };
 
 pub fn condition(health: &ClusterHealth, (open, pending, now): (&[Alert], &mut Pending, Time)) -> Option<Condition> {
-    let (cluster, kind) = (&health.cluster, AlertKind::SingleCopy);
+    let cluster = &health.cluster;
+    let kind = AlertKind::SingleCopy;
     let is_spread = spans_hosts(health.nodes.iter().map(|n| &n.node));
     let is_asked_for = match cluster.setup.replication {
         Some(Replication::Async) => false,

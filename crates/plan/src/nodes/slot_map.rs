@@ -62,7 +62,8 @@ pub fn refuse_without_memory(states: &States, moves: &[Move]) -> Result<()> {
     for (number, state) in states {
         let gained: u64 = moves.iter().filter(|one| one.to == *number).map(|one| share(states, one, |from| from.memory_bytes)).sum();
         if let Some(limit) = state.memory_limit_bytes.filter(|limit| gained > 0 && state.memory_bytes + gained > limit / 10 * 9) {
-            let (needed, limit) = (about(state.memory_bytes + gained), about(limit));
+            let needed = about(state.memory_bytes + gained);
+            let limit = about(limit);
             let sentence = format!(
                 "shard {number} would hold about {needed}, more than 90 % of its limit of {limit}; raise the limit with `mainstay cluster \
                  resize` or `mainstay cluster settings`, or keep more shards"
@@ -75,7 +76,8 @@ pub fn refuse_without_memory(states: &States, moves: &[Move]) -> Result<()> {
 
 /// The primaries of a sharded cluster, each with the slots that it gets: those of the backup, if that has as many shards.
 pub fn for_restore(cluster: &Cluster, backup: Option<&Facts>) -> Vec<(NodeId, HashSlots)> {
-    let (shards, had) = (&cluster.setup.shards, backup.into_iter().flat_map(|facts| &facts.shards).map(ShardFacts::slots));
+    let shards = &cluster.setup.shards;
+    let had = backup.into_iter().flat_map(|facts| &facts.shards).map(ShardFacts::slots);
     let had: Vec<HashSlots> = had.filter(|slots| !slots.is_empty()).collect();
     let slots = if had.len() == shards.len() { had } else { HashSlots::even(shards.len()) };
     shards.iter().map(|shard| shard.primary.clone()).zip(slots).collect()

@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn only_a_fraction_of_a_second_is_warned_of() {
-        assert!(whole_second(Time(5_000_000)).is_none() && whole_second(Time(5_000_001)).is_some());
+        assert!(whole_second(Time(5_000_000)).is_none());
+        assert!(whole_second(Time(5_000_001)).is_some());
     }
 
     #[test]

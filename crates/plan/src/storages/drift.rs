@@ -35,7 +35,9 @@ mod tests {
 
     #[test]
     fn both_ways_and_neither() {
-        let (a, b, c) = (BackupId::new(), BackupId::new(), BackupId::new());
+        let a = BackupId::new();
+        let b = BackupId::new();
+        let c = BackupId::new();
         let held = |snapshot: &str, backup: &BackupId| (snapshot.to_string(), backup.clone());
         let known = BTreeSet::from([a.clone(), b.clone()]);
         let expected = [held("1", &a), held("2", &b)];

@@ -67,8 +67,10 @@ mod tests {
     fn a_later_check_clears_a_failed_upload_unless_it_still_fails() {
         let failure = |is_ongoing| [FailedUpload { at: at(10), is_ongoing, sentence: "no space".into() }];
         let is_healthy = |last: Option<LastCheck>, is_ongoing| with_uploads(last.as_ref(), &failure(is_ongoing)).unwrap().ok;
-        assert!(!is_healthy(None, false) && !is_healthy(Some(check(5, None)), false));
-        assert!(is_healthy(Some(check(15, None)), false) && !is_healthy(Some(check(15, None)), true));
+        assert!(!is_healthy(None, false));
+        assert!(!is_healthy(Some(check(5, None)), false));
+        assert!(is_healthy(Some(check(15, None)), false));
+        assert!(!is_healthy(Some(check(15, None)), true));
         assert_eq!(with_uploads(None, &[]), None);
     }
 
@@ -76,9 +78,13 @@ mod tests {
     fn checks_are_daily_but_follow_a_failure_and_an_outage() {
         let is_due = |last: LastCheck, failed_at: Option<i64>, now| is_check_due(Some(&last), failed_at.map(at), at(now));
         assert!(is_check_due(None, None, at(0)));
-        assert!(!is_due(check(0, None), None, 86_399) && is_due(check(0, None), None, 86_400));
+        assert!(!is_due(check(0, None), None, 86_399));
+        assert!(is_due(check(0, None), None, 86_400));
         assert!(is_due(check(9, None), None, 0), "a check in the future says nothing");
-        assert!(is_due(check(0, None), Some(5), 9) && !is_due(check(6, None), Some(5), 9) && !is_due(check(0, None), Some(50), 9));
-        assert!(is_due(check(0, Some("reach")), None, 120) && !is_due(check(0, Some("lifecycle")), None, 120));
+        assert!(is_due(check(0, None), Some(5), 9));
+        assert!(!is_due(check(6, None), Some(5), 9));
+        assert!(!is_due(check(0, None), Some(50), 9));
+        assert!(is_due(check(0, Some("reach")), None, 120));
+        assert!(!is_due(check(0, Some("lifecycle")), None, 120));
     }
 }

@@ -88,19 +88,25 @@ mod tests {
     fn weekly_and_the_next_day_where_it_failed() {
         let cluster = ClusterId::new();
         let due = |now, last: Option<Reading>| is_due(days(now), days(1), last.as_ref(), 7);
-        assert!(!due(7, None) && due(8, None), "new ones have time");
-        assert!(!due(16, Some(reading(&cluster, 10, None))) && due(17, Some(reading(&cluster, 10, None))));
-        assert!(!due(10, Some(reading(&cluster, 10, Some("x")))) && due(11, Some(reading(&cluster, 10, Some("x")))));
+        assert!(!due(7, None), "new ones have time");
+        assert!(due(8, None), "new ones have time");
+        assert!(!due(16, Some(reading(&cluster, 10, None))));
+        assert!(due(17, Some(reading(&cluster, 10, None))));
+        assert!(!due(10, Some(reading(&cluster, 10, Some("x")))));
+        assert!(due(11, Some(reading(&cluster, 10, Some("x")))));
         assert!(due(20, Some(reading(&cluster, 400, None))), "what a wrong clock dated is not believed");
         assert!(!is_due(days(900), days(0), None, 0), "switched off");
     }
 
     #[test]
     fn a_cluster_is_one_condition() {
-        let (one, other) = (ClusterId::new(), ClusterId::new());
+        let one = ClusterId::new();
+        let other = ClusterId::new();
         let all = [reading(&one, 1, Some("damaged")), reading(&one, 1, None), reading(&one, 1, Some("away")), reading(&other, 1, None)];
         let held = conditions(&all);
         assert_eq!(held.len(), 1, "{held:?}");
-        assert!(held[0].object == one.as_str() && held[0].sentence.contains("damaged") && held[0].sentence.contains("away"));
+        assert!(held[0].object == one.as_str());
+        assert!(held[0].sentence.contains("damaged"));
+        assert!(held[0].sentence.contains("away"));
     }
 }

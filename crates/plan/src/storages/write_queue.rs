@@ -47,7 +47,8 @@ pub fn next(tickets: &[Ticket], limit: impl Fn(&StorageId) -> Option<u32>) -> Ve
         host += ticket.weight();
         ticket.storages.iter().for_each(|s| *used.entry(s).or_default() += 1);
     }
-    let (mut reserved, mut come) = (HashSet::new(), vec![]);
+    let mut reserved = HashSet::new();
+    let mut come = vec![];
     for (at, ticket) in tickets.iter().enumerate().filter(|(_, t)| !t.taken) {
         let limited: Vec<_> = ticket.storages.iter().filter_map(|s| Some((s, limit(s)?))).collect();
         if limited.iter().any(|(s, most)| reserved.contains(s) || used.get(s).copied().unwrap_or(0) >= *most) {
@@ -89,7 +90,8 @@ mod tests {
 
     #[test]
     fn one_that_waits_for_a_slow_storage_holds_up_only_those_that_want_it_too() {
-        let (slow, quick) = (StorageId::new(), StorageId::new());
+        let slow = StorageId::new();
+        let quick = StorageId::new();
         let limit = |s: &StorageId| (*s == slow).then_some(1);
         let tickets = [ticket(&[&slow], true), ticket(&[&slow, &quick], false), ticket(&[&slow], false), ticket(&[&quick], false)];
         assert_eq!(next(&tickets, limit), [3]);
@@ -99,7 +101,8 @@ mod tests {
 
     #[test]
     fn a_host_writes_to_three_at_a_time() {
-        let (a, b) = (StorageId::new(), StorageId::new());
+        let a = StorageId::new();
+        let b = StorageId::new();
         let limit = |_: &StorageId| None;
         let tickets = [ticket(&[&a, &b], true), ticket(&[&a, &b], false), ticket(&[&a], false)];
         assert_eq!(next(&tickets, limit), Vec::<usize>::new(), "the larger one is not passed by the smaller for ever");

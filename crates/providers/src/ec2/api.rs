@@ -64,7 +64,8 @@ impl Api {
         headers: &[(&'static str, String)],
         body: String,
     ) -> Request {
-        let (spec, name) = (&self.http.spec, url.host_str().unwrap_or_default());
+        let spec = &self.http.spec;
+        let name = url.host_str().unwrap_or_default();
         let host = url.port().map_or_else(|| name.to_owned(), |port| format!("{name}:{port}"));
         let signer = Signer { access_key: spec.account.access_key.as_deref().unwrap_or_default(), secret: &spec.secret, region, service };
         let payload = hex::encode(Sha256::digest(&body));
@@ -98,7 +99,8 @@ impl Api {
 
     /// The items of `set` on all pages, as `read` reads them. An item that it cannot read is an error.
     pub async fn list<T>(&self, region: &str, query: Query, set: &str, read: fn(Node) -> Option<T>) -> Result<Vec<T>> {
-        let (mut all, mut next) = (vec![], query.clone());
+        let mut all = vec![];
+        let mut next = query.clone();
         for _ in 0..MAX_PAGES {
             let body = self.http.accept(self.send(Effect::Read, region, next).await?)?;
             let (page, token) = self.page(&body, query.action, set, read)?;

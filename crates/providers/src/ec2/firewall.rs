@@ -82,7 +82,8 @@ pub(super) fn quota_warning(rules: &[FirewallRule], machines: usize) -> Option<S
 fn read_permissions(group: Node, set: &str) -> Option<BTreeSet<Permission>> {
     let mut all = BTreeSet::new();
     for rule in items(group, set) {
-        let (protocol, ports) = (text(rule, "ipProtocol")?, text(rule, "fromPort").zip(text(rule, "toPort")));
+        let protocol = text(rule, "ipProtocol")?;
+        let ports = text(rule, "fromPort").zip(text(rule, "toPort"));
         for (list, field, parameter) in PEERS {
             for peer in items(rule, list) {
                 all.insert(Permission { protocol: protocol.clone(), ports: ports.clone(), parameter, peer: text(peer, field)? });
@@ -93,13 +94,15 @@ fn read_permissions(group: Node, set: &str) -> Option<BTreeSet<Permission>> {
 }
 
 fn read_group(group: Node) -> Option<Group> {
-    let (inbound, outbound) = (read_permissions(group, "ipPermissions")?, read_permissions(group, "ipPermissionsEgress")?);
+    let inbound = read_permissions(group, "ipPermissions")?;
+    let outbound = read_permissions(group, "ipPermissionsEgress")?;
     Some(Group { id: text(group, "groupId")?, inbound, outbound })
 }
 
 /// Rules are added first, so that traffic which stays allowed is never interrupted.
 fn changes(group: &Group, wanted: &BTreeSet<Permission>) -> Vec<Query> {
-    let (outbound, mut queries) = (all_outbound(), vec![]);
+    let outbound = all_outbound();
+    let mut queries = vec![];
     for (action, permissions) in [
         ("AuthorizeSecurityGroupEgress", outbound.difference(&group.outbound)),
         ("AuthorizeSecurityGroupIngress", wanted.difference(&group.inbound)),
@@ -127,7 +130,8 @@ impl Ec2 {
     }
 
     pub(super) async fn set_group(&self, region: &str, rules: &[FirewallRule]) -> Result<String> {
-        let (http, wanted) = (&self.api.http, wanted_permissions(rules));
+        let http = &self.api.http;
+        let wanted = wanted_permissions(rules);
         let _lock = http.lock_firewall(Some(region)).await;
         let Some(vpc) = self.default_vpc(region).await? else {
             let message = format!("provider {} has no default VPC in {region}", http.name());
@@ -238,7 +242,9 @@ mod tests {
     #[test]
     fn rules_are_added_before_others_are_revoked() {
         let [add, revoke]: [String; 2] = forms("::/0").try_into().unwrap();
-        assert!(add.starts_with("Action=AuthorizeSecurityGroupIngress") && add.contains("CidrIpv6=%3A%3A%2F0"), "{add}");
-        assert!(revoke.starts_with("Action=RevokeSecurityGroupIngress") && revoke.contains("CidrIp=10.0.0.0%2F8"), "{revoke}");
+        assert!(add.starts_with("Action=AuthorizeSecurityGroupIngress"), "{add}");
+        assert!(add.contains("CidrIpv6=%3A%3A%2F0"), "{add}");
+        assert!(revoke.starts_with("Action=RevokeSecurityGroupIngress"), "{revoke}");
+        assert!(revoke.contains("CidrIp=10.0.0.0%2F8"), "{revoke}");
     }
 }

@@ -87,7 +87,8 @@ fn read_plan(info: Node) -> Option<Option<MachinePlan>> {
     let Some(&(_, architecture, _)) = architecture.filter(|_| is_offered) else { return Some(None) };
     let number = |path: &str| text(info, path)?.parse::<u64>().ok();
     let cpus = number("vCpuInfo/defaultVCpus")?;
-    let (memory_bytes, storage_bytes) = (number("memoryInfo/sizeInMiB")?.saturating_mul(MIB), disk_gib(cpus).saturating_mul(GIB));
+    let memory_bytes = number("memoryInfo/sizeInMiB")?.saturating_mul(MIB);
+    let storage_bytes = disk_gib(cpus).saturating_mul(GIB);
     Some(Some(MachinePlan { name, cpus, memory_bytes, storage_bytes, architecture: architecture.into(), price: None, unavailable: None }))
 }
 
@@ -209,7 +210,8 @@ impl Provider for Ec2 {
         if let Some(region) = region {
             return self.find_in(region).await;
         }
-        let (regions, mut all) = (self.regions().await?, vec![]);
+        let regions = self.regions().await?;
+        let mut all = vec![];
         for some in regions.chunks(REGIONS_AT_ONCE) {
             let calls: Vec<_> = some.iter().map(|region| self.find_in(&region.name)).collect();
             all.extend(try_join_all(calls).await?.into_iter().flatten());
@@ -227,7 +229,8 @@ impl Provider for Ec2 {
     }
 
     async fn leftovers(&self) -> Result<Vec<String>> {
-        let (regions, mut all) = (self.regions().await?, vec![]);
+        let regions = self.regions().await?;
+        let mut all = vec![];
         for some in regions.chunks(REGIONS_AT_ONCE) {
             let calls: Vec<_> = some.iter().map(|region| self.leftovers_in(&region.name)).collect();
             all.extend(try_join_all(calls).await?.into_iter().flatten());

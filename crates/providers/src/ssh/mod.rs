@@ -62,7 +62,8 @@ async fn sign_in(to: &SshLogin, with: &SignIn, addresses: Vec<SocketAddr>) -> Re
 
 fn other_key(to: &SshLogin, mut shown: Vec<String>) -> Error {
     shown.truncate(1);
-    let (host, has) = (&to.host, shown.first().map_or("of an unknown type", String::as_str));
+    let host = &to.host;
+    let has = shown.first().map_or("of an unknown type", String::as_str);
     let compare = "compare it with `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on that machine";
     let refusal = match &to.fingerprint {
         None => Error::conflict(ErrorCode::HostKeyUnknown, format!("the host key of {host} is {has}; {compare}")),

@@ -78,7 +78,8 @@ impl Machine {
             timeout(TIMEOUT, std::future::pending::<Error>()).await.map_err(silent)
         };
         let receive = async {
-            let (mut output, mut status) = (vec![], None);
+            let mut output = vec![];
+            let mut status = None;
             while let Some(message) = from.wait().await {
                 match message {
                     ChannelMsg::Data { data } | ChannelMsg::ExtendedData { data, .. } if output.len() < MAX_OUTPUT => {
@@ -112,7 +113,9 @@ fn last_lines(output: &str, status: u32) -> String {
 async fn own_sha256() -> Result<&'static str> {
     static SUM: OnceCell<String> = OnceCell::const_new();
     let compute = || {
-        let (mut file, mut hash, mut part) = (std::fs::File::open(OWN_PROGRAM)?, Sha256::new(), vec![0; 1 << 20]);
+        let mut file = std::fs::File::open(OWN_PROGRAM)?;
+        let mut hash = Sha256::new();
+        let mut part = vec![0; 1 << 20];
         while let read @ 1.. = file.read(&mut part)? {
             hash.update(&part[..read]);
         }
@@ -145,7 +148,8 @@ impl Remote for Machine {
     }
 
     async fn facts(&self) -> Result<MachineFacts> {
-        let (own, login) = (own_sha256().await?, &self.login);
+        let own = own_sha256().await?;
+        let login = &self.login;
         let output = self.call("facts", &[]).await.map_err(|e| match e.code {
             ErrorCode::SshFailed => Error::conflict(ErrorCode::MachineUnfit, e.message)
                 .context("no command runs as root")

@@ -20,7 +20,8 @@ fn group(id: &InstanceId) -> PathBuf {
 }
 
 fn put(dir: &Path, file: &str, value: impl ToString) -> Result<()> {
-    let (path, value) = (dir.join(file), value.to_string());
+    let path = dir.join(file);
+    let value = value.to_string();
     fs::write(&path, &value).doing(|| format!("could not write {value} to {}", path.display()))
 }
 

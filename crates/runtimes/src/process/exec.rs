@@ -32,7 +32,8 @@ const END_WITHIN: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(state_dir: PathBuf, mut exec: Exec, files: Streams) -> Result<ExecOutput> {
     let name = exec.program.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let (timeout, stdin) = (exec.timeout, std::mem::take(&mut exec.stdin));
+    let timeout = exec.timeout;
+    let stdin = std::mem::take(&mut exec.stdin);
     let input = files.input.map_or_else(|| if stdin.is_empty() { Stdio::null() } else { Stdio::piped() }, Stdio::from);
     let output = files.output.map_or_else(Stdio::piped, Stdio::from);
     let mut tool = blocking(move || Tool::start(&state_dir, &exec, input, output)).await?;
@@ -125,7 +126,8 @@ impl Drop for Tool {
             return;
         }
         self.kill_group();
-        let (family, pid) = (self.family(), Pid::from_raw(self.main.pid));
+        let family = self.family();
+        let pid = Pid::from_raw(self.main.pid);
         let bury = async move {
             let _ = family.end(END_WITHIN).await; // nobody is left to be told; the next start looks again
             let _ = pid.map(|pid| waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOHANG));
@@ -174,7 +176,8 @@ async fn collect(pipe: Option<impl AsyncRead + Unpin>, name: &str) -> Result<Vec
 
 async fn keep_end(pipe: Option<impl AsyncRead + Unpin>, name: &str) -> Result<String> {
     let Some(mut pipe) = pipe else { return Ok(String::new()) };
-    let (mut kept, mut block) = (Vec::new(), vec![0; 16 << 10]);
+    let mut kept = Vec::new();
+    let mut block = vec![0; 16 << 10];
     loop {
         let read = pipe.read(&mut block).await.doing(|| format!("could not read from {name}"))?;
         if read == 0 {

@@ -86,7 +86,8 @@ mod tests {
     fn the_machine_is_measured() {
         let host = look(Path::new("/")).unwrap();
         let time = host.processors.unwrap();
-        assert!(time.busy > 0 && time.busy <= time.total);
+        assert!(time.busy > 0);
+        assert!(time.busy <= time.total);
         assert!(host.memory_used_bytes.is_none_or(|used| used > 0 && used <= host.memory_bytes));
     }
 

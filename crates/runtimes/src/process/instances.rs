@@ -44,7 +44,8 @@ impl Core {
     pub async fn ensure(self: &Arc<Self>, id: &InstanceId, spec: &InstanceSpec) -> Result<Instance> {
         let slot = self.slot(id)?;
         let turn = slot.turn().await;
-        let (core, spec) = (self.clone(), spec.clone());
+        let core = self.clone();
+        let spec = spec.clone();
         to_the_end(async move {
             let _turn = turn;
             core.load(&slot).await?;
@@ -79,7 +80,8 @@ impl Core {
             let _turn = turn;
             core.load(&slot).await?;
             core.end(&slot, StopMode::Graceful).await?;
-            let (records, id) = (core.records.clone(), slot.id.clone());
+            let records = core.records.clone();
+            let id = slot.id.clone();
             blocking(move || records.forget(&id)).await?;
             slot.forget();
             // A slot without a record that nobody holds is the same as a new one. This one goes with the next removal.
@@ -113,7 +115,8 @@ impl Core {
         let slot = self.slot(id)?;
         if !slot.is_loaded() {
             let turn = slot.turn().await;
-            let (core, slot) = (self.clone(), slot.clone());
+            let core = self.clone();
+            let slot = slot.clone();
             to_the_end(async move {
                 let _turn = turn;
                 core.load(&slot).await
@@ -145,7 +148,9 @@ impl Core {
         if slot.is_loaded() {
             return Ok(());
         }
-        let (records, id, boot_id) = (self.records.clone(), slot.id.clone(), self.boot_id.clone());
+        let records = self.records.clone();
+        let id = slot.id.clone();
+        let boot_id = self.boot_id.clone();
         let found = blocking(move || Ok(records.load(&id)?.map(|record| find(record, &boot_id)))).await?;
         let Some(mut record) = found else {
             slot.loaded(None);
@@ -222,7 +227,8 @@ impl Core {
     /// Starts the process of an intent and completes the record. A process whose record cannot be
     /// completed is ended again.
     async fn launch(&self, record: &mut Record) -> Result<Held> {
-        let (records, mut started) = (self.records.clone(), record.clone());
+        let records = self.records.clone();
+        let mut started = record.clone();
         let launched = blocking(move || {
             let main = spawn_main(&started)?;
             started.main = Some(main.clone());
@@ -282,7 +288,8 @@ impl Core {
     }
 
     pub async fn save(&self, slot: &Slot, record: Record) -> Result<()> {
-        let (records, copy) = (self.records.clone(), record.clone());
+        let records = self.records.clone();
+        let copy = record.clone();
         blocking(move || records.save(&copy)).await?;
         slot.know(record);
         Ok(())
@@ -291,7 +298,8 @@ impl Core {
     /// For what has happened already: the world is as it is, written down or not, and a record left
     /// behind is settled by looking at the process.
     pub async fn save_if_possible(&self, record: &Record) {
-        let (records, copy) = (self.records.clone(), record.clone());
+        let records = self.records.clone();
+        let copy = record.clone();
         if let Err(e) = blocking(move || records.save(&copy)).await {
             tracing::warn!(instance = %record.id, "the state of {} could not be recorded: {e}", record.id);
         }

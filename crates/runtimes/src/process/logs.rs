@@ -47,7 +47,8 @@ fn last_lines(file: &File, lines: usize) -> io::Result<Vec<String>> {
         return Ok(vec![]);
     }
     let end = file.metadata()?.len();
-    let (mut from, mut bytes) = (end, Vec::new());
+    let mut from = end;
+    let mut bytes = Vec::new();
     let enough = |bytes: &[u8]| bytes.iter().filter(|b| **b == b'\n').count() > lines;
     while from > 0 && end - from < MOST_BYTES && !enough(&bytes) {
         let length = BLOCK.min(from);

@@ -124,7 +124,8 @@ mod tests {
         assert!(orphans(&base.join("dat"), &state).is_empty());
         drop(runtimes.remove(0));
         found[0].end().await.unwrap();
-        assert!(orphans(&data, &state).is_empty() && shell.try_wait().unwrap().is_none());
+        assert!(orphans(&data, &state).is_empty());
+        assert!(shell.try_wait().unwrap().is_none());
         shell.kill().unwrap();
         shell.wait().unwrap();
         runtimes[0].remove(&InstanceId("nd_a".into())).await.unwrap();

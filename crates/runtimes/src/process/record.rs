@@ -70,7 +70,8 @@ pub(crate) struct Record {
 
 impl Record {
     pub fn intent(id: &InstanceId, spec: InstanceSpec, boot_id: &str, restarted: u32) -> Self {
-        let (id, boot_id) = (id.clone(), boot_id.into());
+        let id = id.clone();
+        let boot_id = boot_id.into();
         Record { id, spec, nonce: mark::nonce(), boot_id, main: None, restarted, crashes: 0, crash: None, phase: Phase::Starting }
     }
 

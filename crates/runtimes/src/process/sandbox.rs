@@ -18,7 +18,8 @@ const SHARED: [&str; 3] = ["/dev", "/tmp", "/var/tmp"];
 pub(super) fn enter(sandbox: &Sandbox) -> io::Result<()> {
     let hidden: Vec<PathBuf> = sandbox.hidden.iter().filter_map(|dir| dir.canonicalize().ok()).collect();
     let shared = SHARED.iter().filter_map(|dir| Path::new(dir).canonicalize().ok()).flat_map(|dir| visible(&dir, &hidden));
-    let (readable, writable) = (visible(Path::new("/"), &hidden), sandbox.writable.iter().cloned().chain(shared));
+    let readable = visible(Path::new("/"), &hidden);
+    let writable = sandbox.writable.iter().cloned().chain(shared);
     let rules = path_beneath_rules(["/"], AccessFs::ReadDir)
         .chain(path_beneath_rules(readable.iter().chain(&sandbox.readable), make_bitflags!(AccessFs::{Execute | ReadFile | ResolveUnix})))
         .chain(path_beneath_rules(writable, AccessFs::from_all(ABI)));

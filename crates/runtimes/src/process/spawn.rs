@@ -41,7 +41,9 @@ pub(crate) fn spawn(launch: Launch<'_>) -> Result<Box<dyn ChildWrapper>> {
         command.gid(owner.gid).uid(owner.uid);
     }
     let mut command = CommandWrap::from(command);
-    let (program, dir, owner) = (launch.program, launch.working_dir, launch.owner);
+    let program = launch.program;
+    let dir = launch.working_dir;
+    let owner = launch.owner;
     command.wrap(ProcessSession);
     let spawned = if launch.offline || launch.sandbox.is_some() {
         spawn_apart(&mut command, launch.offline, launch.sandbox)

@@ -133,7 +133,8 @@ mod tests {
             waits.push(after);
         }
         assert_eq!(restarted, 3);
-        assert!(waits.is_sorted() && waits[2] > waits[0], "{waits:?}");
+        assert!(waits.is_sorted(), "{waits:?}");
+        assert!(waits[2] > waits[0], "{waits:?}");
         assert_eq!(judge(0, 0, soon, &options), Verdict::GiveUp);
         let again = judge(3, 3, options.steady_after, &options);
         assert_eq!(again, Verdict::StartAgain { attempt: 1, after: options.first_backoff });

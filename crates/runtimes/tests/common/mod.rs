@@ -71,7 +71,8 @@ impl Drop for Place {
     fn drop(&mut self) {
         let records = std::fs::read_dir(self.state()).into_iter().flatten().flatten();
         for record in records.filter_map(|e| serde_json::from_slice::<serde_json::Value>(&std::fs::read(e.path()).ok()?).ok()) {
-            let (pid, ticks) = (record["main"]["pid"].as_i64(), record["main"]["start_ticks"].as_u64());
+            let pid = record["main"]["pid"].as_i64();
+            let ticks = record["main"]["start_ticks"].as_u64();
             if let Some(pid) = pid.filter(|pid| ticks.is_some() && start_ticks(*pid as i32) == ticks) {
                 kill_process_group(Pid::from_raw(pid as i32).expect("pid"), Sig::KILL).ok();
             }

@@ -215,7 +215,8 @@ impl Borg {
         if self.is_read_only && !call.args.first().is_some_and(|verb| reads(verb)) {
             return Err(crate::place::read_only::refusal());
         }
-        let (installed, is_verb) = (self.installed(), call.args.first().is_some_and(|arg| !arg.starts_with('-')));
+        let installed = self.installed();
+        let is_verb = call.args.first().is_some_and(|arg| !arg.starts_with('-'));
         let common = ["--log-json", "--lock-wait", LOCK_WAIT].map(String::from);
         let exec = Exec {
             program: self.program()?.to_owned(),

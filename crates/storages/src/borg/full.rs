@@ -67,7 +67,8 @@ impl Repo {
 
 /// Sets how large new segments are, and tells how large they were.
 fn segments_of(repository: &Path, size: &str) -> Result<String> {
-    let (path, new) = (repository.join("config"), repository.join("config.new"));
+    let path = repository.join("config");
+    let new = repository.join("config.new");
     let text = fs::read_to_string(&path).map_err(|e| trouble("reading", &path, e))?;
     let value = |line: &str| line.split_once('=').filter(|(name, _)| name.trim() == SEGMENT).map(|(_, value)| value.trim().to_owned());
     let Some(before) = text.lines().find_map(value) else { return Ok(size.to_owned()) };

@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn only_what_mainstay_writes_is_a_name() {
-        let (project, cluster) = (ProjectId::new(), ClusterId::new());
+        let project = ProjectId::new();
+        let cluster = ClusterId::new();
         for edition in [1, 2] {
             let at = (project.clone(), cluster.clone(), edition);
             assert_eq!(parse(&name(&at)), Some(at));

@@ -131,7 +131,8 @@ impl Repo {
             }
         }
         let room = self.room().await?;
-        let (args, fifo) = (["create", "--read-special", "--files-cache=disabled"].map(String::from), room.tree().join(FILE));
+        let args = ["create", "--read-special", "--files-cache=disabled"].map(String::from);
+        let fifo = room.tree().join(FILE);
         pipe::make(&fifo, 0o600).map_err(|e| io_trouble("making", &fifo, &e))?;
         let (over, _guard) = to_its_end();
         let content = passphrase.clone();

@@ -333,7 +333,8 @@ impl Storage for BorgStorage {
 
     /// Of several recovery keys, for the first.
     fn manual_commands(&self, snapshot: &str, key_file: &str, target: &str) -> Vec<String> {
-        let (repo, target) = (&self.repo, quoted(target));
+        let repo = &self.repo;
+        let target = quoted(target);
         let open_with = |file: &str| format!("export BORG_PASSCOMMAND={}", quoted(&format!("cat {}", quoted(file))));
         let mut lines = match repo.address.login() {
             // The key file is the user's own.

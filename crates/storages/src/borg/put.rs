@@ -175,8 +175,12 @@ async fn create(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, tal
         "../paths".into(),
     ];
     args.extend(ratelimit(repo));
-    let (label, tally, at, repo) = (label.clone(), tally.clone(), room.clone(), repo.clone());
-    let (over, into) = (over(&tally), repo.clone());
+    let label = label.clone();
+    let tally = tally.clone();
+    let at = room.clone();
+    let repo = repo.clone();
+    let over = over(&tally);
+    let into = repo.clone();
     let feed = move |line: &Line| Feed::open(&at, line, &tally, &into)?.run(label, source);
     let ((record, files), out) = repo.beside(&room, args, (Lane::Write, over), feed).await?;
     let created: Created = serde_json::from_slice(&out.stdout).map_err(Error::internal)?;
@@ -260,7 +264,8 @@ impl<'a> Feed<'a> {
         self.tally.verdict()?;
         let facts = source.finish()?;
         self.tally.verdict()?;
-        let (data_bytes, files) = (self.tally.bytes(), self.tally.files());
+        let data_bytes = self.tally.bytes();
+        let files = self.tally.files();
         let record = Record { version: 1, label, facts, data_bytes, files, checks: self.tally.checks() };
         let at = record.label.created_at;
         self.own(record::LIST, &record::to_lines(&self.files)?, at)?;
@@ -272,7 +277,8 @@ impl<'a> Feed<'a> {
     }
 
     fn entry(&mut self, entry: Entry) -> Result<()> {
-        let (path, mode) = (entry.path, entry.mode & 0o7777);
+        let path = entry.path;
+        let mode = entry.mode & 0o7777;
         plain(&path)?;
         let (kind, sha256) = match entry.kind {
             EntryKind::Dir => {
@@ -322,7 +328,9 @@ impl<'a> Feed<'a> {
         pipe::make(&full, mode & 0o777 | 0o600).map_err(|e| io_trouble("making", &full, &e))?;
         self.say(path)?;
         let mut out = Writer::open(&full, self.line).map_err(broken)?;
-        let (mut size, mut hash, mut block) = (0, Sha256::new(), vec![0; 256 << 10]);
+        let mut size = 0;
+        let mut hash = Sha256::new();
+        let mut block = vec![0; 256 << 10];
         loop {
             let read = match reader.read(&mut block) {
                 Ok(0) => break,

@@ -177,7 +177,9 @@ fn own(path: &Path, bytes: &[u8], record: &Record) -> Listed {
 
 /// Reads a file to its end, into `to`; its size and hash.
 fn drain(file: &mut dyn Read, mut to: impl FnMut(&[u8]) -> Result<()>) -> Result<(u64, String)> {
-    let (mut size, mut hash, mut block) = (0, Sha256::new(), vec![0; 256 << 10]);
+    let mut size = 0;
+    let mut hash = Sha256::new();
+    let mut block = vec![0; 256 << 10];
     loop {
         let read = match file.read(&mut block) {
             Ok(0) => return Ok((size, hex::encode(hash.finalize()))),
@@ -211,7 +213,9 @@ pub async fn compare(repo: &Repo, archive: &str, files: Vec<Listed>, progress: &
     let is_file = |l: &Listed| matches!(l.entry.kind, SnapshotEntryKind::File { .. });
     let expected: HashMap<PathBuf, Listed> = files.into_iter().filter(is_file).map(|l| (l.entry.path.clone(), l)).collect();
     progress.total(expected.values().map(size_of).sum());
-    let (name, count, progress) = (archive.to_owned(), expected.len(), progress.clone());
+    let name = archive.to_owned();
+    let count = expected.len();
+    let progress = progress.clone();
     let state = (expected, 0u64);
     let (missing, bytes) = export(repo, archive, &[], on, state, move |(expected, bytes), path, file| {
         let listed = expected.remove(path).ok_or_else(|| differs(&name, path, "was not in the backup, or is there twice"))?;

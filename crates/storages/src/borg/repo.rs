@@ -150,7 +150,8 @@ impl Repo {
         let worker = self.pool.run(lane, move |_| work(&talking));
         let child = self.borg.exec(Call { background: lane.is_last(), ..self.call(room, args, LONG) });
         tokio::pin!(worker, child);
-        let (mut worked, mut ran) = (None, None);
+        let mut worked = None;
+        let mut ran = None;
         let mut tick = tokio::time::interval(Duration::from_millis(100));
         while worked.is_none() || ran.is_none() {
             tokio::select! {

@@ -115,7 +115,8 @@ fn closed_to_others(path: &Path) -> String {
 
 fn probe(path: &Path) -> Result<()> {
     let name = format!(".probe-{:016x}", rand::random::<u64>());
-    let (first, second) = (path.join(&name), path.join(format!("{name}.done")));
+    let first = path.join(&name);
+    let second = path.join(format!("{name}.done"));
     let outcome = exercise(path, &first, &second);
     let _ = fs::remove_file(&first);
     outcome.and(match fs::remove_file(&second) {
@@ -168,6 +169,7 @@ mod tests {
         fs::create_dir(dir.path().join(ProjectId::new().as_str())).unwrap();
         assert!(advice().contains("chmod 700"), "{}", advice());
         fs::write(dir.path().join("passwd"), "").unwrap();
-        assert!(!advice().contains("chmod") && advice().contains("mainstay-backups"), "{}", advice());
+        assert!(!advice().contains("chmod"), "{}", advice());
+        assert!(advice().contains("mainstay-backups"), "{}", advice());
     }
 }

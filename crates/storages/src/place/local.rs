@@ -113,7 +113,8 @@ fn remove_file(path: &Path) -> Result<bool> {
 
 impl SideFiles for Local {
     fn list_in(&self, dir: &str) -> Result<Vec<Object>> {
-        let (dir, mut found) = (self.root.join(dir), Vec::new());
+        let dir = self.root.join(dir);
+        let mut found = Vec::new();
         if dir.exists() {
             Self::scan(&dir, &mut found)?;
         }

@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn only_the_good_addresses_of_a_host_are_left() {
-        let (bad, good): (SocketAddr, SocketAddr) = ("169.254.169.254:22".parse().unwrap(), "10.0.0.1:22".parse().unwrap());
+        let bad: SocketAddr = "169.254.169.254:22".parse().unwrap();
+        let good: SocketAddr = "10.0.0.1:22".parse().unwrap();
         assert_eq!(admitted("box", &[bad, good]), Ok(vec![good]));
         assert_eq!(admitted("box", &[bad]).unwrap_err().code, "address_refused");
         assert_eq!(admitted("box", &[]).unwrap_err().code, "unknown_host");

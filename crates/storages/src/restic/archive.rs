@@ -76,7 +76,9 @@ pub struct Archiver<'a> {
 
 impl<'a> Archiver<'a> {
     pub fn new(repo: &Repo, blobs: &Arc<Blobs>, packer: &'a mut Packer) -> Result<Archiver<'a>> {
-        let (chunker, blobs, threads) = (chunker::from_config(&repo.config)?, blobs.clone(), processors());
+        let chunker = chunker::from_config(&repo.config)?;
+        let blobs = blobs.clone();
+        let threads = processors();
         let workers = Workers::new(threads, 2 * threads + 4, move |batch| seal(&blobs, batch))?.with_spare_processor()?;
         let batch = Batch { bytes: vec![0; chunker.buffer_size()], chunks: vec![] };
         Ok(Archiver { chunker, packer, workers, batch, unused: vec![], uncut: 0..0, count: 0, ids: Spool::new(repo.scratch.as_deref()) })
@@ -84,7 +86,8 @@ impl<'a> Archiver<'a> {
 
     /// Reads a file to its end. Returns its size, and where the IDs of its chunks will be in the result of [`Archiver::finish`].
     pub fn file(&mut self, reader: &mut impl Read) -> Result<(u64, Range<u64>)> {
-        let (mut size, first) = (0, self.count);
+        let mut size = 0;
+        let first = self.count;
         loop {
             if self.uncut.end == self.batch.bytes.len() {
                 self.submit()?;

@@ -88,7 +88,8 @@ impl Assembler<'_> {
     }
 
     fn add(&self, writer: &mut TreeWriter, entry: Listed, old: Option<Content>) -> Result<()> {
-        let (fresh, size) = (Content::new(self.ids, entry.fresh), entry.node.meta.size);
+        let fresh = Content::new(self.ids, entry.fresh);
+        let size = entry.node.meta.size;
         let lost = || Error::failed(LOST, format!("{} is missing in the previous backup", entry.path.display()));
         let mut total = 0;
         match &entry.keep {
@@ -121,10 +122,14 @@ impl Assembler<'_> {
         chunks: (Content, Content),
         lost: &dyn Fn() -> Error,
     ) -> Result<()> {
-        let ((mut old, mut fresh), size, mut changed) = (chunks, node.meta.size, changed.iter().peekable());
+        let (mut old, mut fresh) = chunks;
+        let size = node.meta.size;
+        let mut changed = changed.iter().peekable();
         let piece = self.size_of(&old.clone().next().ok_or_else(lost)??)?.filter(|piece| *piece > 0).ok_or_else(lost)?;
         let woven = (0..size.div_ceil(piece)).map(|number| {
-            let (start, end, kept) = (number * piece, size.min((number + 1) * piece), old.next());
+            let start = number * piece;
+            let end = size.min((number + 1) * piece);
+            let kept = old.next();
             while changed.next_if(|stretch| stretch.end <= start).is_some() {}
             let is_fresh = changed.peek().is_some_and(|stretch| stretch.start <= start && end <= stretch.end);
             let id = if is_fresh { fresh.next() } else { kept }.ok_or_else(lost)??;

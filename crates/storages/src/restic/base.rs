@@ -32,7 +32,10 @@ pub fn base(repo: &Repo, snapshot: &str, lists: &[String]) -> Result<Base> {
 /// `Some` for a file that is there from its beginning to its end, with the size of its pieces where
 /// there are several, and all but the last are alike.
 fn whole(blobs: &Blobs, content: Content, size: u64) -> Option<Option<u64>> {
-    let (mut total, mut count, mut first, mut are_alike) = (0, 0, None, true);
+    let mut total = 0;
+    let mut count = 0;
+    let mut first = None;
+    let mut are_alike = true;
     for id in content {
         let length = blobs.index.find(BlobType::Data, &id.ok()?).ok()??.1.size();
         let first = *first.get_or_insert(length);

@@ -18,7 +18,8 @@ pub fn damaged(name: &str, why: &str) -> Error {
 
 /// Reads an object from its place and holds it against the name it was stored under, in slices.
 pub fn check_object(objects: &dyn Objects, kind: FileType, id: &Id, size: u64) -> Result<()> {
-    let (mut hashing, slice) = (Hashing::new(io::sink()), if objects.is_far() { SLICE } else { 1 << 20 });
+    let mut hashing = Hashing::new(io::sink());
+    let slice = if objects.is_far() { SLICE } else { 1 << 20 };
     objects.drop_cached(kind, id);
     for at in (0..size).step_by(slice as usize) {
         hashing.write_all(&objects.read_at(kind, id, at, slice.min(size - at) as usize)?)?;

@@ -33,7 +33,8 @@ pub struct Feed {
 impl Feed {
     /// Every error of the source ends up in `tally`.
     pub fn start(source: Box<dyn Source>, label: SnapshotLabel, tally: &Arc<Tally>) -> Result<Feed> {
-        let ((sender, items), shared) = (sync_channel(AHEAD), tally.clone());
+        let (sender, items) = sync_channel(AHEAD);
+        let shared = tally.clone();
         let thread = thread::Builder::new().name("backup source".into()).spawn(move || {
             let drained = catch_unwind(AssertUnwindSafe(|| drain(source, label, &sender, &shared)));
             drained.unwrap_or_else(|_| Err(Error::internal("the source panicked"))).map_err(|e| shared.fail(e)).ok().flatten()
@@ -81,7 +82,8 @@ fn drain(mut source: Box<dyn Source>, label: SnapshotLabel, sender: &SyncSender<
         return Ok(None);
     }
     let facts = source.finish()?;
-    let (data_bytes, files) = (tally.bytes(), tally.files());
+    let data_bytes = tally.bytes();
+    let files = tally.files();
     let record = Record { version: 1, label, facts, data_bytes, files, checks: tally.checks() };
     let sent = sender.send((record_entry(&record)?, Ticket::new(tally))).is_ok();
     Ok(sent.then_some(record))

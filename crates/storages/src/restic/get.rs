@@ -84,7 +84,10 @@ pub fn get(repo: &Repo, snapshot: &str, only: Option<&Ranges>, sink: &dyn Sink, 
     progress.say("restoring");
     let whole = found.file.summary.as_ref().map_or(0, |s| s.total_bytes_processed);
     progress.total(only.map_or(whole, |only| only.values().map(|ranges| length(ranges)).fold(0, u64::saturating_add)));
-    let (source, opener, readers, decoders) = (repo.clone(), blobs.clone(), repo.readers(), processors());
+    let source = repo.clone();
+    let opener = blobs.clone();
+    let readers = repo.readers();
+    let decoders = processors();
     let fetch = move |batch: &Batch| batch.stretches.iter().map(|(pack, bytes)| fetch(&source, pack, bytes)).collect();
     let mut pipeline = Pipeline {
         batch: Batch::default(),
@@ -172,15 +175,19 @@ impl Part {
 
 /// The content of all blobs of the part, each checked.
 fn decode(blobs: &Blobs, part: &Part) -> Result<Vec<u8>> {
-    let (mut plain, mut at, mut previous) = (vec![0; part.size as usize], 0, None);
+    let mut plain = vec![0; part.size as usize];
+    let mut at = 0;
+    let mut previous = None;
     for step in part.steps() {
         let Step::Blob(blob, number) = step else { continue };
-        let ((pack, stretch), size) = (&part.batch.stretches[*number], blob.size() as usize);
+        let (pack, stretch) = &part.batch.stretches[*number];
+        let size = blob.size() as usize;
         // Files of databases have long runs of zeros.
         if previous.replace(blob.id) == Some(blob.id) {
             plain.copy_within(at - size..at, at);
         } else {
-            let (from, into) = ((u64::from(blob.offset) - stretch.start) as usize, &mut plain[at..at + size]);
+            let from = (u64::from(blob.offset) - stretch.start) as usize;
+            let into = &mut plain[at..at + size];
             let sealed = part.fetched[*number].as_ref().map(|bytes| &bytes[from..][..blob.length as usize]);
             if sealed.is_none_or(|sealed| blobs.repo.open_blob(pack, blob, sealed, into).is_err()) {
                 into.copy_from_slice(&blobs.data(&blob.id)?);
@@ -210,7 +217,9 @@ impl Pipeline<'_> {
     }
 
     fn decode(&mut self, batch: &Arc<Batch>, fetched: Vec<Fetched>) -> Result<()> {
-        let (fetched, mut first, mut size) = (Arc::new(fetched), 0, 0);
+        let fetched = Arc::new(fetched);
+        let mut first = 0;
+        let mut size = 0;
         for (number, step) in batch.steps.iter().enumerate() {
             if let Step::Blob(blob, _) = step {
                 size += blob.size();

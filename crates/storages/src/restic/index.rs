@@ -132,7 +132,8 @@ impl Index {
         listed.retain(|file| self.scope != Scope::SmallFiles || file.size < SMALL);
         let is_new = |id: &Id| !self.files.contains_key(id) && !failures.contains_key(id);
         let new: Vec<_> = listed.iter().filter(|file| is_new(&file.id)).map(|file| (file.id, file.size)).collect();
-        let (source, readers) = (repo.clone(), repo.readers().min(new.len()));
+        let source = repo.clone();
+        let readers = repo.readers().min(new.len());
         let read = move |&(id, size): &(Id, u64)| Ok((id, size, IndexFile::read(&source, &id)));
         Workers::new(readers, readers, read)?.for_each(new, |(id, size, file)| {
             match file {
@@ -189,7 +190,8 @@ impl Index {
 
     /// A pack whose header cannot be read is added without blobs.
     fn read_headers(&mut self, repo: &Repo, packs: Vec<(Id, u64)>) -> Result<()> {
-        let (source, readers) = (repo.clone(), repo.readers().min(packs.len()));
+        let source = repo.clone();
+        let readers = repo.readers().min(packs.len());
         let read = move |&(id, size): &(Id, u64)| match header::read(&source, &id, size) {
             Err(e) if e.kind != Kind::Integrity => Err(e),
             blobs => Ok((IndexPack { id, blobs: blobs.unwrap_or_default(), time: None }, size)),

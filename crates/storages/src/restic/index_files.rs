@@ -23,7 +23,8 @@ impl IndexFile {
     /// Returns its name and size. A file that does not read back is deleted again, as restic reads no repository with such a file.
     pub fn write(&self, repo: &Repo) -> Result<(Id, u64)> {
         let sealed = repo.seal.close_object(&serde_json::to_vec(self).map_err(Error::internal)?)?;
-        let (id, size) = (name_of(&sealed), sealed.len() as u64);
+        let id = name_of(&sealed);
+        let size = sealed.len() as u64;
         let write = || {
             repo.objects.write(FileType::Index, &id, &[sealed.into()]).map_err(|e| e.context("writing to the repository"))?;
             read_object(repo.objects.as_ref(), FileType::Index, &id).inspect_err(|e| {

@@ -27,7 +27,8 @@ impl Default for Owner {
 impl Owner {
     /// The one that uses `dir`, which no other process does.
     pub fn of(dir: &Path) -> Owner {
-        let (path, new) = (dir.join("owner"), Owner::default());
+        let path = dir.join("owner");
+        let new = Owner::default();
         let known = fs::read_to_string(&path).ok().filter(|text| text.len() == new.installation.len());
         let written = || -> io::Result<String> {
             fs::create_dir_all(dir)?;
@@ -131,8 +132,10 @@ mod tests {
     #[test]
     fn an_installation_is_known_again() {
         let dir = tempfile::tempdir().unwrap();
-        let (one, two) = (Owner::of(&dir.path().join("uploads")), Owner::of(&dir.path().join("uploads")));
-        assert!(one.installation == two.installation && one.process != two.process);
+        let one = Owner::of(&dir.path().join("uploads"));
+        let two = Owner::of(&dir.path().join("uploads"));
+        assert!(one.installation == two.installation);
+        assert!(one.process != two.process);
         assert_ne!(Owner::of(dir.path()).installation, one.installation);
     }
 
@@ -141,7 +144,8 @@ mod tests {
     fn restics_files_are_read() {
         let text = r#"{"time":"2026-12-18T18:49:50.123456789+01:00","exclusive":true,"hostname":"vm","username":"root","pid":4711}"#;
         let file: LockFile = serde_json::from_str(text).unwrap();
-        assert!(file.exclusive && file.mainstay.is_none());
+        assert!(file.exclusive);
+        assert!(file.mainstay.is_none());
         assert!(file.whose().starts_with("restic (root on vm, process 4711, since 2026-12-18T17:49:50"), "{}", file.whose());
     }
 }

@@ -36,7 +36,8 @@ pub fn merge(repo: &Repo) -> Result<bool> {
         return Ok(true);
     }
     let lock = Lock::take(repo, true, |by| Err(repository_lock::locked(repo, by)))?;
-    let (source, readers) = (repo.clone(), repo.readers());
+    let source = repo.clone();
+    let readers = repo.readers();
     let read = move |id: &Id| Ok((*id, known.get(id).cloned().map_or_else(|| IndexFile::read(&source, id), Ok)));
     let mut writer = IndexWriter::new(repo);
     let mut merged = Vec::new();
@@ -113,7 +114,8 @@ mod tests {
             files.retain(|file| !merged.contains(&file.id));
             files.push(file(size));
             rewritten += size;
-            assert!(size < 3 * SMALL && files.iter().filter(|file| file.size < SMALL).count() <= 8);
+            assert!(size < 3 * SMALL);
+            assert!(files.iter().filter(|file| file.size < SMALL).count() <= 8);
         }
         assert!(rewritten < 8 * 400 * 1000 * UPLOADS as u64, "{rewritten}");
     }

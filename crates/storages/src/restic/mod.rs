@@ -168,7 +168,8 @@ impl Restic {
     }
 
     async fn record(&self, snapshot: &str) -> Result<Record> {
-        let (snapshot, described) = (snapshot.to_owned(), self.described.clone());
+        let snapshot = snapshot.to_owned();
+        let described = self.described.clone();
         self.run(Lane::Ask, move |repo, _| {
             let found = snapshots::get(repo, &snapshot)?;
             let known = described.lock().clone();
@@ -190,7 +191,9 @@ impl Restic {
 #[async_trait]
 impl Storage for Restic {
     async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
-        let (label, progress, site) = (label.clone(), progress.clone(), &self.repo.site);
+        let label = label.clone();
+        let progress = progress.clone();
+        let site = &self.repo.site;
         if label.kind == LOG {
             let stored = self.write(Lane::Write, (), move |repo, abandoned| log::put(repo, &label, source, &progress, abandoned)).await?;
             if site.archive.lock().index_files.len() >= merge::UPLOADS {
@@ -209,7 +212,8 @@ impl Storage for Restic {
     }
 
     async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
-        let (snapshot, progress) = (snapshot.to_owned(), progress.clone());
+        let snapshot = snapshot.to_owned();
+        let progress = progress.clone();
         self.run(Lane::reading(&progress), move |repo, abandoned| {
             traffic::shown_while_reading(repo, &progress, || get::get(repo, &snapshot, None, sink.as_ref(), &progress, &abandoned))
         })
@@ -245,7 +249,8 @@ impl Storage for Restic {
     }
 
     async fn verify(&self, snapshot: &str, depth: Depth, progress: &Progress) -> Result<u64> {
-        let (snapshot, progress) = (snapshot.to_owned(), progress.clone());
+        let snapshot = snapshot.to_owned();
+        let progress = progress.clone();
         self.run(Lane::Quiet, move |repo, abandoned| {
             traffic::shown_while_reading(repo, &progress, || verify::verify(repo, &snapshot, depth, &progress, abandoned))
         })
@@ -253,7 +258,8 @@ impl Storage for Restic {
     }
 
     async fn scrub(&self, snapshots: &[String], depth: Depth, progress: &Progress) -> Result<Scrubbed> {
-        let (snapshots, progress) = (snapshots.to_vec(), progress.clone());
+        let snapshots = snapshots.to_vec();
+        let progress = progress.clone();
         self.run(Lane::Quiet, move |repo, abandoned| {
             traffic::shown_while_reading(repo, &progress, || scrub::scrub(repo, &snapshots, depth, &progress, abandoned))
         })
@@ -266,7 +272,8 @@ impl Storage for Restic {
             progress.say(&format!("waiting for a running backup, for {} min", waited.as_secs() / 60));
             !progress.is_cancelled()
         });
-        let (held, progress) = (held.await?, progress.clone());
+        let held = held.await?;
+        let progress = progress.clone();
         self.write(Lane::Write, held, move |repo, abandoned| scrub::repair(repo, &progress, abandoned)).await
     }
 
@@ -360,7 +367,8 @@ impl Keys for Restic {
 #[async_trait]
 impl Bases for Restic {
     async fn base(&self, snapshot: &str, lists: &[&str]) -> Result<Base> {
-        let (snapshot, lists) = (snapshot.to_owned(), lists.iter().map(ToString::to_string).collect::<Vec<_>>());
+        let snapshot = snapshot.to_owned();
+        let lists = lists.iter().map(ToString::to_string).collect::<Vec<_>>();
         self.run(Lane::Ask, move |repo, _| base::base(repo, &snapshot, &lists)).await
     }
 }

@@ -59,7 +59,8 @@ impl Needs {
     }
 
     fn set(&mut self, row: &Row, is_needed: bool) {
-        let (bytes, length) = (&mut self.bytes[row.pack as usize], u64::from(row.blob.length));
+        let bytes = &mut self.bytes[row.pack as usize];
+        let length = u64::from(row.blob.length);
         *bytes = if is_needed { *bytes + length } else { *bytes - length };
         self.rows[row.number as usize / 64] ^= 1 << (row.number % 64);
     }

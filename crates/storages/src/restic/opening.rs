@@ -99,7 +99,8 @@ impl Opening {
     /// The library gives up at one damaged key file, or a damaged config. Any good key file is enough, and the config is needed only to
     /// write: it holds nothing that cannot be chosen anew.
     fn open_damaged(&self, backends: &RepositoryBackends, way: Way, refusal: Error) -> Result<Unlocked> {
-        let (objects, location) = (self.objects.as_ref(), self.objects.location());
+        let objects = self.objects.as_ref();
+        let location = self.objects.location();
         if refusal.kind != Kind::Integrity && (refusal.code != ErrorCode::WrongKey || keys::damaged(objects)?.is_empty()) {
             return Err(refusal);
         }

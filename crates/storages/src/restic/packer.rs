@@ -75,7 +75,9 @@ impl Uploader {
     }
 
     fn upload_pack(&self, bytes: &Bytes) -> Result<Id> {
-        let (id, size, objects) = (name_of(bytes), bytes.len() as u64, self.repo.objects.as_ref());
+        let id = name_of(bytes);
+        let size = bytes.len() as u64;
+        let objects = self.repo.objects.as_ref();
         self.busy(|| {
             self.repo.site.uploads.begin(id);
             self.written().packs.push((id, size));
@@ -142,7 +144,8 @@ pub struct Packer {
 
 impl Packer {
     pub fn new(repo: &Repo, uploader: &Arc<Uploader>) -> Result<Packer> {
-        let (count, shared) = (if repo.objects.is_far() { FAR_UPLOADS } else { UPLOADS }, uploader.clone());
+        let count = if repo.objects.is_far() { FAR_UPLOADS } else { UPLOADS };
+        let shared = uploader.clone();
         Ok(Packer {
             uploader: uploader.clone(),
             added: Table::new(repo.scratch.as_deref()),

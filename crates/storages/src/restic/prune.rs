@@ -100,7 +100,8 @@ impl Prune<'_> {
 
     /// The numbers of the packs to rewrite: the damaged ones, the small ones, and those with the most unused data.
     fn candidates(&self, free: Option<u64>) -> Vec<usize> {
-        let (packs, needed) = (&self.blobs.index.packs, &self.needs.bytes);
+        let packs = &self.blobs.index.packs;
+        let needed = &self.needs.bytes;
         let mut used: Vec<usize> = (0..packs.len()).filter(|n| needed[*n] > 0).collect();
         let unused = |n: &usize| packs[*n].size.saturating_sub(needed[*n]);
         let allowed = used.iter().map(|n| needed[*n]).sum::<u64>() / UNUSED_SHARE;

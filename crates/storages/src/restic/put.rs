@@ -157,7 +157,8 @@ pub fn store(
 fn read_files(feed: &Feed, mut archiver: Archiver, is_chunked: bool, tally: &Tally) -> Result<(Vec<Listed>, Spool)> {
     let mut listed = vec![];
     while let Some((entry, ticket)) = feed.next() {
-        let (mut node, path) = (nodes::node(&entry), entry.path);
+        let mut node = nodes::node(&entry);
+        let path = entry.path;
         let EntryKind::File { size, may_vanish, open, keep } = entry.kind else {
             if node.is_symlink() {
                 tally.count_link();
@@ -249,7 +250,8 @@ fn check(repo: &Repo, contents: &Contents, written: &Written, progress: &Progres
 
 /// The content of older packs is what `verify` with depth `Data` reads.
 pub fn read_back(written: &Written, more: &str) -> Check {
-    let (packs, files) = (count(written.packs.len(), "pack"), count(written.indexes.len(), "index file"));
+    let packs = count(written.packs.len(), "pack");
+    let files = count(written.indexes.len(), "index file");
     Check::new("read_back", true, format!("{packs} and {files}, {} bytes, read back from the storage and verified{more}", written.bytes()))
 }
 

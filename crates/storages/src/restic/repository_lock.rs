@@ -39,7 +39,8 @@ fn lives(pid: i64) -> bool {
 
 /// Who keeps a lock of this kind from being taken.
 fn in_the_way(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
-    let (host, now) = (host(), Timestamp::now());
+    let host = host();
+    let now = Timestamp::now();
     let known = repo.site.lock_files.lock().clone();
     let listed = repo.objects.list_in(LOCKS)?;
     repo.site.lock_files.lock().retain(|id, _| !known.contains_key(id) || listed.iter().any(|object| object.id == *id));
@@ -129,7 +130,10 @@ impl Lock {
     }
 
     fn write(repo: &Repo, exclusive: bool) -> Result<Lock> {
-        let (objects, seal, owner, site) = (repo.objects.clone(), repo.seal.clone(), repo.owner.clone(), repo.site.clone());
+        let objects = repo.objects.clone();
+        let seal = repo.seal.clone();
+        let owner = repo.owner.clone();
+        let site = repo.site.clone();
         let state = Mutex::new(State { written: Timestamp::now(), ..State::default() });
         let shared = Arc::new(Shared { objects, seal, owner, site, exclusive, state, over: Condvar::new() });
         if repo.site.keeps_locks.load(Ordering::Relaxed) {

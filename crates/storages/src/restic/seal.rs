@@ -245,7 +245,8 @@ mod tests {
 
     #[test]
     fn a_fingerprint_depends_on_the_repository() {
-        let (a, b) = (Seal::new(MasterKey::new()), Seal::new(MasterKey::new()));
+        let a = Seal::new(MasterKey::new());
+        let b = Seal::new(MasterKey::new());
         assert_eq!(a.fingerprint("x"), a.fingerprint("x"));
         assert_ne!(a.fingerprint("x"), a.fingerprint("y"));
         assert_ne!(a.fingerprint("x"), b.fingerprint("x"));

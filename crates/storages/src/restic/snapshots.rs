@@ -58,7 +58,9 @@ pub struct Records {
 
 /// Reads these records. Those that were deleted meanwhile are left out.
 pub fn read_all(repo: &Repo, ids: impl IntoIterator<Item = Id>) -> Result<Records> {
-    let (source, readers, mut records) = (repo.clone(), repo.readers(), Records::default());
+    let source = repo.clone();
+    let readers = repo.readers();
+    let mut records = Records::default();
     let read = move |id: &Id| Ok((*id, source.reading(|| read(source.objects.as_ref(), &source.seal, id))));
     Workers::new(readers, 2 * readers, read)?.for_each(ids, |(id, found)| {
         match found {

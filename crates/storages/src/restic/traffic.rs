@@ -19,10 +19,13 @@ const TIMEOUT: Duration = Duration::from_secs(3 * 3600);
 /// Runs `work`. The traffic is that of all users of the storage, so it counts only while `is_waiting` says that `work` waits for it.
 pub fn shown<T>(repo: &Repo, progress: &Progress, is_waiting: impl Fn() -> bool + Send, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let (running, ended) = bounded::<()>(0);
-    let (start, mut done, mut since) = (repo.objects.moved(), progress.look().done, Instant::now());
+    let start = repo.objects.moved();
+    let mut done = progress.look().done;
+    let mut since = Instant::now();
     let watch = move || {
         while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            let (now, moved) = (progress.look().done, repo.objects.moved().saturating_sub(start));
+            let now = progress.look().done;
+            let moved = repo.objects.moved().saturating_sub(start);
             if std::mem::replace(&mut done, now) != now {
                 since = Instant::now();
             }

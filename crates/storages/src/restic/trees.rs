@@ -63,7 +63,8 @@ pub struct Tree {
 impl Tree {
     /// An error unless `json` has the hash `id`.
     pub fn parse(json: impl Read, id: &BlobId, scratch: Option<&Path>) -> Result<Tree> {
-        let (mut tree, mut json) = (Tree { nodes: vec![], ids: Spool::new(scratch) }, Hashing::new(json));
+        let mut tree = Tree { nodes: vec![], ids: Spool::new(scratch) };
+        let mut json = Hashing::new(json);
         let mut parser = serde_json::Deserializer::from_reader(BufReader::with_capacity(BUFFER, &mut json));
         let parsed = Parse(&mut tree, Level::Tree).deserialize(&mut parser).and_then(|()| parser.end());
         parsed.map_err(|e| Error::integrity(format!("a directory in it is not readable: {e}")))?;
@@ -131,7 +132,8 @@ impl<'de> Visitor<'de> for Parse<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let (from, mut fields) = (self.0.ids.len(), serde_json::Map::new());
+        let from = self.0.ids.len();
+        let mut fields = serde_json::Map::new();
         while let Some(key) = map.next_key::<String>()? {
             match (self.1, key.as_str()) {
                 (Level::Tree, "nodes") => map.next_value_seed(Parse(self.0, Level::Nodes))?,
@@ -222,7 +224,8 @@ mod tests {
     fn trees_are_read_and_written_as_the_library_does_it() {
         let (json, _) = sample().serialize().unwrap();
         let tree = Tree::parse(&json[..], &hash(&json), None).unwrap();
-        let (mut writer, seal) = (TreeWriter::new().unwrap(), Seal::new(MasterKey::new()));
+        let mut writer = TreeWriter::new().unwrap();
+        let seal = Seal::new(MasterKey::new());
         tree.nodes().for_each(|(node, content)| writer.add(node.clone(), content).unwrap());
         let sealed = writer.finish(&seal).unwrap();
         assert!(zstd::decode_all(&seal.open(&sealed.bytes).unwrap()[..]).unwrap() == json);
@@ -238,7 +241,8 @@ mod tests {
         tree.nodes.remove(2);
         let (json, _) = tree.serialize().unwrap();
         for seed in 0..2000 {
-            let (mut rng, mut json) = (StdRng::seed_from_u64(seed), json.clone());
+            let mut rng = StdRng::seed_from_u64(seed);
+            let mut json = json.clone();
             let at = rng.random_range(0..json.len());
             json[at] = b"\"[]{},:0an\\"[rng.random_range(0..11)];
             if let (Ok(ours), Ok(theirs)) = (Tree::parse(&json[..], &hash(&json), None), serde_json::from_slice::<repofile::Tree>(&json)) {

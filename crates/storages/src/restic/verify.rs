@@ -112,7 +112,8 @@ pub struct Reading {
 impl Reading {
     /// Reads the wanted packs whole, and returns whether all were good. It goes on after damage, so that the next backup builds on none.
     pub fn read(&mut self, blobs: &Blobs, wants: impl Fn(&Pack) -> bool, depth: Depth, progress: &Progress, tally: &Tally) -> Result<bool> {
-        let (repo, index): (&Repo, &Index) = (&blobs.repo, &blobs.index);
+        let repo: &Repo = &blobs.repo;
+        let index: &Index = &blobs.index;
         let is_known =
             |id: &Id| self.good.contains(id) || depth == Depth::Unread && repo.site.damage.lock().was_read_lately(id, repo.now());
         let unread: Vec<&Pack> =
@@ -160,7 +161,9 @@ impl Reading {
 
 /// The pack's hash covers each byte of it. Each blob is decrypted, decompressed and compared with its own hash too.
 fn check_pack(repo: &Repo, pack: &IndexPack) -> Result<()> {
-    let (id, size, objects) = (&pack.id, pack.size(), repo.objects.as_ref());
+    let id = &pack.id;
+    let size = pack.size();
+    let objects = repo.objects.as_ref();
     // The survey has opened the snapshot's trees, and those of a large database would not fit into memory twice.
     if size > SLICE && pack.blobs.iter().all(|blob| blob.kind == BlobType::Tree) {
         return repo.reading(|| check_object(objects, FileType::Pack, id, size));

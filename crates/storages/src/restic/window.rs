@@ -28,7 +28,8 @@ impl Windows {
 
     /// Exactly `length` bytes of a pack from `offset`.
     pub fn read(&self, pack: &Id, offset: u64, length: usize) -> Result<Bytes> {
-        let (first, end) = (offset / WINDOW, offset + length as u64);
+        let first = offset / WINDOW;
+        let end = offset + length as u64;
         let gathered = self.objects.is_far() && (length as u64) < SMALL && length > 0 && (end - 1) / WINDOW == first;
         if gathered {
             let stretch = self.stretch((*pack, first))?;

@@ -42,7 +42,8 @@ pub fn check(path: &Path, nodes: Option<&Path>) -> StorageReport {
 
 /// A file of the databases' directory, kept here and read back.
 fn share(from: &Path, to: &Path) -> Result<()> {
-    let (source, target) = (probe(from), probe(to));
+    let source = probe(from);
+    let target = probe(to);
     let outcome = exercise(&source, &target, from, to);
     for left in [&source, &target] {
         let _ = fs::remove_file(left);
@@ -73,7 +74,8 @@ fn exercise(source: &Path, target: &Path, from: &Path, to: &Path) -> Result<()> 
 }
 
 fn refused(e: Errno, from: &Path, to: &Path) -> Error {
-    let (here, there) = (kind_of(to), kind_of(from));
+    let here = kind_of(to);
+    let there = kind_of(from);
     let why = match e {
         Errno::XDEV => format!(
             "the databases are on another file system ({there}, at {}) than {} ({here}); choose a directory on their file system",

@@ -26,7 +26,9 @@ const OPEN_FILES: usize = 64;
 
 /// Reads to the end, into `to`; size and hash.
 pub fn drain(file: &mut dyn Read, mut to: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<(u64, String)> {
-    let (mut size, mut hash, mut block) = (0, Context::new(&SHA256), vec![0; 256 << 10]);
+    let mut size = 0;
+    let mut hash = Context::new(&SHA256);
+    let mut block = vec![0; 256 << 10];
     loop {
         let read = match file.read(&mut block) {
             Ok(0) => return Ok((size, hex::encode(hash.finish()))),

@@ -56,7 +56,8 @@ impl Snapshots {
 #[async_trait]
 impl Storage for Snapshots {
     async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
-        let (label, progress) = (label.clone(), progress.clone());
+        let label = label.clone();
+        let progress = progress.clone();
         self.run(Lane::Write, move |shelf, abandoned| put::put(shelf, &label, source, &progress, abandoned)).await
     }
 
@@ -66,7 +67,8 @@ impl Storage for Snapshots {
     }
 
     async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
-        let (snapshot, progress) = (snapshot.to_owned(), progress.clone());
+        let snapshot = snapshot.to_owned();
+        let progress = progress.clone();
         self.run(Lane::reading(&progress), move |shelf, abandoned| get::get(shelf, &snapshot, sink.as_ref(), &progress, abandoned)).await
     }
 
@@ -86,7 +88,8 @@ impl Storage for Snapshots {
     }
 
     async fn verify(&self, snapshot: &str, depth: Depth, progress: &Progress) -> Result<u64> {
-        let (snapshot, progress) = (snapshot.to_owned(), progress.clone());
+        let snapshot = snapshot.to_owned();
+        let progress = progress.clone();
         self.run(Lane::Quiet, move |shelf, abandoned| get::verify(shelf, &snapshot, depth, &progress, abandoned)).await
     }
 

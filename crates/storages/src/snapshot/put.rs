@@ -108,7 +108,8 @@ impl<'a> Filling<'a> {
             let at = self.staging.files().join(path);
             symlink(target, &at).map_err(|e| trouble("linking", &at, e))?;
         }
-        let (data_bytes, files) = (self.tally.bytes(), self.tally.files());
+        let data_bytes = self.tally.bytes();
+        let files = self.tally.files();
         let record = Record { version: 1, label: label.clone(), facts, data_bytes, files, checks: self.tally.checks() };
         Ok(Filled { record, files: self.files, written: self.written })
     }
@@ -163,7 +164,8 @@ fn finish(shelf: &SnapshotDirectory, staging: Staging, id: &str, filled: Filled,
     progress.say("verifying");
     staging.sync()?;
     let (check, bytes) = read_back(&staging, &filled, progress, tally)?;
-    let (record, list) = (filled.record.to_json()?, record::to_lines(&filled.files)?);
+    let record = filled.record.to_json()?;
+    let list = record::to_lines(&filled.files)?;
     let mut checks = filled.record.checks.clone();
     checks.push(check);
     let seal = Seal {
@@ -207,7 +209,8 @@ fn read_back(staging: &Staging, filled: &Filled, progress: &Progress, tally: &Ta
         bytes += size;
         progress.add(size);
     }
-    let (wrote, shared) = (filled.written.len(), kept - filled.written.len());
+    let wrote = filled.written.len();
+    let shared = kept - filled.written.len();
     let detail = format!(
         "{} stored as shared disk blocks; {}, {bytes} bytes, written, read back and identical",
         count(shared, "file"),

@@ -67,7 +67,8 @@ async fn stock_borg_gives_equal_bytes_by_the_printed_commands() {
     let label = label();
     let stored = bed.storage.put(&label, list(steps), &quiet()).await.unwrap();
     assert_eq!(stored.snapshot, label.backup.as_str());
-    let (key, target) = (bed.dir.path().join("the key"), bed.dir.path().join("out"));
+    let key = bed.dir.path().join("the key");
+    let target = bed.dir.path().join("out");
     fs::write(&key, format!("{RECOVERY}\n")).unwrap();
     let commands = bed.storage.manual_commands(&stored.snapshot, key.to_str().unwrap(), target.to_str().unwrap());
     // A person's shell.
@@ -90,12 +91,14 @@ async fn stock_borg_gives_equal_bytes_by_the_printed_commands() {
 async fn no_process_shows_the_passphrase() {
     let Some(bed) = bed().await else { return };
     let seen = Arc::new(AtomicBool::new(false));
-    let (flag, part) = (seen.clone(), bed.url().to_str().unwrap().to_owned());
+    let flag = seen.clone();
+    let part = bed.url().to_str().unwrap().to_owned();
     let look = Step::Wait(Box::new(move || {
         let ours = processes_with(&part);
         for (pid, line) in &ours {
             let environ = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-            assert!(!line.contains(OWN) && !String::from_utf8_lossy(&environ).contains(OWN), "{line}");
+            assert!(!line.contains(OWN), "{line}");
+            assert!(!String::from_utf8_lossy(&environ).contains(OWN), "{line}");
         }
         flag.store(ours.iter().any(|(_, line)| line.contains(" create ")), Ordering::SeqCst);
     }));
@@ -122,7 +125,8 @@ async fn no_backup_builds_on_damage_until_it_is_repaired() {
     damage(&bed.url());
     let restarted = storages(bed.dir.path()).open(&bed.reference, true).await.unwrap();
     let error = restarted.put(&label(), data(), &quiet()).await.unwrap_err();
-    assert!(error.kind == Kind::Integrity && error.message.contains("borg check --repair --verify-data"), "{error:?}");
+    assert!(error.kind == Kind::Integrity, "{error:?}");
+    assert!(error.message.contains("borg check --repair --verify-data"), "{error:?}");
     assert_eq!(restarted.list().await.unwrap().len(), 1);
     let mut repair = command("borg");
     repair.args(["check", "--repair", "--verify-data"]).arg(bed.url()).env("BORG_CHECK_I_KNOW_WHAT_I_AM_DOING", "YES");
@@ -201,7 +205,8 @@ async fn a_killed_borg_leaves_nothing_visible_and_the_next_backup_works() {
 #[tokio::test(flavor = "multi_thread")]
 async fn borg_does_not_outlive_its_caller() {
     let Some(bed) = bed().await else { return };
-    let (storage, part) = (bed.storage.clone(), bed.url().to_str().unwrap().to_owned());
+    let storage = bed.storage.clone();
+    let part = bed.url().to_str().unwrap().to_owned();
     let (begun, has_begun) = mpsc::channel();
     let (release, held) = mpsc::channel::<()>();
     let step = Step::Wait(Box::new(move || {
@@ -236,7 +241,8 @@ async fn only_published_archives_are_backups() {
     bed.storage.delete(&["mine".into()]).await.unwrap();
     bed.storage.prune().await.unwrap();
     let names = text(&bed.stock(&["list", "--short", "REPO"]));
-    assert!(names.contains("mine") && names.contains(&stored.snapshot), "{names}");
+    assert!(names.contains("mine"), "{names}");
+    assert!(names.contains(&stored.snapshot), "{names}");
     assert!(!names.contains(&format!("pending-{}", label.backup)), "{names}");
     // Under a backup's name but without its label it is damage, not absence.
     let made = bed.stock(&["create", &format!("REPO::{}", BackupId::new()), half.to_str().unwrap()]);

@@ -56,7 +56,8 @@ async fn puts_and_gets(storage: &dyn Storage) {
     assert_eq!(stored.data_bytes, files.values().map(|b| b.len() as u64).sum::<u64>());
     assert_eq!(stored.files, files.len() as u64);
     assert_eq!(stored.facts, facts());
-    assert!(stored.checks.iter().all(|c| c.ok) && stored.checks.iter().any(|c| c.name == "read_back"), "{:?}", stored.checks);
+    assert!(stored.checks.iter().all(|c| c.ok), "{:?}", stored.checks);
+    assert!(stored.checks.iter().any(|c| c.name == "read_back"), "{:?}", stored.checks);
     assert!(stored.added_bytes > 0);
 
     let listed = storage.list().await.unwrap();
@@ -122,14 +123,16 @@ async fn refuses_bad_sources(storage: &dyn Storage) {
     }
     for (what, source) in bad {
         let error = storage.put(&label(), source, &quiet()).await.err().unwrap_or_else(|| panic!("{what} was accepted"));
-        assert!(!error.message.is_empty() && error.kind != Kind::Internal, "{what}: {error:?}");
+        assert!(!error.message.is_empty(), "{what}: {error:?}");
+        assert!(error.kind != Kind::Internal, "{what}: {error:?}");
     }
     assert_eq!(storage.list().await.unwrap(), before);
 
     let stored = storage.put(&label(), list([good(), gone(true), file("d", noise(6, 10))]), &quiet()).await.unwrap();
     assert_eq!(stored.files, 2);
     let paths: Vec<_> = storage.entries(&stored.snapshot).await.unwrap().into_iter().map(|e| e.path).collect();
-    assert!(!paths.contains(&"c".into()) && paths.contains(&"d".into()));
+    assert!(!paths.contains(&"c".into()));
+    assert!(paths.contains(&"d".into()));
 }
 
 /// What is said to be as it was is taken over, and is a backup's own from then on.
@@ -153,7 +156,8 @@ async fn builds_on_an_earlier_one(storage: &dyn Storage) {
     new.truncate(5 * PIECE);
     new[PIECE..2 * PIECE].copy_from_slice(&noise(33, PIECE));
     new.extend(noise(34, PIECE + 5));
-    let (changed, size) = (PIECE as u64..2 * PIECE as u64, new.len() as u64);
+    let changed = PIECE as u64..2 * PIECE as u64;
+    let size = new.len() as u64;
     let big = match held.piece {
         Some(piece) => {
             assert_eq!(piece, PIECE as u64);
@@ -180,7 +184,8 @@ async fn builds_on_an_earlier_one(storage: &dyn Storage) {
     let sink = Collect::default();
     storage.get(&second.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
     let got = std::mem::take(&mut *sink.0.lock().unwrap());
-    assert!(got.files["d/big"] == new && got.files["d/same"] == small, "it is not what it should be");
+    assert!(got.files["d/big"] == new, "it is not what it should be");
+    assert!(got.files["d/same"] == small, "it is not what it should be");
     storage.verify(&second.snapshot, Depth::Data, &quiet()).await.unwrap();
     storage.delete(&[second.snapshot]).await.unwrap();
 }

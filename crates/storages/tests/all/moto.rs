@@ -65,7 +65,8 @@ async fn what_is_locked_outlives_whoever_has_the_key() {
 
     // Every object of the repository: none can be removed for good, though the key may remove.
     let all: Vec<_> = server.versions("vault").into_iter().filter(|(key, _)| !key.contains("probe") && !key.contains("/locks/")).collect();
-    assert!(all.len() >= 5 && probes > 0, "config, keys, pack, index and record: {all:?}");
+    assert!(all.len() >= 5, "config, keys, pack, index and record: {all:?}");
+    assert!(probes > 0, "config, keys, pack, index and record: {all:?}");
     for (key, version) in &all {
         let answer = server.ask("DELETE", &format!("vault/{key}?versionId={version}"));
         assert!(answer.starts_with("HTTP/1.1 403"), "{key}: {answer}");

@@ -45,7 +45,8 @@ fn restic(place: &Place1, password: &str, args: &[&str]) -> Option<Output> {
 
 fn assert_restic_finds_no_fault(place: &Place1) {
     let Some(check) = restic(place, RECOVERY, &["check", "--read-data"]) else { return };
-    assert!(check.status.success() && !text(&check).contains("several indexes"), "{}", text(&check));
+    assert!(check.status.success(), "{}", text(&check));
+    assert!(!text(&check).contains("several indexes"), "{}", text(&check));
 }
 
 /// The repository as a process sees it that knows nothing of it.
@@ -82,7 +83,8 @@ async fn restic_reads_everything_with_the_recovery_key() {
         let label = label();
         let stored = place.storage.put(&label, list(steps), &quiet()).await.unwrap();
         let Some(check) = restic(&place, RECOVERY, &["check", "--read-data"]) else { return };
-        assert!(check.status.success() && text(&check).contains("no errors were found"), "{}", text(&check));
+        assert!(check.status.success(), "{}", text(&check));
+        assert!(text(&check).contains("no errors were found"), "{}", text(&check));
 
         let listed = restic(&place, RECOVERY, &["snapshots", "--json"]).unwrap();
         let listed = text(&listed);
@@ -107,7 +109,8 @@ async fn restic_reads_everything_with_the_recovery_key() {
         // By name, which needs directories that are sorted.
         for path in ["/mainstay.json", "/z/last", "/big"] {
             let dump = restic(&place, OWN, &["dump", &stored.snapshot, path]).unwrap();
-            assert!(dump.status.success() && !dump.stdout.is_empty(), "{path}: {}", text(&dump));
+            assert!(dump.status.success(), "{path}: {}", text(&dump));
+            assert!(!dump.stdout.is_empty(), "{path}: {}", text(&dump));
         }
     }
 }
@@ -122,7 +125,8 @@ async fn the_printed_commands_work() {
     let commands = place.storage.manual_commands(&stored.snapshot, key.to_str().unwrap(), target.to_str().unwrap());
     assert_eq!(commands.len(), 3);
     // The lock of a host that died during a backup.
-    let (locks, left) = (place.repository().join("locks"), mpsc::channel());
+    let locks = place.repository().join("locks");
+    let left = mpsc::channel();
     let copy_lock = move || {
         let lock = fs::read_dir(locks).unwrap().next().unwrap().unwrap().path();
         left.0.send((fs::read(&lock).unwrap(), lock)).unwrap();
@@ -133,7 +137,8 @@ async fn the_printed_commands_work() {
     for command in commands {
         let words: Vec<_> = command.split(' ').skip(5).map(str::to_owned).collect();
         let words: Vec<_> = words.iter().map(String::as_str).collect();
-        assert!(command.starts_with("restic -r /") && command.contains(" --password-file "));
+        assert!(command.starts_with("restic -r /"));
+        assert!(command.contains(" --password-file "));
         let Some(output) = restic(&place, RECOVERY, &words) else { return };
         assert!(output.status.success(), "{command}: {}", text(&output));
     }
@@ -188,7 +193,8 @@ async fn an_abandoned_backup_is_invisible_and_can_be_taken_again() {
         let _ = released.recv_timeout(Duration::from_secs(20));
     }));
     let source = list([file("a", noise(1, 20 << 20)), step, file("b", noise(2, 1000))]);
-    let (storage, taken) = (place.storage.clone(), label.clone());
+    let storage = place.storage.clone();
+    let taken = label.clone();
     let task = tokio::spawn(async move { storage.put(&taken, source, &Progress::default()).await });
     tokio::task::spawn_blocking(move || wait.recv().unwrap()).await.unwrap();
     task.abort();
@@ -362,7 +368,9 @@ async fn nothing_is_followed_out_of_the_place() {
     place.storages.open(&place.reference, true).await.unwrap();
     std::os::unix::fs::symlink(&elsewhere, repository.join("data/link")).unwrap();
     place.storages.remove(&place.reference).await.unwrap();
-    assert!(elsewhere.join("file").exists() && !repository.exists() && !repository.parent().unwrap().exists());
+    assert!(elsewhere.join("file").exists());
+    assert!(!repository.exists());
+    assert!(!repository.parent().unwrap().exists());
 }
 
 /// A disk that is not mounted is no empty one, and another that is mounted in its place is not taken for it.
@@ -370,7 +378,8 @@ async fn nothing_is_followed_out_of_the_place() {
 async fn a_disk_that_went_away_is_missed_and_known_again() {
     let place = local(PAGES).await;
     let stored = place.storage.put(&label(), list(sample().0), &quiet()).await.unwrap();
-    let (mounted, away) = (place.dir.path().join("place"), place.dir.path().join("away"));
+    let mounted = place.dir.path().join("place");
+    let away = place.dir.path().join("away");
     let known =
         RepositoryRef { storage: StorageSpec { holds_backups: true, ..place.reference.storage.clone() }, ..place.reference.clone() };
     fs::rename(&mounted, &away).unwrap();
@@ -383,7 +392,9 @@ async fn a_disk_that_went_away_is_missed_and_known_again() {
             assert_eq!((e.kind, e.code.clone()), (Kind::Unavailable, STORAGE_EMPTY), "{e}");
         }
         let rows = place.storages.check(&known.storage).await.unwrap().rows;
-        assert!(rows.len() == 1 && rows[0].failed() && rows[0].detail.contains("Mount its disk again"), "{rows:?}");
+        assert!(rows.len() == 1, "{rows:?}");
+        assert!(rows[0].failed(), "{rows:?}");
+        assert!(rows[0].detail.contains("Mount its disk again"), "{rows:?}");
         assert!(if is_mount_point { fs::read_dir(&mounted).unwrap().count() == 0 } else { !mounted.exists() });
     }
     // Another installation, which does not know of them, starts there with the same name and other keys.
@@ -398,14 +409,16 @@ async fn a_disk_that_went_away_is_missed_and_known_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn old_half_written_files_are_swept() {
     let place = local(PAGES).await;
-    let (old, young) = (place.repository().join("tmp/old"), place.repository().join("tmp/young"));
+    let old = place.repository().join("tmp/old");
+    let young = place.repository().join("tmp/young");
     for path in [&old, &young] {
         fs::write(path, "x").unwrap();
     }
     let past = std::time::SystemTime::now() - Duration::from_secs(48 * 3600);
     fs::File::options().write(true).open(&old).unwrap().set_modified(past).unwrap();
     OpenStorages::new().open(&place.reference, false).await.unwrap();
-    assert!(!old.exists() && young.exists());
+    assert!(!old.exists());
+    assert!(young.exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -419,7 +432,8 @@ async fn a_place_is_looked_at_before_it_is_used() {
 
     let good = look(&dir.path().join("new/place")).await;
     assert_eq!(failed(&good), Vec::<String>::new(), "{good:?}");
-    assert!(good.free_bytes.unwrap() > 0 && good.total_bytes.unwrap() >= good.free_bytes.unwrap());
+    assert!(good.free_bytes.unwrap() > 0);
+    assert!(good.total_bytes.unwrap() >= good.free_bytes.unwrap());
     assert_eq!(fs::read_dir(dir.path().join("new/place")).unwrap().count(), 0);
 
     let open = dir.path().join("open");
@@ -451,7 +465,8 @@ async fn a_full_disk_is_read_and_emptied() {
     let place =
         Place1 { dir, storages: OpenStorages::new(), storage: OpenStorages::new().open(&reference, false).await.unwrap(), reference };
     let Some(check) = restic(&place, RECOVERY, &["check", "--read-data"]) else { return };
-    assert!(check.status.success() && text(&check).contains("no errors were found"), "{}: {}", at.display(), text(&check));
+    assert!(check.status.success(), "{}: {}", at.display(), text(&check));
+    assert!(text(&check).contains("no errors were found"), "{}: {}", at.display(), text(&check));
 }
 
 /// On a small file system of its own.
@@ -465,7 +480,8 @@ async fn a_full_disk_is_an_error_that_says_so() {
     assert!(storage.free().await.unwrap().is_some_and(|free| (16 << 20..=24 << 20).contains(&free)));
     let small = storage.put(&label(), list([file("a", noise(1, 1 << 20))]), &quiet()).await.unwrap();
     let error = storage.put(&label(), list([file("b", noise(2, 60 << 20)), file("c", noise(3, 1 << 20))]), &quiet()).await.unwrap_err();
-    assert!(error.kind == Kind::NoSpace && error.message.contains(mount.to_str().unwrap()), "{error:?}");
+    assert!(error.kind == Kind::NoSpace, "{error:?}");
+    assert!(error.message.contains(mount.to_str().unwrap()), "{error:?}");
     let repository = repository_path(&reference);
     assert_eq!(fs::read_dir(repository.join("tmp")).unwrap().count(), 0);
     // What the failed one wrote is given back, and the place goes on working.
@@ -485,7 +501,8 @@ async fn another_edition_is_another_repository_with_another_master_key() {
     let one = place.storage.put(&label(), list([file("a", noise(1, 300_000))]), &quiet()).await.unwrap();
     let two = beside.put(&label(), list([file("a", noise(1, 300_000))]), &quiet()).await.unwrap();
     assert!(two.added_bytes > 300_000, "nothing is shared: {}", two.added_bytes);
-    let (project, cluster) = (next.project.clone(), next.cluster.clone());
+    let project = next.project.clone();
+    let cluster = next.cluster.clone();
     let found = place.storages.discover(&next.storage).await.unwrap();
     assert_eq!(found, [(project.clone(), cluster.clone(), 1), (project, cluster, 2)]);
     for (storage, snapshot, other) in [(&place.storage, &one.snapshot, &two.snapshot), (&beside, &two.snapshot, &one.snapshot)] {
@@ -505,7 +522,8 @@ async fn another_edition_is_another_repository_with_another_master_key() {
         assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
         masters.push(said.stdout);
     }
-    assert!(masters[0] != masters[1] && masters.iter().all(|m| !m.is_empty()));
+    assert!(masters[0] != masters[1]);
+    assert!(masters.iter().all(|m| !m.is_empty()));
     place.storages.remove(&place.reference).await.unwrap();
     beside.verify(&two.snapshot, Depth::Data, &quiet()).await.unwrap();
 }

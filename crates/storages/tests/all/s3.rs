@@ -69,11 +69,14 @@ async fn restic_reads_everything_in_the_bucket() {
 
     let at = location(&server, &reference);
     let commands = storage.manual_commands(&stored.snapshot, "key", "out").join("\n");
-    assert!(commands.contains(&at) && commands.contains("AWS_SECRET_ACCESS_KEY") && !commands.contains(SECRET), "{commands}");
+    assert!(commands.contains(&at), "{commands}");
+    assert!(commands.contains("AWS_SECRET_ACCESS_KEY"), "{commands}");
+    assert!(!commands.contains(SECRET), "{commands}");
 
     let dir = tempfile::tempdir().unwrap();
     let Some(check) = restic(dir.path(), &at, &["check", "--read-data"]).await else { return };
-    assert!(check.status.success() && text(&check).contains("no errors were found"), "{}", text(&check));
+    assert!(check.status.success(), "{}", text(&check));
+    assert!(text(&check).contains("no errors were found"), "{}", text(&check));
     let out = dir.path().join("out");
     let restored = restic(dir.path(), &at, &["restore", &stored.snapshot, "--target", out.to_str().unwrap(), "--verify"]).await.unwrap();
     assert!(restored.status.success(), "{}", text(&restored));
@@ -137,7 +140,8 @@ async fn a_storage_that_does_not_answer_is_given_up_in_time() {
         server.script(move |s| if s.is("PUT", "") { bad.clone() } else { Fault::None });
         let start = Instant::now();
         let error = storage.put(&label(), source(), &quiet()).await.unwrap_err();
-        assert!(error.is_transient() && error.message.contains("storage cloud"), "{fault:?}: {error:?}");
+        assert!(error.is_transient(), "{fault:?}: {error:?}");
+        assert!(error.message.contains("storage cloud"), "{fault:?}: {error:?}");
         assert!(start.elapsed() < Duration::from_secs(40), "{:?}", start.elapsed());
         server.script(|_| Fault::None);
         assert!(storage.list().await.unwrap().is_empty(), "{fault:?}: nothing is published");
@@ -209,7 +213,8 @@ async fn an_upload_that_fails_leaves_no_parts() {
     let seen = server.seen();
     let begun = seen.iter().filter(|s| s.is("POST", "uploads")).count();
     let aborted = seen.iter().filter(|s| s.is("DELETE", "uploadId")).count();
-    assert!(begun > 0 && aborted >= begun, "{begun} begun, {aborted} aborted");
+    assert!(begun > 0, "{begun} begun, {aborted} aborted");
+    assert!(aborted >= begun, "{begun} begun, {aborted} aborted");
 }
 
 /// Resets in the middle of bodies, up and down, and bodies that drip: each is sat out, what was cut is asked
@@ -230,7 +235,8 @@ async fn connections_that_break_in_the_middle_are_taken_up_again() {
         let storages = OpenStorages::new().with_patience(Duration::from_secs(12)).with_parts(5 << 20);
         let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
         let times = Arc::new(AtomicUsize::new(0));
-        let (bad, count) = (fault.clone(), times.clone());
+        let bad = fault.clone();
+        let count = times.clone();
         // Twice, then the line is good again.
         server.script(move |s| match s.is(method, part) && count.fetch_add(1, Ordering::SeqCst) < 2 {
             true => bad.clone(),
@@ -261,7 +267,8 @@ async fn a_line_that_always_breaks_publishes_nothing() {
         let bad = fault.clone();
         server.script(move |s| if s.is(method, part) { bad.clone() } else { Fault::None });
         let error = storage.put(&label(), source(), &quiet()).await.unwrap_err();
-        assert!(error.is_transient() && error.message.contains("storage cloud"), "{fault:?}: {error:?}");
+        assert!(error.is_transient(), "{fault:?}: {error:?}");
+        assert!(error.message.contains("storage cloud"), "{fault:?}: {error:?}");
         server.script(|_| Fault::None);
         assert!(storage.list().await.unwrap().is_empty(), "{fault:?}: something was published");
         let stored = storage.put(&label(), source(), &quiet()).await.unwrap();
@@ -319,7 +326,8 @@ async fn wrong_credentials_and_buckets_are_named() {
     let mut wrong = server.reference("", PAGES);
     wrong.storage.secret = Some(Secret::new("rotated-away"));
     let error = storages.open(&wrong, true).await.err().unwrap();
-    assert!(error.kind == Kind::Forbidden && !error.message.contains("rotated-away"), "{error:?}");
+    assert!(error.kind == Kind::Forbidden, "{error:?}");
+    assert!(!error.message.contains("rotated-away"), "{error:?}");
     let mut none = server.reference("", PAGES);
     none.storage.secret = None;
     assert_eq!(storages.open(&none, true).await.err().unwrap().field.as_deref(), Some("secret_key"));
@@ -429,5 +437,6 @@ async fn the_doctor_names_what_is_wrong() {
     assert!(report.rows.iter().any(|r| r.name == "delete" && r.optional && r.detail.contains("append-only")), "{report:#?}");
     with("GET", "versioning", Fault::Answer(200, "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"));
     let rows = looked_at(&server).await.rows;
-    assert!(rows.iter().any(|r| r.name == "versioning" && r.ok) && rows.iter().any(|r| r.name == "old_versions" && !r.ok), "{rows:#?}");
+    assert!(rows.iter().any(|r| r.name == "versioning" && r.ok), "{rows:#?}");
+    assert!(rows.iter().any(|r| r.name == "old_versions" && !r.ok), "{rows:#?}");
 }

@@ -36,7 +36,8 @@ async fn restic_reads_what_lies_there() {
     assert!(sink.0.lock().unwrap().files == files, "what came back is not what was stored");
     assert_eq!(storages.discover(&reference.storage).await.unwrap(), [(reference.project.clone(), reference.cluster.clone(), 1)]);
     let commands = storage.manual_commands(&stored.snapshot, "key", "out").join("\n");
-    assert!(commands.contains("sftp://") && !commands.contains("PRIVATE KEY"), "{commands}");
+    assert!(commands.contains("sftp://"), "{commands}");
+    assert!(!commands.contains("PRIVATE KEY"), "{commands}");
 
     let at = repository(&server, &reference);
     assert_eq!(at.metadata().unwrap().permissions().mode() & 0o777, 0o700);
@@ -71,7 +72,8 @@ async fn strangers_are_not_spoken_to() {
     place.host_key = real;
     other.storage.secret = Some(server.key("other"));
     let error = storages.open(&other, true).await.err().unwrap();
-    assert!(error.kind == Kind::Forbidden && error.message.contains("authorized_keys"), "{error:?}");
+    assert!(error.kind == Kind::Forbidden, "{error:?}");
+    assert!(error.message.contains("authorized_keys"), "{error:?}");
     other.storage.secret = Some(Secret::new("nonsense"));
     assert_eq!(storages.open(&other, true).await.err().unwrap().field.as_deref(), Some("ssh_key"));
 }
@@ -89,7 +91,8 @@ async fn a_lost_connection_is_made_again_and_a_dead_server_given_up() {
     server.stop();
     let start = Instant::now();
     let error = storage.put(&label(), list([file("b", noise(5, 1000))]), &quiet()).await.unwrap_err();
-    assert!(error.is_transient() && error.message.contains("storage far"), "{error:?}");
+    assert!(error.is_transient(), "{error:?}");
+    assert!(error.message.contains("storage far"), "{error:?}");
     assert!(start.elapsed() < Duration::from_secs(120), "{:?}", start.elapsed());
     assert!(server.listen());
     assert_eq!(storage.list().await.unwrap().len(), 1);

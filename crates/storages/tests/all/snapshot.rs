@@ -40,7 +40,8 @@ impl Live {
 impl Source for Live {
     fn next(&mut self) -> Option<Result<Entry>> {
         let name = self.names.pop_front()?;
-        let (path, keeper) = (self.dir.join(name), self.keeper.clone());
+        let path = self.dir.join(name);
+        let keeper = self.keeper.clone();
         let size = fs::metadata(&path).unwrap().len();
         let open: Opener = Box::new(move || {
             let file = File::open(&path)?;
@@ -108,10 +109,13 @@ fn remnants(place: &Path) -> Vec<PathBuf> {
 async fn what_is_kept_is_the_moment_and_costs_no_space() {
     for kind in KINDS {
         let Some(disk) = Disk::mount(kind, 400) else { continue };
-        let (live, place, back) = (disk.path().join("live"), disk.path().join("place"), disk.path().join("back"));
+        let live = disk.path().join("live");
+        let place = disk.path().join("place");
+        let back = disk.path().join("back");
         fs::create_dir(&live).unwrap();
         fs::create_dir(&back).unwrap();
-        let (large, small) = (noise(1, LARGE + 777), noise(2, 10));
+        let large = noise(1, LARGE + 777);
+        let small = noise(2, 10);
         fs::write(live.join("large"), &large).unwrap();
         fs::write(live.join("small"), &small).unwrap();
         let before = disk.free();
@@ -125,13 +129,15 @@ async fn what_is_kept_is_the_moment_and_costs_no_space() {
         assert!(fs::read(live.join("large")).unwrap().starts_with(b"changed since"), "the live file went on");
 
         storage.get(&stored.snapshot, Arc::new(Back(back.clone())), &quiet()).await.unwrap();
-        assert!(fs::read(back.join("large")).unwrap() == large && fs::read(back.join("small")).unwrap() == small, "{kind}: not the moment");
+        assert!(fs::read(back.join("large")).unwrap() == large, "{kind}: not the moment");
+        assert!(fs::read(back.join("small")).unwrap() == small, "{kind}: not the moment");
         let used = before.saturating_sub(disk.free());
         assert!(used < 16 << 20, "{kind}: a snapshot and a restore of {LARGE} bytes took {used}");
         storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
 
         storage.delete(std::slice::from_ref(&stored.snapshot)).await.unwrap();
-        assert!(storage.list().await.unwrap().is_empty() && remnants(&place).is_empty());
+        assert!(storage.list().await.unwrap().is_empty());
+        assert!(remnants(&place).is_empty());
         assert!(fs::read(back.join("large")).unwrap() == large, "what was restored does not hang on it");
     }
 }
@@ -140,7 +146,8 @@ async fn what_is_kept_is_the_moment_and_costs_no_space() {
 async fn damage_is_found_and_never_restored() {
     for kind in KINDS {
         let Some(disk) = Disk::mount(kind, 400) else { continue };
-        let (live, place) = (disk.path().join("live"), disk.path().join("place"));
+        let live = disk.path().join("live");
+        let place = disk.path().join("place");
         fs::create_dir(&live).unwrap();
         for name in ["a", "b"] {
             fs::write(live.join(name), noise(7, 300_000)).unwrap();
@@ -156,7 +163,8 @@ async fn damage_is_found_and_never_restored() {
         drop(file);
         storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap();
         let error = storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err();
-        assert!(error.kind == Kind::Integrity && error.message.contains("/b is damaged"), "{error:?}");
+        assert!(error.kind == Kind::Integrity, "{error:?}");
+        assert!(error.message.contains("/b is damaged"), "{error:?}");
         let error = storage.get(&stored.snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap_err();
         assert_eq!(error.kind, Kind::Integrity, "{error:?}");
         // A new snapshot takes nothing from an earlier one, so a restart has nothing to forget.
@@ -182,11 +190,13 @@ async fn damage_is_found_and_never_restored() {
 async fn nothing_is_left_of_what_could_not_be_kept() {
     for kind in KINDS {
         let Some(disk) = Disk::mount(kind, 400) else { continue };
-        let (place, elsewhere) = (disk.path().join("place"), tempfile::tempdir().unwrap());
+        let place = disk.path().join("place");
+        let elsewhere = tempfile::tempdir().unwrap();
         fs::write(elsewhere.path().join("a"), noise(1, 1000)).unwrap();
         let storage = OpenStorages::new().open(&at(&place), true).await.unwrap();
         let error = storage.put(&label(), Live::new(elsewhere.path(), &["a"]), &quiet()).await.unwrap_err();
-        assert!(error.code == "not_shared" && error.message.contains("another file system"), "{kind}: {error:?}");
+        assert!(error.code == "not_shared", "{kind}: {error:?}");
+        assert!(error.message.contains("another file system"), "{kind}: {error:?}");
 
         let older = storage.put(&label(), list([file("a", noise(3, 1000))]), &quiet()).await.unwrap();
         let endless = file_with("z", None, false, Box::new(|| Ok(Box::new(Noise { state: 5, left: 1 << 40 }))));
@@ -202,14 +212,16 @@ async fn nothing_is_left_of_what_could_not_be_kept() {
 async fn what_a_killed_process_left_is_swept_and_what_is_filled_is_not() {
     let dir = tempfile::tempdir().unwrap();
     let place = dir.path().join("place");
-    let (storages, reference) = (OpenStorages::new(), at(&place));
+    let storages = OpenStorages::new();
+    let reference = at(&place);
     let storage = storages.open(&reference, true).await.unwrap();
     storage.put(&label(), list([file("a", noise(3, 1000))]), &quiet()).await.unwrap();
     let tmp = place.join(reference.project.as_str()).join(reference.cluster.as_str()).join("tmp");
     fs::create_dir_all(tmp.join("0123/files")).unwrap();
     fs::write(tmp.join("0123/files/half"), "half").unwrap();
     // Another process reads while a snapshot is being written.
-    let (other, again) = (OpenStorages::new(), reference.clone());
+    let other = OpenStorages::new();
+    let again = reference.clone();
     let swept = tokio::runtime::Handle::current();
     let step = Step::Wait(Box::new(move || {
         swept.block_on(async { other.open(&again, false).await.unwrap().prune().await.unwrap() });
@@ -236,15 +248,16 @@ async fn the_doctor_tries_it_between_the_databases_and_the_place() {
         let reflink = row(&report, "reflink");
         assert_eq!(reflink.ok, can, "{reflink:?}");
         if !can {
-            assert!(
-                reflink.failed() && reflink.detail.contains("ext4 cannot share disk blocks") && reflink.detail.contains("Btrfs"),
-                "{reflink:?}"
-            );
+            assert!(reflink.failed(), "{reflink:?}");
+            assert!(reflink.detail.contains("ext4 cannot share disk blocks"), "{reflink:?}");
+            assert!(reflink.detail.contains("Btrfs"), "{reflink:?}");
             continue;
         }
-        assert!(row(&report, "encryption").optional && row(&report, "disaster_copy").detail.contains("lost together with it"));
+        assert!(row(&report, "encryption").optional);
+        assert!(row(&report, "disaster_copy").detail.contains("lost together with it"));
         let report = OpenStorages::new().with_nodes(here.path().into()).check(&spec).await.unwrap();
-        assert!(row(&report, "reflink").failed() && row(&report, "reflink").detail.contains("another file system"), "{report:#?}");
+        assert!(row(&report, "reflink").failed(), "{report:#?}");
+        assert!(row(&report, "reflink").detail.contains("another file system"), "{report:#?}");
         let left: Vec<_> = fs::read_dir(&nodes).unwrap().chain(fs::read_dir(here.path()).unwrap()).flatten().map(|e| e.path()).collect();
         assert_eq!(left, Vec::<PathBuf>::new());
     }
@@ -253,7 +266,8 @@ async fn the_doctor_tries_it_between_the_databases_and_the_place() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_one_is_gone() {
     let Some(disk) = Disk::mount("xfs", 400) else { return };
-    let (live, place) = (disk.path().join("live"), disk.path().join("place"));
+    let live = disk.path().join("live");
+    let place = disk.path().join("place");
     fs::create_dir(&live).unwrap();
     fs::write(live.join("a"), noise(1, 1 << 20)).unwrap();
     let storage = OpenStorages::new().open(&at(&place), true).await.unwrap();

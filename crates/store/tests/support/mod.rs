@@ -40,7 +40,8 @@ impl Server {
             .arg(&data)
             .status();
         assert!(made.unwrap().success(), "initdb");
-        let (host, port) = (Ipv4Addr::LOCALHOST.to_string(), reserve_port(Ipv4Addr::LOCALHOST));
+        let host = Ipv4Addr::LOCALHOST.to_string();
+        let port = reserve_port(Ipv4Addr::LOCALHOST);
         let child = as_user(BIN, "postgres", owner, dir.path())
             .arg("-D")
             .arg(&data)

@@ -22,7 +22,8 @@ impl FakeEngine {
 
 /// Nothing connects to it.
 pub(super) fn parameters() -> Vec<Parameter> {
-    let (kind, default) = (ParameterKind::Text { form: None }, "http://127.0.0.1:7001".into());
+    let kind = ParameterKind::Text { form: None };
+    let default = "http://127.0.0.1:7001".into();
     vec![Parameter { name: URL.into(), kind, default, needs_restart: false, description: String::new() }]
 }
 

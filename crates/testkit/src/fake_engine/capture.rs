@@ -93,7 +93,8 @@ impl FakeEngine {
     pub(super) fn take(&self, node: &Node) -> Result<Captured> {
         let _world = self.world.lock();
         self.replicate()?;
-        let (db, rows) = (read_db(&node.paths.data)?, read_log(&node.paths.data));
+        let db = read_db(&node.paths.data)?;
+        let rows = read_log(&node.paths.data);
         let position = position_of(&db, rows.len());
         let facts = Facts {
             engine: self.name().into(),
@@ -129,7 +130,8 @@ impl FakeEngine {
             // A test has put this file there, for backups of some size.
             entries.insert(3, ("data/tables", Some(tables)));
         }
-        let (faults, bytes) = (self.faults.clone(), log.len() as u64);
+        let faults = self.faults.clone();
+        let bytes = log.len() as u64;
         Ok(Captured { faults, entries: entries.into_iter(), same_rows: None, facts, at: crate::now(), bytes })
     }
 }

@@ -79,7 +79,8 @@ impl FakeEngine {
     fn place_rows(&self, target: &Node, part: &Part, placing: Placing) -> Result<()> {
         let _world = self.world.lock();
         let data = &target.paths.data;
-        let (mut db, mut rows) = (read_db(data)?, read_log(data));
+        let mut db = read_db(data)?;
+        let mut rows = read_log(data);
         match (placing, db.staged.get_mut(&part.stage)) {
             (Placing::Publish, None) => return Err(Error::conflict(ErrorCode::CopyGone, "the copy was deleted")),
             (Placing::Publish, Some(staged)) if !staged.is_published => {

@@ -99,7 +99,8 @@ impl Failover for FakeEngine {
     async fn take_log(&self, node: &Node, lost: &Path) -> Result<Option<LogTaken>> {
         self.faults.before("engine.take_log").await?;
         let _world = self.world.lock();
-        let (rows, theirs) = (read_log(&node.paths.data), read_log(lost));
+        let rows = read_log(&node.paths.data);
+        let theirs = read_log(lost);
         if self.style == Style::Pausing || !theirs.starts_with(&rows) {
             return Ok(None);
         }

@@ -42,7 +42,8 @@ impl FakeEngine {
 }
 
 pub(super) fn state(server: &Server, db: &Database) -> Option<Box<ShardState>> {
-    let (slots, keys) = (db.hash_slots.clone(), log_length(&server.data) as u64);
+    let slots = db.hash_slots.clone();
+    let keys = log_length(&server.data) as u64;
     server.shard_of.as_ref().map(|_| Box::new(ShardState { slots, keys, is_up: true, ..ShardState::default() }))
 }
 
@@ -75,7 +76,8 @@ impl Sharding for FakeEngine {
     async fn take_over(&self, node: &Node, _: bool) -> Result<()> {
         let _world = self.world.lock();
         self.replicate()?;
-        let (own, plan) = (self.running(node)?, &node.plan);
+        let own = self.running(node)?;
+        let plan = &node.plan;
         let Some(old) = read_db(&own.data)?.upstream else { return Ok(()) };
         let new = Upstream { node: plan.id.clone(), name: plan.name.clone(), address: plan.address, port: plan.port };
         for server in self.servers() {
@@ -103,7 +105,8 @@ impl Sharding for FakeEngine {
         moved.extend(read_log(&to));
         moved.sort();
         write_log(&from, &kept).and(write_log(&to, &moved))?;
-        let (source, target) = (read_db(&from)?, read_db(&to)?);
+        let source = read_db(&from)?;
+        let target = read_db(&to)?;
         write_db(&from, &Database { hash_slots: source.hash_slots.without(slots), ..source })?;
         write_db(&to, &Database { hash_slots: target.hash_slots.iter().chain(slots.iter()).collect(), ..target })?;
         self.replicate()

@@ -50,7 +50,8 @@ impl WalArchive for FakeEngine {
         let _world = self.world.lock();
         let at = crate::now();
         let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
-        let (db, rows) = (read_db(&server.data)?, read_log(&server.data));
+        let db = read_db(&server.data)?;
+        let rows = read_log(&server.data);
         let newest = segments(spool).pop().unwrap_or(0);
         let mut kept = seen(&segment(spool, newest));
         let Some(new) = rows.get(newest + kept.len()..) else {

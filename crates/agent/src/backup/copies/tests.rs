@@ -90,7 +90,9 @@ struct Bench {
 
 impl Bench {
     fn new() -> Bench {
-        let (faults, project, cluster) = (Faults::default(), ProjectId::new(), ClusterId::new());
+        let faults = Faults::default();
+        let project = ProjectId::new();
+        let cluster = ClusterId::new();
         let repository = |name: &str| RepositoryRef {
             storage: StorageSpec {
                 id: StorageId::new(),
@@ -188,7 +190,8 @@ async fn a_storage_that_breaks_or_stalls_or_is_gone_costs_its_own_copy_only() {
         let bench = Bench::new();
         bench.faults.switch(&format!("storage.{how}.b"), true);
         let results = bench.capture(Dies::Never, 1).await.unwrap();
-        assert!(results[0].is_ok() && results[2].is_ok(), "{how}");
+        assert!(results[0].is_ok(), "{how}");
+        assert!(results[2].is_ok(), "{how}");
         assert_eq!(results[1].as_ref().unwrap_err().code, code);
         assert_eq!(bench.held().await, vec![Some(whole()), None, Some(whole())], "{how}");
         // When the storage works again, it gets a copy of the same point in time, without the engine.
@@ -202,7 +205,8 @@ async fn a_storage_that_breaks_or_stalls_or_is_gone_costs_its_own_copy_only() {
 
 #[test]
 fn what_moves_nothing_for_a_quarter_of_an_hour_is_stuck_and_what_crawls_is_not() {
-    let (progress, start) = (Progress::default(), Instant::now());
+    let progress = Progress::default();
+    let start = Instant::now();
     let at = |minutes: u64| start + Duration::from_secs(60 * minutes);
     let mut stillness = Stillness::new(progress.look(), start);
     // One byte every 14 minutes, for two days.
@@ -211,12 +215,14 @@ fn what_moves_nothing_for_a_quarter_of_an_hour_is_stuck_and_what_crawls_is_not()
         assert!(!stillness.is_stuck(progress.look(), at(14 * n)));
     }
     let last = 14 * 199;
-    assert!(!stillness.is_stuck(progress.look(), at(last + 14)) && stillness.is_stuck(progress.look(), at(last + 15)));
+    assert!(!stillness.is_stuck(progress.look(), at(last + 14)));
+    assert!(stillness.is_stuck(progress.look(), at(last + 15)));
     // A new phase or a new message is progress too.
     progress.say("reading back");
     assert!(!stillness.is_stuck(progress.look(), at(last + 16)));
     progress.set_note(Some("paused".into()));
-    assert!(!stillness.is_stuck(progress.look(), at(last + 30)) && stillness.is_stuck(progress.look(), at(last + 46)));
+    assert!(!stillness.is_stuck(progress.look(), at(last + 30)));
+    assert!(stillness.is_stuck(progress.look(), at(last + 46)));
 }
 
 /// A single storage reads the source directly. A stall is still noticed, and a late end publishes nothing.
@@ -225,9 +231,12 @@ async fn the_only_storage_is_given_up_too_when_it_takes_nothing() {
     let mut bench = Bench::new();
     bench.repositories.truncate(1);
     bench.faults.switch("storage.stalls.a", true);
-    let (begun, results) = (Instant::now(), bench.capture(Dies::Never, 1).await.unwrap());
+    let begun = Instant::now();
+    let results = bench.capture(Dies::Never, 1).await.unwrap();
     let e = results[0].as_ref().unwrap_err();
-    assert!(e.code == "storage_stalled" && !e.is_transient() && e.message.contains("storage a accepted no data for 1 s"), "{e:?}");
+    assert!(e.code == "storage_stalled", "{e:?}");
+    assert!(!e.is_transient(), "{e:?}");
+    assert!(e.message.contains("storage a accepted no data for 1 s"), "{e:?}");
     mainstay_testkit::assert_fast("giving up a stalled storage", begun.elapsed(), Duration::from_secs(10));
     bench.faults.switch("storage.stalls.a", false);
     mainstay_testkit::eventually("the source is dropped", async || bench.gone.load(Ordering::SeqCst) > 0).await;
@@ -285,7 +294,8 @@ async fn cancelled_all_of_it_ends() {
 async fn another_point_under_the_same_backup_makes_room() {
     let bench = Bench::new();
     let open = |n: usize| bench.storages.open(&bench.repositories[n], true);
-    let (a, b) = (open(0).await.unwrap(), open(1).await.unwrap());
+    let a = open(0).await.unwrap();
+    let b = open(1).await.unwrap();
     let one = a.put(&bench.label, bench.source(Dies::Never, 1), &bench.progress).await.unwrap();
     b.put(&bench.label, bench.source(Dies::Never, 2), &bench.progress).await.unwrap();
     let copied = snapshot_copy::copy(&a, &one.snapshot, &b, &bench.label.backup, &bench.progress).await.unwrap();
@@ -297,7 +307,8 @@ async fn another_point_under_the_same_backup_makes_room() {
 async fn a_copy_of_damaged_bytes_is_refused() {
     let bench = Bench::new();
     let open = |n: usize| bench.storages.open(&bench.repositories[n], true);
-    let (a, b) = (open(0).await.unwrap(), open(1).await.unwrap());
+    let a = open(0).await.unwrap();
+    let b = open(1).await.unwrap();
     let one = a.put(&bench.label, bench.source(Dies::Never, 1), &bench.progress).await.unwrap();
     let copy = || snapshot_copy::copy(&a, &one.snapshot, &b, &bench.label.backup, &bench.progress);
     bench.faults.fail("storage.get.half", 1, Error::unavailable("lost".into(), "the connection broke"));
@@ -314,7 +325,8 @@ async fn a_copy_of_damaged_bytes_is_refused() {
 async fn a_copy_is_bounded_and_the_same() {
     let bench = Bench::new();
     let open = |n: usize| bench.storages.open(&bench.repositories[n], true);
-    let (a, b) = (open(0).await.unwrap(), open(1).await.unwrap());
+    let a = open(0).await.unwrap();
+    let b = open(1).await.unwrap();
     let one = a.put(&bench.label, bench.source(Dies::Never, 1), &bench.progress).await.unwrap();
     let copied = snapshot_copy::copy(&a, &one.snapshot, &b, &bench.label.backup, &bench.progress).await.unwrap();
     assert_eq!((copied.data_bytes, copied.files, &copied.facts), (one.data_bytes, one.files, &one.facts));
@@ -352,7 +364,8 @@ fn passed_on(bases: &[bool], keep: &Keep, read: Vec<u8>) -> Vec<(Keep, Vec<u8>)>
             let Some(Ok(Entry { kind: EntryKind::File { open, keep, .. }, .. })) = view.next() else { panic!("no file") };
             let mut bytes = vec![];
             open().unwrap().read_to_end(&mut bytes).unwrap();
-            assert!(view.next().is_none() && view.finish().is_ok());
+            assert!(view.next().is_none());
+            assert!(view.finish().is_ok());
             (keep, bytes)
         })
     });
@@ -368,7 +381,8 @@ async fn a_storage_is_given_what_it_lacks() {
     let mixed = passed_on(&[true, false], &part, all.clone());
     assert!(mixed.iter().all(|given| *given == (Keep::Nothing, all.clone())), "a part that others read is read for all");
     let mixed = passed_on(&[false, true], &Keep::Whole, all.clone());
-    assert!(mixed[0] == (Keep::Nothing, all.clone()) && mixed[1] == (Keep::Whole, vec![]));
+    assert!(mixed[0] == (Keep::Nothing, all.clone()));
+    assert!(mixed[1] == (Keep::Whole, vec![]));
     let everywhere = passed_on(&[true, true], &part, fresh.clone());
     assert!(everywhere.iter().all(|(keep, bytes)| *keep == part && *bytes == fresh));
 }
@@ -378,7 +392,8 @@ async fn a_storage_is_given_what_it_lacks() {
 async fn a_base_that_is_spoiled_costs_a_full_read() {
     let bench = Bench::new();
     let open = |n: usize| bench.storages.open(&bench.repositories[n], true);
-    let (a, b) = (open(0).await.unwrap(), open(1).await.unwrap());
+    let a = open(0).await.unwrap();
+    let b = open(1).await.unwrap();
     let early = SnapshotLabel { backup: BackupId::new(), ..bench.label.clone() };
     let first = a.put(&early, bench.source(Dies::Never, 1), &bench.progress).await.unwrap();
     let mut copies = Copies::find(&bench.storages, &bench.repositories[..2], &bench.label, &bench.progress).await;

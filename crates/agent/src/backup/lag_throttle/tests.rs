@@ -24,7 +24,8 @@ fn unknown() -> Lag {
 
 #[test]
 fn it_stops_beyond_the_limit_and_goes_on_at_half_of_it() {
-    let (mut rule, start) = (rule(), Instant::now());
+    let mut rule = rule();
+    let start = Instant::now();
     let at = |s: u64| start + Duration::from_secs(s);
     let paused = |decision: Decision, seconds: u64| {
         assert!(matches!(decision, Decision::Pause(said) if said.ends_with(&format!("(for {seconds} s)"))))
@@ -42,7 +43,8 @@ fn it_stops_beyond_the_limit_and_goes_on_at_half_of_it() {
 
 #[test]
 fn a_pause_has_an_end_and_each_begins_anew() {
-    let (mut rule, start) = (rule(), Instant::now());
+    let mut rule = rule();
+    let start = Instant::now();
     let at = |s: u64| start + Duration::from_secs(s);
     assert!(matches!(rule.check(mib(200), at(0)), Decision::Pause(_)));
     assert!(matches!(rule.check(mib(200), at(599)), Decision::Pause(_)));
@@ -50,7 +52,9 @@ fn a_pause_has_an_end_and_each_begins_anew() {
     assert!(matches!(rule.check(mib(200), at(700)), Decision::Pause(_)));
     assert!(matches!(rule.check(unknown(), at(1299)), Decision::Pause(_)));
     let Decision::GiveUp(e) = rule.check(mib(300), at(1300)) else { panic!("it waits for ever") };
-    assert!(e.code == "source_behind" && e.is_transient() && e.message.contains("300 MiB"), "{e:?}");
+    assert!(e.code == "source_behind", "{e:?}");
+    assert!(e.is_transient(), "{e:?}");
+    assert!(e.message.contains("300 MiB"), "{e:?}");
 }
 
 #[test]

@@ -154,7 +154,8 @@ impl Session<'_> {
                 return self.say(ConsoleSaid::refused(e.message)).await.err().map(|_| closed());
             }
         };
-        let (interrupts, all) = (self.interrupts.count.load(Ordering::Acquire), statements.len());
+        let interrupts = self.interrupts.count.load(Ordering::Acquire);
+        let all = statements.len();
         for (at, statement) in statements.iter().enumerate() {
             let ran = self.run(statement).await;
             match ran {
@@ -192,7 +193,8 @@ impl Session<'_> {
 
     /// Runs a statement. Cancels it when it takes too long or the client is gone.
     async fn run_limited(&mut self, statement: &str, output: &mut Output) -> (Result<()>, Option<Cancelled>) {
-        let (interrupter, client) = (self.conversation.interrupter(), self.out.clone());
+        let interrupter = self.conversation.interrupter();
+        let client = self.out.clone();
         let running = self.conversation.run(statement, output);
         let limit = tokio::time::sleep(self.limits.statement);
         tokio::pin!(running, limit);

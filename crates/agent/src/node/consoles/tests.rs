@@ -96,7 +96,9 @@ fn open(limits: Limits) -> Client {
 }
 
 fn open_for(limits: Limits, full: bool) -> Client {
-    let (interrupted, (lines, inbox), (out, heard)) = (Arc::new(Interrupted::default()), mpsc::channel(8), Out::pair());
+    let interrupted = Arc::new(Interrupted::default());
+    let (lines, inbox) = mpsc::channel(8);
+    let (out, heard) = Out::pair();
     let conversation = Box::new(FakeEngine(interrupted.clone()));
     let serving = tokio::spawn(async move {
         let mut session = Session {
@@ -212,5 +214,6 @@ async fn a_script_gets_all_of_it_and_copies_byte_by_byte() {
     let said = client.until_prompt().await;
     let bytes = |said: &ConsoleSaid| if let ConsoleSaid::Data { bytes } = said { bytes.clone() } else { vec![] };
     assert!(said.iter().flat_map(bytes).eq(b"a\t\xff\n".repeat(500_000)), "{} messages", said.len());
-    assert!(said.len() < 50 && matches!(said.last(), Some(ConsoleSaid::Done(d)) if d.cut.is_none()));
+    assert!(said.len() < 50);
+    assert!(matches!(said.last(), Some(ConsoleSaid::Done(d)) if d.cut.is_none()));
 }

@@ -46,7 +46,8 @@ fn sent(is_compressed: bool) -> Vec<Vec<u8>> {
 /// What a storage makes of these messages.
 fn stored(messages: Vec<Vec<u8>>) -> Result<(Vec<u8>, Facts)> {
     let mut messages = messages.into_iter();
-    let (mut source, mut bytes) = (Received::new(move || messages.next(), None, None, &Progress::default()), vec![]);
+    let mut source = Received::new(move || messages.next(), None, None, &Progress::default());
+    let mut bytes = vec![];
     while let Some(entry) = source.next() {
         let EntryKind::File { open, .. } = entry?.kind else { continue };
         match open() {
@@ -61,7 +62,8 @@ fn stored(messages: Vec<Vec<u8>>) -> Result<(Vec<u8>, Facts)> {
 fn a_source_arrives_whole_or_fails() {
     for all in [sent(false), sent(true)] {
         let (bytes, facts) = stored(all.clone()).unwrap();
-        assert!(bytes == content() && facts.node == "shop-2");
+        assert!(bytes == content());
+        assert!(facts.node == "shop-2");
         for cut in 0..all.len() {
             assert!(stored(all[..cut].to_vec()).is_err(), "after {cut} messages");
         }

@@ -76,7 +76,8 @@ fn links_and_other_files_are_removed_and_nothing_outside_changes() {
     std::os::unix::fs::symlink(top.path(), root.join("up")).unwrap();
     let paths = ["link", "twin", "up/outside", "was-directory"];
     layout(&root, &paths, 1).unwrap().arrange(None, None, &Progress::default()).unwrap();
-    assert!(paths.iter().all(|path| fs::read(root.join(path)).unwrap().is_empty()) && !root.join("extra").exists());
+    assert!(paths.iter().all(|path| fs::read(root.join(path)).unwrap().is_empty()));
+    assert!(!root.join("extra").exists());
     assert_eq!(fs::read_to_string(&outside).unwrap(), "unchanged");
     for bad in ["../outside", outside.to_str().unwrap(), "twice"] {
         assert!(layout(&root, &["twice", bad], 1).is_err_and(|e| e.code == ErrorCode::UnsafeArchive), "{bad}");

@@ -237,7 +237,8 @@ async fn read_once(
     let giving_way = if shards.is_empty() { giving_way(cx, topology, &plan)? } else { None };
     let base = if s.full { None } else { base_backup::choose(&made, storages, &plan.name) };
     let base = base.map(|c| BuildOn { backup: c.backup, snapshots: c.snapshots });
-    let (label, barrier) = (backups::label(backup), s.barrier.clone());
+    let label = backups::label(backup);
+    let barrier = s.barrier.clone();
     let is_replica = plan.id != topology.primary()?.id && shards.is_empty();
     let verb = Capture { plan, repositories, label, barrier, base, giving_way, expected, shards };
     let mut results = or_cancelled(cx, ask_agent(cx, verb)).await?;
@@ -265,7 +266,8 @@ async fn ask_agent(cx: &Cx<App>, verb: Capture) -> Result<Vec<Result<Stored>>> {
 
 /// How far the node may fall behind while it is read. `None` for a primary, or if the primary is down.
 fn giving_way(cx: &Cx<App>, topology: &Topology, plan: &NodePlan) -> Result<Option<LagLimits>> {
-    let (primary, options) = (topology.primary()?, &cx.world.options);
+    let primary = topology.primary()?;
+    let options = &cx.world.options;
     if plan.id == primary.id || cx.world.observed(&primary.id).state != EngineState::Ready {
         return Ok(None);
     }
@@ -278,7 +280,8 @@ fn giving_way(cx: &Cx<App>, topology: &Topology, plan: &NodePlan) -> Result<Opti
 }
 
 async fn copy_from(cx: &Cx<App>, backup: &Backup, good: &StorageId, snapshot: &str, storages: &[StorageId]) -> Result<Vec<Result<Stored>>> {
-    let (from, mut results) = (repositories::repository_of(&cx.world, backup, good).await?, vec![]);
+    let from = repositories::repository_of(&cx.world, backup, good).await?;
+    let mut results = vec![];
     for storage in storages {
         let to = repositories::repository_of(&cx.world, backup, storage).await?;
         let verb = CopySnapshot { from: from.clone(), snapshot: snapshot.into(), to, backup: backup.id.clone() };

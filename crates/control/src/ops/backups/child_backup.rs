@@ -79,7 +79,8 @@ pub(crate) async fn child(
         |storage: &StorageRow| Child { kind, description: description.clone(), days, storages: vec![storage.id.clone()], optional: vec![] };
     let own_key = |n: usize, row: &StorageRow| if n == 0 { key.to_string() } else { format!("{key}/{}", row.id) };
     // A backup that was started before this step was interrupted is continued first.
-    let (mut begun, mut fresh) = (vec![], vec![]);
+    let mut begun = vec![];
+    let mut fresh = vec![];
     for (n, row) in places.iter().enumerate() {
         let key = own_key(n, row);
         if is_begun(cx, &key).await? { begun.push((key, row)) } else { fresh.push((key, row)) }

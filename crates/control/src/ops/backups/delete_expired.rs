@@ -99,7 +99,8 @@ async fn take(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
 /// Selects single copies to delete: only if another good copy stays, and the backup is neither in use nor pinned.
 async fn take_copies(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     s.copies_taken.clear();
-    let (now, in_use) = (cx.world.now(), store::restores::in_use(tx).await?);
+    let now = cx.world.now();
+    let in_use = store::restores::in_use(tx).await?;
     for (id, storage) in &s.copies {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
         let read = in_use.contains(id) || backup.copies.iter().any(|c| c.status == BackupStatus::Running);

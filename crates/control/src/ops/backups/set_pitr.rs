@@ -106,7 +106,8 @@ async fn apply(cx: &Cx<App>, s: &State, on: bool) -> Result<()> {
 /// task `archive_wal`.
 async fn base(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let Some(keeping) = s.keeping.as_ref().filter(|_| s.began) else { return Ok(()) };
-    let (description, days) = (child_backup::BEGINS_WINDOW.to_string(), Some(keeping.keep_days.max(backups::DEFAULT_RETENTION_DAYS)));
+    let description = child_backup::BEGINS_WINDOW.to_string();
+    let days = Some(keeping.keep_days.max(backups::DEFAULT_RETENTION_DAYS));
     let storages = keeping.storages.clone();
     let new = child_backup::Child { kind: BackupKind::Scheduled, description, days, storages, optional: s.optional.clone() };
     s.base = Some(child_backup::child_into(cx, &s.cluster, "base", new, ReadFrom::Primary).await?);

@@ -21,7 +21,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Waits until the primary runs, or until waiting is no longer worth it. Returns its latest state.
 pub async fn wait_for_primary(cx: &Cx<App>, topology: &Topology) -> Result<Observed> {
     let primary = topology.primary()?;
-    let (mut last, mut since) = (None, Instant::now());
+    let mut last = None;
+    let mut since = Instant::now();
     loop {
         probe::look(&cx.world, topology).await?;
         let seen = cx.world.observed(&primary.id);

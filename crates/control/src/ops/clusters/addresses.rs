@@ -154,7 +154,9 @@ pub async fn node_endpoints(cx: &Cx<App>, cluster: &ClusterId) -> Result<bool> {
     if !cluster.is_sharded() && engines::clients(&cx.world, &cluster.engine).await? != Clients::EveryNode {
         return Ok(false);
     }
-    let (mut claims, mut all, host) = (cx.world.claims.lock().await, cluster.setup.node_endpoints.clone(), &cluster.read_write.host);
+    let mut claims = cx.world.claims.lock().await;
+    let mut all = cluster.setup.node_endpoints.clone();
+    let host = &cluster.read_write.host;
     all.retain(|name, at| (at.host == *host || cluster.is_sharded()) && nodes.iter().any(|node| node.name == *name));
     all.values_mut().for_each(|at| at.host.clone_from(host));
     // Ports that cannot change must be free at every address that the endpoint may move to.
@@ -272,7 +274,8 @@ fn in_block(block: IpAddr, n: i64) -> Result<String> {
     let IpAddr::V4(v4) = block else { return Err(Error::internal("the address block is not IPv4")) };
     let [a, b, c, _] = v4.octets();
     let outside = |_| Error::internal("the address number is outside the address blocks");
-    let (further, last) = (u8::try_from((n - 1) / IN_A_BLOCK).map_err(outside)?, u8::try_from((n - 1) % IN_A_BLOCK + 1).map_err(outside)?);
+    let further = u8::try_from((n - 1) / IN_A_BLOCK).map_err(outside)?;
+    let last = u8::try_from((n - 1) % IN_A_BLOCK + 1).map_err(outside)?;
     Ok(Ipv4Addr::new(a, if further == 0 { b } else { b.wrapping_add(64) }, c.wrapping_add(further), last).to_string())
 }
 

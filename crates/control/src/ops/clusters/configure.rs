@@ -147,7 +147,8 @@ pub(crate) async fn configure(cx: &Cx<App>, topology: &Topology) -> Result<bool>
 
 /// The alert about refused settings stays until a user changes the settings.
 async fn update_alert(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
-    let (kind, now) = (AlertKind::SettingsRefused, cx.world.now());
+    let kind = AlertKind::SettingsRefused;
+    let now = cx.world.now();
     let Some(refused) = &s.refused else { return alerts::over(tx, now, kind, s.cluster.as_str()).await };
     let cluster = store::clusters::get(tx, &s.cluster).await?;
     let condition = Condition::of_cluster(&cluster, kind, settings::refusal(&cluster, refused));

@@ -270,7 +270,8 @@ async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 async fn compare(cx: &Cx<App>, s: &mut State, plan: NodePlan) -> Result<Arrived> {
-    let (mark, before) = (s.mark.clone(), s.before.clone());
+    let mark = s.mark.clone();
+    let before = s.before.clone();
     let compared = act(cx, CompareSource { plan, source: source(cx, s).await?, mark, quickly: s.is_live, before }).await?;
     s.to_allow_writes = Some(compared.to_allow_writes);
     Ok(compared.arrived)
@@ -326,7 +327,8 @@ async fn wait(cx: &Cx<App>, s: &State, topology: &Topology, mut failed: Option<(
 /// Where somebody is in the way, the source goes on as before and the cluster follows, until the next try. Each begins with
 /// a look whether it is wanted: after a restart of Mainstay it may be one that nobody has asked for again.
 async fn take_over(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
-    let (plan, source) = (topology.primary_plan()?, source(cx, s).await?);
+    let plan = topology.primary_plan()?;
+    let source = source(cx, s).await?;
     let mut failed = None;
     loop {
         wait(cx, s, topology, failed).await?;

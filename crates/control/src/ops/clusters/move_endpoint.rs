@@ -74,7 +74,8 @@ impl Operation for MoveEndpoint {
             Db::Record => {
                 s.nodes_before = cluster.setup.node_endpoints.clone();
                 let new = s.placing.read_write.clone().ok_or_else(|| Error::internal("no address was assigned"))?;
-                let (read_write, read_only) = (&mut cluster.read_write, &mut cluster.read_only);
+                let read_write = &mut cluster.read_write;
+                let read_only = &mut cluster.read_only;
                 s.before = Some((std::mem::replace(read_write, new), std::mem::replace(read_only, s.placing.read_only.clone())));
                 store::clusters::update(tx, &cluster).await
             }

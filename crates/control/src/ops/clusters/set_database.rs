@@ -39,7 +39,8 @@ impl Operation for SetDatabase {
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::BackUp => {
-                let (why, days) = (format!("before database {} was deleted", shown(&s.name)), Some(cx.world.options.final_backup_days));
+                let why = format!("before database {} was deleted", shown(&s.name));
+                let days = Some(cx.world.options.final_backup_days);
                 let made = child_backup::child(cx, &s.cluster, "safety", BackupKind::PreRestore, why, days, ReadFrom::Primary).await;
                 s.backup = Some(made.map_err(|e| e.with_hint("to delete the database without a backup, add --skip-backup"))?);
                 Ok(())

@@ -218,14 +218,16 @@ async fn update_firewalls(app: &App) -> Result<()> {
 }
 
 pub(crate) async fn wait_until_ready(cx: &Cx<App>, remote: &dyn Remote, host: &HostId) -> Result<()> {
-    let (app, waiting) = (&*cx.world, Waiting::new(cx, 1));
+    let app = &*cx.world;
+    let waiting = Waiting::new(cx, 1);
     let known = || app.agent.known(host).ok_or_else(|| Error::conflict(ErrorCode::HostRemoved, "the host was removed"));
     loop {
         let mut before = known()?;
         before.seen.description = None;
         hosts::look(app, &before).await;
         let Some(why) = known()?.seen.silent else { return Ok(()) };
-        let (name, address) = (&before.host.name, before.host.address.map(|address| address.to_string()).unwrap_or_default());
+        let name = &before.host.name;
+        let address = before.host.address.map(|address| address.to_string()).unwrap_or_default();
         let why = format!("it does not answer at {address} ({why}); hosts must reach each other on the ports 8421 to 8424");
         if let Err(e) = waiting.pause(&format!("waiting for host {name}"), Error::failed(ErrorCode::MachineSilent, why)).await {
             return Err(e.with_hint(format!("its log says: {}", remote.log().await.unwrap_or_else(|e| e.message))));

@@ -47,7 +47,9 @@ impl<'a> Waiting<'a> {
 
 /// An error unless the provider may have so many more.
 pub(crate) fn check_limit(account: &mainstay_model::provider::Account, all: &[Machine], more: usize) -> Result<()> {
-    let (name, most, has) = (&account.name, account.max_machines, all.iter().filter(|machine| machine.provider == account.id).count());
+    let name = &account.name;
+    let most = account.max_machines;
+    let has = all.iter().filter(|machine| machine.provider == account.id).count();
     let why = format!(
         "provider {name} may have {most} machines; it has {has}, and this needs {more} more. Raise the limit with `mainstay provider set \
          {name} --max-machines {}`",
@@ -93,7 +95,8 @@ fn may_appear(app: &App, machine: &Machine) -> bool {
 
 /// The row once it is known whether the provider has made a machine for it. `remote_id` is `None` if it has not.
 async fn settled(cx: &Cx<App>, provider: &dyn Provider, id: &MachineId) -> Result<Machine> {
-    let (app, waiting) = (&*cx.world, Waiting::new(cx, 2));
+    let app = &*cx.world;
+    let waiting = Waiting::new(cx, 2);
     loop {
         let machine = row(app, id).await?;
         if machine.remote_id.is_some() || machine.requested_at.is_none() {
@@ -117,7 +120,8 @@ async fn settled(cx: &Cx<App>, provider: &dyn Provider, id: &MachineId) -> Resul
 pub(crate) async fn create(cx: &Cx<App>, id: &MachineId) -> Result<()> {
     let app = &*cx.world;
     let Machine { provider: account, name, region, plan, placement, .. } = row(app, id).await?;
-    let (provider, boot_key) = (providers::open(app, &account).await?, key(app, id, BOOT_KEY).await?);
+    let provider = providers::open(app, &account).await?;
+    let boot_key = key(app, id, BOOT_KEY).await?;
     let mut logins = vec![ssh::public_key(app).await?.line];
     logins.extend(store::providers::get(&mut *app.store.read().await?, &account).await?.ssh_keys);
     let firewall = firewalls::update(app, &account, &region, firewalls::Send::IfNeeded).await?;
@@ -167,9 +171,11 @@ async fn wait_for_actions(app: &App, provider: &dyn Provider, machine: &Machine,
 
 /// Returns when commands run on it. Until then, its address may be that of another machine, and its user may be missing.
 pub(crate) async fn boot(cx: &Cx<App>, id: &MachineId) -> Result<()> {
-    let (app, waiting) = (&*cx.world, Waiting::new(cx, 2));
+    let app = &*cx.world;
+    let waiting = Waiting::new(cx, 2);
     let mut machine = row(app, id).await?;
-    let (provider, sentence) = (providers::open(app, &machine.provider).await?, format!("waiting for machine {} to boot", machine.name));
+    let provider = providers::open(app, &machine.provider).await?;
+    let sentence = format!("waiting for machine {} to boot", machine.name);
     wait_for_actions(app, &*provider, &machine, &waiting).await?;
     while machine.address.is_none() {
         match provider.get(&machine.region, machine.remote_id.as_deref().unwrap_or_default()).await {
@@ -191,9 +197,11 @@ pub(crate) async fn boot(cx: &Cx<App>, id: &MachineId) -> Result<()> {
 
 /// Returns the login with the new key.
 pub(crate) async fn replace_host_key(cx: &Cx<App>, id: &MachineId) -> Result<SshLogin> {
-    let (app, waiting) = (&*cx.world, Waiting::new(cx, 1));
+    let app = &*cx.world;
+    let waiting = Waiting::new(cx, 1);
     let machine = row(app, id).await?;
-    let (old, new) = (login(app, &machine, BOOT_KEY).await?, login(app, &machine, HOST_KEY).await?);
+    let old = login(app, &machine, BOOT_KEY).await?;
+    let new = login(app, &machine, HOST_KEY).await?;
     match ssh::connect(app, &old).await {
         Ok(remote) => remote.replace_host_key(&key(app, id, HOST_KEY).await?).await?,
         Err(e) if e.code == ErrorCode::HostKeyChanged => {}
@@ -231,7 +239,9 @@ pub(crate) async fn destroy(cx: &Cx<App>, id: &MachineId) -> Result<()> {
     }
     let provider = providers::open(app, &provider).await?;
     let machine = settled(cx, &*provider, id).await?;
-    let (waiting, mut was_seen, mut asked_at) = (Waiting::new(cx, 2), false, None::<Instant>);
+    let waiting = Waiting::new(cx, 2);
+    let mut was_seen = false;
+    let mut asked_at = None::<Instant>;
     while let Some(remote_id) = &machine.remote_id {
         let may_appear = !was_seen && may_appear(app, &machine);
         let attempt = async {

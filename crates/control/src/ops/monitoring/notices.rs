@@ -55,8 +55,10 @@ fn with_emptied(draft: Draft, ended: &Ended<'_>) -> Draft {
 
 /// The notification for this end, if there is one. This lists all operations that send notifications.
 async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
-    let (kind, end) = (ended.kind, ended.end);
-    let (cluster, id) = (ended.cluster.unwrap_or_default(), ended.key.unwrap_or_default());
+    let kind = ended.kind;
+    let end = ended.end;
+    let cluster = ended.cluster.unwrap_or_default();
+    let id = ended.key.unwrap_or_default();
     Ok(match kind {
         // If a member of a group failed only because of the others, the notification is about the group, which may try
         // again.

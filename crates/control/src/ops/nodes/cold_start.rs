@@ -96,7 +96,8 @@ async fn start_voters(cx: &Cx<App>, topology: &Topology) -> Result<bool> {
         return Ok(true);
     }
     let mut starts: FuturesUnordered<_> = topology.plans()?.into_iter().map(|plan| act(cx, StartNode { plan })).collect();
-    let (mut voters, mut failed) = (starts.len(), vec![]);
+    let mut voters = starts.len();
+    let mut failed = vec![];
     while let Some(started) = starts.next().await {
         match started {
             Ok(_) => {}

@@ -153,7 +153,8 @@ async fn remove(cx: &Cx<App>, s: &State, which: fn(&Move) -> &NodeId) -> Result<
         let topology = topology::load(&cx.world, &s.cluster).await?;
         // Without a row it is gone already, but its removal may not have ended, and is waited for.
         let nobody = Upstream { node: node.clone(), name: node.to_string(), ..topology.peer(topology.primary()?)? };
-        let (key, peer) = (format!("remove-{node}"), topology.peer_of(node).unwrap_or(nobody));
+        let key = format!("remove-{node}");
+        let peer = topology.peer_of(node).unwrap_or(nobody);
         let state = remove_node::State {
             cluster: s.cluster.clone(),
             node: node.clone(),

@@ -66,7 +66,9 @@ pub async fn wait_running(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
 
 /// The same for the nodes that are `wanted`. The wait goes on for as long as their lag reaches new lows.
 pub async fn wait_for(cx: &Cx<App>, cluster: &ClusterId, wanted: &(dyn Fn(&Node, &Observed) -> bool + Sync)) -> Result<()> {
-    let (mut lowest_lags, mut moved, mut pause) = (HashMap::new(), Instant::now(), Duration::from_millis(10));
+    let mut lowest_lags = HashMap::new();
+    let mut moved = Instant::now();
+    let mut pause = Duration::from_millis(10);
     loop {
         let missing = not_running(cx, cluster, wanted).await?;
         if missing.is_empty() {

@@ -24,7 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until `hindrance` finds nothing, and returns the cluster as it is then.
 pub async fn until(cx: &Cx<App>, cluster: &ClusterId, hindrance: fn(&Cluster, &Looks) -> Option<String>) -> Result<Topology> {
-    let (deadline, mut pause) = (Instant::now() + TIMEOUT, Duration::from_millis(10));
+    let deadline = Instant::now() + TIMEOUT;
+    let mut pause = Duration::from_millis(10);
     loop {
         let topology = state::nodes::shards::load(&cx.world, cluster).await?;
         let Some(why) = hindrance(&topology.cluster, &state::nodes::shards::looks(&cx.world, &topology.nodes)) else { return Ok(topology) };

@@ -141,7 +141,8 @@ fn choose<'a>(found: &'a FoundRepository, s: &State) -> Result<&'a FoundBackup> 
 }
 
 async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-    let (storage, new) = (store::storages::get(tx, &s.storage).await?, store::clusters::get(tx, &s.new.create.cluster).await?);
+    let storage = store::storages::get(tx, &s.storage).await?;
+    let new = store::clusters::get(tx, &s.new.create.cluster).await?;
     let found = s.found.as_ref().ok_or_else(|| Error::internal("no backups were found to list"))?;
     let source = Cluster { id: s.cluster.clone(), name: ClusterName::parse(&found.name)?, ..new };
     let mut doubts = suspicious::doubts(&found.backups);

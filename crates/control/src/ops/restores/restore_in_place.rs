@@ -219,7 +219,8 @@ impl Operation for RestoreInPlace {
         }
         let topology = topology::load(&cx.world, &s.cluster).await?;
         let plan = topology.plan_of(&s.node)?;
-        let (new, old) = (label("restored", &cx.operation), label("previous", &cx.operation));
+        let new = label("restored", &cx.operation);
+        let old = label("previous", &cx.operation);
         match step {
             UndoEffect::Meet => group_barrier::may_turn_back(cx, s.group.as_deref()).await,
             UndoEffect::Restore => {

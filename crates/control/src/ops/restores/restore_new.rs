@@ -213,7 +213,8 @@ impl State {
 
 /// With new passwords. On a masked copy they are disabled: it is meant for other people.
 async fn inherit_users(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
-    let (backup, cluster) = (store::backups::get(tx, &s.backup).await?, store::clusters::get(tx, &s.create.cluster).await?);
+    let backup = store::backups::get(tx, &s.backup).await?;
+    let cluster = store::clusters::get(tx, &s.create.cluster).await?;
     let accounts = store::accounts::get(tx, app.store.sealer(), &cluster.id).await?;
     let users = db_users::of_backup(app, tx, &backup, s.until, &accounts).await?;
     let is_masked = cluster.setup.copy.is_some_and(|copy| copy.script.is_some());
@@ -238,7 +239,9 @@ pub(crate) async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
     s.emptied = backup.facts.as_ref().and_then(damage::emptied_by_restore);
     s.shards = slot_map::for_restore(&topology.cluster, backup.facts.as_ref());
-    let (plan, accept_differences, mut checks) = (topology.primary_plan()?, s.accepted.is_some(), vec![]);
+    let plan = topology.primary_plan()?;
+    let accept_differences = s.accepted.is_some();
+    let mut checks = vec![];
     let verb = RestoreBeside { plan, repository, snapshot, label: LABEL.into(), drill: None, replay, accept_differences, slots: None };
     let source_node = copy_basis::beside(&cx.world, &topology, &backup).await?;
     for (node, slots) in shard_steps::receivers(&s.node, &s.shards) {

@@ -139,7 +139,8 @@ fn note_failure(s: &mut State, cluster: &Cluster, result: Result<()>) -> Result<
 }
 
 async fn repair(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
-    let (app, storage) = (&cx.world, s.storage.clone());
+    let app = &cx.world;
+    let storage = s.storage.clone();
     let damaged = || damage::in_storage(app, &cluster.id, &storage, Which::Damaged);
     s.note(&damaged().await?);
     let scrubbed = scrub(cx, cluster, &storage, Which::All, Depth::Data).await?;

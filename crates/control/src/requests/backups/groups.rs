@@ -186,7 +186,8 @@ async fn backup_view(app: &App, whole: GroupBackup) -> Result<GroupBackupView> {
 /// The group's latest backups, for alerts.
 pub(crate) async fn found(conn: &mut Tx, group: &Group) -> Result<GroupSummary> {
     let some = Paging { limit: LOOKS_BACK, ..Paging::default() };
-    let (mut found, mut is_newest) = (GroupSummary::default(), true);
+    let mut found = GroupSummary::default();
+    let mut is_newest = true;
     for whole in store::groups::backups(conn, &group.project, Some(&group.id), &some).await?.items {
         let view = group_backups::with_status(conn, whole).await?;
         if view.is_restorable() {
@@ -256,14 +257,16 @@ pub async fn plan_restore(app: &App, project: &ProjectId, from: &GroupBackupView
 
 /// Restores all members together. An error names a member that is in use.
 pub async fn restore(app: &App, by: &Actor, from: &GroupBackupView, plans: Vec<Planned>) -> Result<OperationId> {
-    let (mut prepared, group) = (vec![], RestoreId::new().to_string());
+    let mut prepared = vec![];
+    let group = RestoreId::new().to_string();
     for planned in plans {
         prepared.push(restores::prepare(app, by, &from.whole.project, planned, Some(&group)).await?);
     }
     let mut tx = app.store.begin_write().await?;
     let mut all = vec![];
     for one in prepared {
-        let (restore, target) = (one.row.id.clone(), one.row.target_name.clone());
+        let restore = one.row.id.clone();
+        let target = one.row.target_name.clone();
         all.push(restore_group::One { restore, target, operation: one.write(app, &mut tx).await? });
     }
     let state = restore_group::State { backup: from.whole.id.clone(), group, restores: all };

@@ -339,7 +339,8 @@ pub async fn list(app: &App, project: &ProjectId, owner: Option<&Owner>, paging:
 
 pub async fn view(app: &App, schedule: Schedule) -> Result<ScheduleView> {
     let mut conn = app.store.read().await?;
-    let (mut names, mut copy_retention) = (Vec::new(), BTreeMap::new());
+    let mut names = Vec::new();
+    let mut copy_retention = BTreeMap::new();
     for id in &schedule.storages {
         let name = store::storages::get(&mut conn, id).await.optional()?.map_or(id.to_string(), |row| row.name.to_string());
         copy_retention.extend(schedule.copy_retention.get(id).map(|days| (name.clone(), *days)));

@@ -95,7 +95,8 @@ async fn new_rows(app: &App, project: &Project, name: ClusterName, entry: &Engin
 async fn judge_addresses(app: &App, entry: &EngineEntry, settings: &BTreeMap<String, String>) -> Result<SocketAddress> {
     let mut main = None;
     for parameter in entry.parameters.iter().filter(|parameter| parameter.name.ends_with(URL)) {
-        let (field, url) = (format!("settings.{}", parameter.name), settings.get(&parameter.name).unwrap_or(&parameter.default));
+        let field = format!("settings.{}", parameter.name);
+        let url = settings.get(&parameter.name).unwrap_or(&parameter.default);
         if !url.is_empty() {
             let (host, port) = host_and_port(&field, url)?;
             Outgoing::new(app.options.own_addresses.clone()).resolve(&field, &host, port).await?;
@@ -109,7 +110,8 @@ async fn judge_addresses(app: &App, entry: &EngineEntry, settings: &BTreeMap<Str
 
 pub async fn attach(app: &App, by: &Actor, project: &Project, wish: Attachment) -> Result<(Topology, OperationId)> {
     let (topology, is_new) = examine(app, project, &wish).await?;
-    let (Topology { cluster, nodes, accounts, .. }, mut schedule) = (&topology, wish.schedule);
+    let Topology { cluster, nodes, accounts, .. } = &topology;
+    let mut schedule = wish.schedule;
     let keeps = engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.keeps);
     let state = attach::State { cluster: cluster.id.clone(), node: topology.primary()?.id.clone(), is_new };
     let submit = submit::submission::<attach::AttachCluster>(&state, Some(submit::subject(cluster)), Lock::Exclusive, &by.name)?;

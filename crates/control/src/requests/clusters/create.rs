@@ -241,7 +241,8 @@ pub async fn submit_planned(
     cluster.allow_list = new.allow_list;
     cluster.setup.require_tls = new.require_tls;
     cluster.setup.maintenance_window = maintenance_window::for_new(app, &cluster.engine, &new.maintenance_window).await?.map(Box::new);
-    let (shards, count) = (deployment.shards, deployment.replicas + 1);
+    let shards = deployment.shards;
+    let count = deployment.replicas + 1;
     let nodes = match &ordered {
         // On hosts that never exist, until the machines are ready: one that fails must not seem to have a node.
         Some(ordered) => {

@@ -41,7 +41,8 @@ pub async fn credentials(app: &App, cluster: &Cluster) -> Result<Login> {
 pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) -> Result<Login> {
     crate::state::clusters::managed(cluster)?;
     let mut accounts = store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &cluster.id).await?;
-    let (mut disabled, mut is_pooled) = (None, true);
+    let mut disabled = None;
+    let mut is_pooled = true;
     if let Some(name) = name {
         let Account { user, password, .. } = crate::requests::clusters::db_users::find(cluster, &accounts, name)?.clone();
         is_pooled = !user.replicates();

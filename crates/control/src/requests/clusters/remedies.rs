@@ -137,7 +137,8 @@ async fn is_accepted(app: &App, cluster: &Cluster, remedy: &Remedy) -> bool {
 
 async fn submit(app: &App, by: &Actor, cluster: &Cluster, remedy: &Remedy) -> Result<OperationId> {
     let target = remedy.target.as_deref().unwrap_or_default();
-    let (name, node) = (Some(cluster.name.as_str()), [target.to_string()]);
+    let name = Some(cluster.name.as_str());
+    let node = [target.to_string()];
     let operation = || OperationId::parse(target).ok_or_else(|| Error::not_found("operation", target));
     match remedy.action {
         RemedyAction::Start => Box::pin(clusters::start(app, by, cluster)).await,

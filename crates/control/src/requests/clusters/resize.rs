@@ -58,7 +58,8 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
         }
         warnings.extend(sizes::together(&size, on.iter().filter(|other| **other == host.key()).count() as u32, &facts));
     }
-    let (mut settings, mut reasons) = (cluster.settings.clone(), cluster.setup.reasons.clone());
+    let mut settings = cluster.settings.clone();
+    let mut reasons = cluster.setup.reasons.clone();
     for (name, recommended) in changes(app, cluster, &size, &on).await? {
         settings.remove(&name);
         reasons.remove(&name);
@@ -93,7 +94,8 @@ async fn changes(
     size: &SizePlan,
     on: &[Option<HostId>],
 ) -> Result<BTreeMap<String, Option<RecommendedSetting>>> {
-    let (engine, version) = (cluster.engine.as_str(), cluster.version.as_str());
+    let engine = cluster.engine.as_str();
+    let version = cluster.version.as_str();
     let old = settings::recommended(app, (engine, version, cluster.setup.plan.as_ref()), on, false).await?;
     let new = settings::recommended(app, (engine, version, Some(size).filter(|size| !size.shared)), on, false).await?;
     Ok(plan::clusters::resize::changes(cluster, &old, &new))
@@ -153,7 +155,8 @@ pub(crate) async fn of_size(app: &App, cluster: &Cluster, size: SizePlan) -> Res
     let own =
         changes(app, cluster, &size, &[topology.primary()?.host.clone()]).await?.into_iter().filter(|(name, _)| !shared.contains(name));
     let own = NodeSize { plan: size, settings: own.map(|(name, recommended)| (name, recommended.map(|r| r.value))).collect() };
-    let (mut with_node, node) = (cluster.clone(), mainstay_model::NodeId::new());
+    let mut with_node = cluster.clone();
+    let node = mainstay_model::NodeId::new();
     with_node.setup.node_sizes.insert(node.clone(), own.clone());
     check(app, &topology, &own.plan, &with_node.settings_of(&node)).await.map(|()| own)
 }

@@ -60,7 +60,8 @@ pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result
 
 /// A cluster that runs on packages stays with packages wherever one matches.
 async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<UpgradePlan> {
-    let (cluster, plan) = (&topology.cluster, topology.primary_plan()?);
+    let cluster = &topology.cluster;
+    let plan = topology.primary_plan()?;
     let ask = |version: Option<&str>| PlanUpgrade { plan: plan.clone(), version: version.map(Into::into) };
     if !is_pinned(&cluster.version) && !typed.is_some_and(|typed| typed.contains('+')) {
         match app.agent.look(&ask(typed)).await {
@@ -86,7 +87,8 @@ async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<U
         });
     };
     if order(&version, &cluster.version).is_lt() {
-        let (to, from) = (plain(&version), plain(&cluster.version));
+        let to = plain(&version);
+        let from = plain(&cluster.version);
         return Err(Error::invalid("to", format!("version {to} is older than {from}; only an upgrade can be undone")));
     }
     // Checked before the download that it would waste.
@@ -109,7 +111,8 @@ fn no_build(entry: &EngineEntry, cluster: &Cluster, typed: Option<&str>) -> Erro
 }
 
 fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
-    let (name, has) = (&cluster.name, plain(&cluster.version));
+    let name = &cluster.name;
+    let has = plain(&cluster.version);
     let extensions = entry.builds.iter().find(|build| build.pinned() == cluster.version).map(|build| build.extensions.join(" and "));
     let with = extensions.filter(|names| !names.is_empty()).map(|names| format!(" with {names}")).unwrap_or_default();
     let mut installed = entry.plain_versions();
@@ -134,13 +137,18 @@ async fn newest_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
 
 /// With `rehearse` the upgrade is first tried with the backup. Other work on the cluster goes on meanwhile.
 pub async fn upgrade(app: &App, by: &Actor, cluster: &Cluster, planned: Planned, rehearse: bool) -> Result<OperationId> {
-    let (id, from, to) = (cluster.id.clone(), release_of(cluster), planned.to);
+    let id = cluster.id.clone();
+    let from = release_of(cluster);
+    let to = planned.to;
     match planned.how {
         How::Restart => submit::<minor::UpdateCluster>(app, by, cluster, &minor::State::new(app, cluster, to).await?).await,
         How::Copy { node, backup } => {
             refuse_second(app, cluster).await?;
             let rehearsal = rehearse.then(|| rehearse::State::new(&id, &backup.id, &to));
-            let (away_from, away_until, warnings, backup) = (None, None, planned.warnings, None);
+            let away_from = None;
+            let away_until = None;
+            let warnings = planned.warnings;
+            let backup = None;
             let lock = if rehearse { Lock::None } else { major::UpgradeCluster::LOCK };
             let state = major::State {
                 cluster: id,
@@ -236,7 +244,8 @@ async fn refuse_missing(app: &App, engine: &str, version: &str) -> Result<()> {
 }
 
 pub async fn undo(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
-    let (old, new) = (undoable(app, cluster).await?, release_of(cluster));
+    let old = undoable(app, cluster).await?;
+    let new = release_of(cluster);
     let returning = crate::state::restores::db_users::returning_from(app, &cluster.id, &cluster.engine, old.since).await?;
     let state = undo::State {
         cluster: cluster.id.clone(),

@@ -104,10 +104,12 @@ pub struct Planned {
 
 /// Signs in and checks the machine, and changes nothing there.
 pub async fn plan(app: &App, wish: Wish, access: Access) -> Result<Planned> {
-    let (name, labels) = (free_name(app, &wish.name).await?, fleet::labels(wish.labels)?);
+    let name = free_name(app, &wish.name).await?;
+    let labels = fleet::labels(wish.labels)?;
     let region = wish.region.as_deref().map(super::join::region).transpose()?.flatten();
     let given = wish.address.map(|address| fleet::reachable("address", address)).transpose()?;
-    let (reached, all) = (reach(app, &access).await?, hosts::all(app).await?);
+    let reached = reach(app, &access).await?;
+    let all = hosts::all(app).await?;
     let (here, there) = reached.remote.addresses();
     refuse_used(&all, &reached.facts, (here, there), given)?;
     plan::hosts::machines::check(&reached.facts, plan::hosts::machines::ARCH)?;
@@ -116,8 +118,8 @@ pub async fn plan(app: &App, wish: Wish, access: Access) -> Result<Planned> {
         let why = "Mainstay does not know where that machine reaches it; start it once with `mainstay up --host-address IP`";
         return Err(Error::conflict(ErrorCode::NoHostAddress, why));
     }
-    let (address, installs_etcd) =
-        (given.or(plan::hosts::machines::announced(known.unwrap_or(here), there)), installs_etcd(app, wish.no_etcd));
+    let address = given.or(plan::hosts::machines::announced(known.unwrap_or(here), there));
+    let installs_etcd = installs_etcd(app, wish.no_etcd);
     if installs_etcd {
         add_host::check_etcd(app, &*reached.remote).await?;
     }

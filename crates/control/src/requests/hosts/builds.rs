@@ -88,7 +88,8 @@ pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) ->
     if specs.is_empty() {
         return Err(Error::invalid("engines", "name an engine to install; `mainstay engine list --available` shows the builds"));
     }
-    let (known, mut install) = (builds::known(app).await?, Install { builds: vec![], hosts: vec![] });
+    let known = builds::known(app).await?;
+    let mut install = Install { builds: vec![], hosts: vec![] };
     for name in host_names {
         let host = requests::hosts::resolve(app, name).await?;
         app.agent.require(host.key().as_ref(), since(ListBuilds::NAME))?;
@@ -139,7 +140,8 @@ async fn submit<O: Operation>(app: &App, by: &Actor, project: &ProjectId, state:
 pub async fn verify(app: &App, placed: &Placed) -> Vec<(Host, Result<Vec<String>, String>)> {
     let verb = VerifyBuild { id: placed.build.id.clone() };
     let check = |host: &Host| {
-        let (host, verb) = (host.clone(), &verb);
+        let host = host.clone();
+        let verb = &verb;
         async move {
             let found = app.agent.on(host.key().as_ref()).look(verb).await;
             (host, found.map_err(|e| e.message))

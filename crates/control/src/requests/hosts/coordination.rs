@@ -25,7 +25,8 @@ pub struct View {
 }
 
 pub async fn show(app: &App) -> Result<View> {
-    let (stored, all) = (leaders::stored(app).await?, hosts::all(app).await?);
+    let stored = leaders::stored(app).await?;
+    let all = hosts::all(app).await?;
     let name = |id: &mainstay_model::HostId| {
         all.iter().find(|host| host.id == *id).map_or("a host that was removed".into(), |host| host.name.clone())
     };

@@ -38,7 +38,8 @@ pub(super) fn refuse_taken(all: &[Host], name: &str, own: Option<&HostId>) -> Re
 /// A refused request does not use the token up.
 pub async fn join(app: &App, asked: Join, from: IpAddr) -> Result<Joined> {
     crate::requests::hosts::coordination::admit(app, asked.protocol).await?;
-    let (first, project) = (hosts::first(app).await?, projects::resolve(app, projects::DEFAULT).await?.id);
+    let first = hosts::first(app).await?;
+    let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut tx = app.store.begin_write().await?;
     let mut tokens = tokens(&mut tx, app.now()).await?;
     let fits = |kept: &&mut Kept| kept.hash == hash(&asked.secret) && kept.used_by.as_ref().is_none_or(|key| *key == asked.public_key);
@@ -59,11 +60,13 @@ pub async fn join(app: &App, asked: Join, from: IpAddr) -> Result<Joined> {
 }
 
 fn row(app: &App, asked: &Join, token: &Kept, all: &[Host]) -> Result<Host> {
-    let (address, listen_address) = (Some(fleet::reachable("address", asked.address)?), asked.listen_address);
+    let address = Some(fleet::reachable("address", asked.address)?);
+    let listen_address = asked.listen_address;
     let before = all.iter().find(|host| host.member.as_ref().is_some_and(|member| member.public_key == asked.public_key));
     let own = before.map(|host| &host.id);
     if let Some(other) = all.iter().find(|host| host.address == address && Some(&host.id) != own) {
-        let (address, name) = (asked.address, &other.name);
+        let address = asked.address;
+        let name = &other.name;
         let why = format!("{address} is the address of host {name}; if this machine replaces it, run `mainstay host remove {name}` first");
         return Err(Error::conflict(ErrorCode::AddressTaken, why));
     }
@@ -86,8 +89,10 @@ fn row(app: &App, asked: &Join, token: &Kept, all: &[Host]) -> Result<Host> {
     }
     let name = fleet::word("name", &asked.name)?;
     refuse_taken(all, &name, None)?;
-    let (id, drained, region, labels) =
-        (token.host.clone().unwrap_or_default(), token.host.is_some(), token.region.clone(), token.labels.clone());
+    let id = token.host.clone().unwrap_or_default();
+    let drained = token.host.is_some();
+    let region = token.region.clone();
+    let labels = token.labels.clone();
     Ok(Host { id, address, listen_address, region, labels, drained, ..hosts::row(app, name) })
 }
 

@@ -183,15 +183,15 @@ pub struct MachineView {
 pub async fn list(app: &App, accounts: &[Account]) -> Result<(Vec<MachineView>, Vec<Error>)> {
     let ask = |id| async move { providers::open(app, id).await?.find(None).await };
     let answers = join_all(accounts.iter().map(|account| ask(&account.id))).await;
-    let (rows, hosts, mut all) = (providers::machines(app).await?, hosts::all(app).await?, vec![]);
+    let rows = providers::machines(app).await?;
+    let hosts = hosts::all(app).await?;
+    let mut all = vec![];
     let is_adding = adding(app).await?.is_some();
     for (account, answer) in accounts.iter().zip(&answers) {
         let listed = answer.as_deref().unwrap_or_default();
         for row in rows.iter().filter(|row| row.provider == account.id) {
-            let (found, host) = (
-                listed.iter().find(|found| row.is(found.machine.as_ref(), &found.remote_id)),
-                hosts.iter().find(|host| host.id == row.host),
-            );
+            let found = listed.iter().find(|found| row.is(found.machine.as_ref(), &found.remote_id));
+            let host = hosts.iter().find(|host| host.id == row.host);
             let has_nodes = match host {
                 Some(host) => Some(!nodes_on(app, host).await?.is_empty()),
                 None => None,
@@ -200,12 +200,15 @@ pub async fn list(app: &App, accounts: &[Account]) -> Result<(Vec<MachineView>, 
                 Err(e) => (MachineStatus::Unknown, Some(e.message.clone())),
                 Ok(_) => status(row, found, has_nodes, is_adding),
             };
-            let (row, found, host) = (Some(row.clone()), found.cloned(), host.cloned());
+            let row = Some(row.clone());
+            let found = found.cloned();
+            let host = host.cloned();
             all.push(MachineView { row, found, provider: account.name.clone(), host, status, reason });
         }
         for found in listed.iter().filter(|found| !rows.iter().any(|row| row.is(found.machine.as_ref(), &found.remote_id))) {
             let reason = Some("Mainstay has no record of it, and never destroys it; delete it at the provider if it is not needed".into());
-            let (found, provider) = (Some(found.clone()), account.name.clone());
+            let found = Some(found.clone());
+            let provider = account.name.clone();
             all.push(MachineView { row: None, found, provider, host: None, status: MachineStatus::Foreign, reason });
         }
     }
@@ -279,7 +282,8 @@ pub async fn plan_destroy(app: &App, machine: &Machine) -> Result<()> {
 
 pub async fn destroy(app: &App, by: &Actor, project: &ProjectId, machine: &Machine, confirm: Option<&str>) -> Result<OperationId> {
     app::confirmed(confirm, &machine.name)?;
-    let (state, subject) = (destroy_machine::State { machine: machine.id.clone() }, subject_of(project, "", machine.id.as_str()));
+    let state = destroy_machine::State { machine: machine.id.clone() };
+    let subject = subject_of(project, "", machine.id.as_str());
     app.runner.submit(submission::<DestroyMachine>(&state, Some(subject), Lock::Exclusive, &by.name)?).await
 }
 
@@ -289,7 +293,8 @@ pub async fn left_idle(app: &App, leaving: &[NodeId]) -> Result<Vec<String>> {
     if machines.is_empty() {
         return Ok(vec![]);
     }
-    let (nodes, hosts) = (store::nodes::all(&mut *app.store.read().await?).await?, hosts::all(app).await?);
+    let nodes = store::nodes::all(&mut *app.store.read().await?).await?;
+    let hosts = hosts::all(app).await?;
     let sentence = |machine: &Machine| {
         let Host { name, .. } = hosts.iter().find(|host| host.id == machine.host && host.member.is_some())?;
         let there: Vec<_> = nodes.iter().filter(|node| node.host.as_ref() == Some(&machine.host)).collect();

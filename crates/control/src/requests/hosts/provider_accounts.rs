@@ -62,7 +62,9 @@ fn public_key(line: &str) -> Result<String> {
 }
 
 pub async fn add(app: &App, name: &str, kind: &str, endpoint: Option<&str>, wish: Wish) -> Result<Account> {
-    let (id, name, kind) = (ProviderId::new(), fleet::word("name", name)?, kind.trim().to_ascii_lowercase());
+    let id = ProviderId::new();
+    let name = fleet::word("name", name)?;
+    let kind = kind.trim().to_ascii_lowercase();
     let endpoint = endpoint.map(|url| url.trim().trim_end_matches('/').to_string());
     let (access_key, image, ssh_keys) = Default::default();
     let new = Account { id, name, kind, endpoint, access_key, image, ssh_keys, max_machines: DEFAULT_MAX_MACHINES, created_at: app.now() };
@@ -83,10 +85,11 @@ async fn save(app: &App, account: Account, secret: &Secret) -> Result<Account> {
 
 /// New credentials must see what the old ones have created, or machines would seem to be gone.
 pub async fn change(app: &App, old: Account, wish: Wish) -> Result<Account> {
-    let (old_key, kept) =
-        (old.access_key.clone(), store::providers::secret(&mut *app.store.read().await?, app.store.sealer(), &old.id).await?);
+    let old_key = old.access_key.clone();
+    let kept = store::providers::secret(&mut *app.store.read().await?, app.store.sealer(), &old.id).await?;
     let (account, secret) = wish.apply(old)?;
-    let (is_new, secret) = (secret.is_some() || account.access_key != old_key, secret.unwrap_or(kept));
+    let is_new = secret.is_some() || account.access_key != old_key;
+    let secret = secret.unwrap_or(kept);
     if is_new {
         let provider = providers::open_with(app, account.clone(), secret.clone()).await?;
         provider.regions().await?;

@@ -94,7 +94,8 @@ pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> R
     let view = show(app, old.clone()).await?;
     for (cluster, node) in view.nodes.iter().filter(|(cluster, _)| cluster.wanted != Wanted::Deleted) {
         if view.seen.silent.is_some() && !is_gone && cluster.depends_on(&node.id) {
-            let (of, name) = (&cluster.name, &node.name);
+            let of = &cluster.name;
+            let name = &node.name;
             let why = format!(
                 "host {} does not answer, and {name} there is the primary of {of}; add --gone to give up its data. Otherwise, {}",
                 old.name,
@@ -117,7 +118,8 @@ pub async fn replace(app: &App, by: &Actor, (old, new): (&Host, &Host), is_gone:
     forget(app, old, true, Some(new)).await?;
     let mut begun = vec![];
     for there in nodes.chunk_by(|a, b| a.0.id == b.0.id).filter(|there| there[0].0.wanted != Wanted::Deleted) {
-        let (cluster, names) = (&there[0].0, there.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>());
+        let cluster = &there[0].0;
+        let names = there.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>();
         let rebuilt = match there.iter().find(|(_, node)| cluster.depends_on(&node.id)) {
             Some(primary) => Err(Error::conflict(ErrorCode::NoData, what_is_lost(primary))),
             None => nodes::resync(app, by, cluster, &names, Some(cluster.name.as_str()))

@@ -22,7 +22,8 @@ pub struct Planned {
 
 /// Those of these hosts, or of all, that run another program. Each of them is signed in to, so that the operation does not end half way.
 pub async fn plan(app: &App, names: &[String]) -> Result<Planned> {
-    let (mut planned, mut chosen) = (Planned::default(), hosts::all(app).await?);
+    let mut planned = Planned::default();
+    let mut chosen = hosts::all(app).await?;
     let named = try_join_all(names.iter().map(|name| resolve(app, name))).await?;
     if let Some(Host { name, .. }) = named.iter().find(|host| host.member.is_none()) {
         return Err(Error::conflict(ErrorCode::FirstHost, format!("{name} is the first host; install the new version there yourself")));
@@ -35,7 +36,8 @@ pub async fn plan(app: &App, names: &[String]) -> Result<Planned> {
         let nodes = nodes_on(app, host).await?;
         let primaries: Vec<_> = nodes.iter().filter(|(cluster, node)| cluster.depends_on(&node.id)).map(|(_, node)| &*node.name).collect();
         if is_outdated && !primaries.is_empty() {
-            let (name, primaries) = (&host.name, primaries.join(", "));
+            let name = &host.name;
+            let primaries = primaries.join(", ");
             planned.warnings.push(format!("if Mainstay needs more than 3 s to restart on {name}, replicas may take over from {primaries}"));
         }
         planned.hosts.extend(is_outdated.then(|| host.clone()));

@@ -33,7 +33,8 @@ async fn ask_all<V: Verb>(app: &App, cluster: &Cluster, verb: impl Fn(NodePlan) 
     let topology = clusters::serving(app, cluster).await?;
     let nodes: Vec<_> = topology.primary_first().filter(|node| node.phase.is_none()).collect();
     let verbs = nodes.iter().map(|node| topology.plan(node).map(&verb)).collect::<Result<Vec<V>>>()?;
-    let (mut replies, mut failures) = (vec![], vec![]);
+    let mut replies = vec![];
+    let mut failures = vec![];
     for (node, reply) in nodes.iter().zip(join_all(verbs.iter().map(|verb| app.agent.look(verb))).await) {
         match reply {
             Ok(reply) => replies.push(reply),
@@ -65,7 +66,8 @@ pub async fn sessions(app: &App, cluster: &Cluster, hides_queries: bool) -> Resu
 pub async fn prepared_transactions(app: &App, cluster: &Cluster) -> Result<(Vec<PreparedTransaction>, Vec<String>)> {
     let topology = clusters::serving(app, cluster).await?;
     let primaries: Vec<_> = topology.writable().filter(|node| app.observed(&node.id).state == EngineState::Ready).collect();
-    let (mut all, mut warnings) = (vec![], vec![]);
+    let mut all = vec![];
+    let mut warnings = vec![];
     for node in primaries {
         match app.agent.look(&ListPrepared { plan: topology.plan(node)? }).await {
             Ok(found) => all.extend(found),

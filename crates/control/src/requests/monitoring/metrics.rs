@@ -27,7 +27,9 @@ pub async fn until(app: &App, cluster: &Cluster, range: Range, end: Time) -> Res
             true => (app.measures.curves(&n.id, &range, to), BTreeMap::new()),
             false => stored_curves(&stored, &n.id, &range, to),
         };
-        let (node, name, is_primary) = (n.id.clone(), n.name.clone(), topology.is_primary(n));
+        let node = n.id.clone();
+        let name = n.name.clone();
+        let is_primary = topology.is_primary(n);
         NodeCurves { node, name, is_primary, series, maxima, days_to_full: app.measures.days_to_full(&n.id) }
     };
     Ok(Curves { step_seconds: range.step, times, nodes: topology.nodes.iter().map(curves).collect() })

@@ -201,7 +201,8 @@ pub async fn list(app: &App, project: &ProjectId) -> Result<Vec<NotifierView>> {
 
 /// Those of all projects that are enabled and want this.
 pub(crate) async fn wanting(app: &App, kind: NoticeKind) -> Result<Vec<NotifierRow>> {
-    let (mut conn, mut all) = (app.store.read().await?, vec![]);
+    let mut conn = app.store.read().await?;
+    let mut all = vec![];
     for project in store::projects::list(&mut conn).await? {
         all.extend(store::notifiers::list(&mut conn, &project.id).await?.into_iter().filter(|row| row.enabled && row.events.wants(kind)));
     }

@@ -44,7 +44,8 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
     let entry = engines::with_mode(app, &cluster.engine, Mode::Sharded).await?;
     clusters::check_shards(app, count)?;
     let topology = shards::load(app, &cluster.id).await?;
-    let (cluster, converts) = (&topology.cluster, !topology.cluster.is_sharded());
+    let cluster = &topology.cluster;
+    let converts = !topology.cluster.is_sharded();
     let states =
         if converts { check_conversion(app, &topology).await.map(|()| Default::default())? } else { shards::states(app, &topology)? };
     let now = if converts { [(1, HashSlots::all())].into() } else { slot_map::of(&states) };

@@ -73,7 +73,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_password_is_kept_as_argon2id_and_known_again() {
-        let (one, two) = (hash("correct horse").await.unwrap(), hash("correct horse").await.unwrap());
+        let one = hash("correct horse").await.unwrap();
+        let two = hash("correct horse").await.unwrap();
         assert!(one.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{one}");
         assert_ne!(one, two, "each has a salt of its own");
         assert!(verify("correct horse", Some(&one)).await.unwrap());

@@ -9,7 +9,8 @@ use mainstay_model::{Result, cluster::Wanted};
 
 /// Adds what remains of the current data after a restore next to it.
 pub(super) async fn describe(app: &App, topology: &Topology, plan: &mut RestorePlan) -> Result<()> {
-    let (target, primary) = (&topology.cluster, topology.primary()?);
+    let target = &topology.cluster;
+    let primary = topology.primary()?;
     if !target.has_own_failover() && app.observed(&primary.id).lacks_data() {
         plan.warnings.push(format!("{} has no data, so no safety backup can be made, and the restore cannot be undone", primary.name));
         return Ok(());

@@ -93,7 +93,8 @@ pub async fn opened(app: &App, project: &ProjectId, id: &str, database: Option<&
 impl Opened {
     /// Waits for the instance, which only begins to start with the step `open`.
     pub async fn contents(self, app: &App) -> Result<BackupContents> {
-        let (list, until) = (ListContents { plan: self.plan, label: self.label }, Instant::now() + STARTS_WITHIN);
+        let list = ListContents { plan: self.plan, label: self.label };
+        let until = Instant::now() + STARTS_WITHIN;
         loop {
             let error = match app.agent.look(&list).await {
                 Err(e) if e.code == ErrorCode::NotOpen || e.kind == Kind::Unavailable => e,

@@ -104,7 +104,8 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
 }
 
 fn base(source: &Source, copy: &Copy, target: &str, action: Action, steps: &[mainstay_operations::Step]) -> RestorePlan {
-    let (backup, replay) = (&source.backup, source.replay.as_ref());
+    let backup = &source.backup;
+    let replay = source.replay.as_ref();
     let suspicious = backup.proof == mainstay_model::backup::Proof::Suspicious;
     RestorePlan {
         backup: backup.id.clone(),
@@ -176,7 +177,9 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     let basis = format!("{:?}/{is_stopped}/{:?}", target.primary, topology.nodes.iter().map(|n| &n.id).collect::<Vec<_>>());
     let basis = if request.delta { format!("{basis}/delta/{}", request.skip_safety_backup) } else { basis };
     let until = source.replay.map(|r| r.until);
-    let (hash, backup, target) = (plan.hash(&basis), source.backup, Some(target));
+    let hash = plan.hash(&basis);
+    let backup = source.backup;
+    let target = Some(target);
     let copy_kind = copy.kind;
     Ok(Planned {
         hash,
@@ -207,7 +210,8 @@ async fn refuse_unreadable(app: &App, backup: &Backup, target: &Cluster) -> Resu
     match engines::facts(app, &target.engine).await? {
         Some(facts) if facts.reads_backups_of.contains(&backup.engine) => Ok(()),
         Some(facts) if facts.pinned && backup.engine == target.engine && plain(&backup.engine_version) != plain(&target.version) => {
-            let (made, has) = (&backup.engine_version, &target.version);
+            let made = &backup.engine_version;
+            let has = &target.version;
             let can_undo = target.setup.previous_version.as_ref().is_some_and(|previous| previous.release.version == *made);
             let or = if can_undo { ", or run `cluster upgrade --undo` first" } else { "" };
             let why = format!("the backup needs exactly version {made}, but {} has {has}; restore it to a new cluster{or}", target.name);
@@ -243,7 +247,8 @@ pub(crate) async fn plan_ahead(app: &App, backup: Backup, request: &RestoreReque
 
 /// The version and the settings that the cluster needs for the data of a backup, if it has an older major version.
 async fn newer_release(app: &App, topology: &Topology, backup: &Backup) -> Result<Option<Release>> {
-    let (cluster, made) = (&topology.cluster, &backup.engine_version);
+    let cluster = &topology.cluster;
+    let made = &backup.engine_version;
     if backup.engine != cluster.engine || order(made, &cluster.version).is_le() {
         return Ok(None);
     }
@@ -292,8 +297,8 @@ async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, ne
         plan.notes.push(format!("the copy runs on the host of {} if that has room, and shares unchanged disk blocks with it", node.name));
     }
     let basis = origin.as_ref().map(|c| format!("{:?}/{:?}", c.settings, c.allow_list));
-    let (hash, until) =
-        (plan.hash(&(basis.unwrap_or_default() + &shards.map(|n| format!("/{n}")).unwrap_or_default())), source.replay.map(|r| r.until));
+    let hash = plan.hash(&(basis.unwrap_or_default() + &shards.map(|n| format!("/{n}")).unwrap_or_default()));
+    let until = source.replay.map(|r| r.until);
     Ok(Planned {
         hash,
         plan,
@@ -346,7 +351,8 @@ fn check_engine(backup: &Backup, engine: &str, version: &str) -> Result<()> {
 /// Whether both have the same major version.
 fn compatible(made_by: &str, read_by: &str) -> bool {
     let parts = |v: &str| -> Vec<u32> { plain(v).split('.').map_while(|p| p.parse().ok()).collect() };
-    let (made, read) = (parts(made_by), parts(read_by));
+    let made = parts(made_by);
+    let read = parts(read_by);
     !made.is_empty() && made.first() == read.first()
 }
 

@@ -202,7 +202,8 @@ async fn look_for_copies(
     local: &Path,
     settled: &mut Settled,
 ) -> Result<Seen> {
-    let (mut seen, mut emptied) = (Seen::new(), HashSet::new());
+    let mut seen = Seen::new();
+    let mut emptied = HashSet::new();
     let projects = store::projects::list(&mut *opened.read().await?).await?;
     for row in rows {
         let spec = storages::spec(opened, row).await?;

@@ -86,7 +86,8 @@ async fn by_hand(app: &App, project: &Project) -> Result<Vec<ByHand>> {
     let mut all = Vec::new();
     for backup in newest(app, project).await? {
         let copies = backups::commands(app, &backup).await?;
-        let (engine, engine_version) = (backup.engine, backup.engine_version);
+        let engine = backup.engine;
+        let engine_version = backup.engine_version;
         all.push(ByHand { cluster: backup.cluster_name, backup: backup.id, engine, engine_version, made_at: backup.created_at, copies });
     }
     Ok(all)
@@ -96,7 +97,8 @@ async fn by_hand(app: &App, project: &Project) -> Result<Vec<ByHand>> {
 /// restore replaced.
 async fn newest(app: &App, project: &Project) -> Result<Vec<Backup>> {
     let filter = BackupFilter { project: Some(project.id.clone()), ..BackupFilter::default() };
-    let (mut all, mut paging): (Vec<Backup>, _) = (Vec::new(), Paging::default());
+    let mut all: Vec<Backup> = Vec::new();
+    let mut paging = Paging::default();
     loop {
         let page = store::backups::list(&mut *app.store.read().await?, &filter, &paging).await?;
         for backup in page.items.into_iter().filter(|b| b.is_restorable()) {

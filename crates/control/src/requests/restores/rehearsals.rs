@@ -84,7 +84,8 @@ pub async fn schedule(app: &App, every_days: Option<u32>, first_at: Option<Time>
 
 /// Whether a rehearsal is to begin now. It is recorded as running then.
 pub async fn begin_if_due(app: &App) -> Result<bool> {
-    let (known, now) = (list(app).await?, app.now());
+    let known = list(app).await?;
+    let now = app.now();
     if known.requested_at.is_none() && known.next_at.is_none_or(|at| at > now) {
         return Ok(false);
     }

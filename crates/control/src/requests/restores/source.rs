@@ -152,7 +152,8 @@ pub(super) async fn choose_copy(app: &App, project: &ProjectId, backup: &Backup,
     let fits = |c: &&Copy| c.is_good() && wanted.as_ref().is_none_or(|s| &c.storage == s);
     let mut copies: Vec<&Copy> = backup.copies.iter().filter(fits).collect();
     copies.sort_by_key(|c| c.kind != SNAPSHOT);
-    let (mut slow, mut unreadable) = (None, Vec::new());
+    let mut slow = None;
+    let mut unreadable = Vec::new();
     for copy in copies {
         match readable(app, backup, copy).await {
             Ok(true) => return Ok(copy.clone()),

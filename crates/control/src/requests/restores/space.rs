@@ -53,7 +53,8 @@ async fn left_beside(app: &App, target: &Cluster, plan: &mut RestorePlan) -> Res
 /// Returns the space that is left afterwards. The agent wants a tenth more free than the data takes.
 pub(super) async fn refuse_without_space(app: &App, host: Option<&HostId>, bytes: u64) -> Result<Space> {
     let space = Space::from(&app.agent.on(host).look(&Describe {}).await?.host);
-    let (free, needed) = (space.free_bytes, bytes.saturating_add(bytes / 10));
+    let free = space.free_bytes;
+    let needed = bytes.saturating_add(bytes / 10);
     if free >= needed {
         return Ok(Space { free_bytes: free - needed, ..space });
     }

@@ -195,7 +195,8 @@ fn host_key(text: &str) -> Result<()> {
         return Ok(());
     }
     let mut words = text.split_whitespace();
-    let (kind, key) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let kind = words.next().unwrap_or_default();
+    let key = words.next().unwrap_or_default();
     let base64 = |b: u8| b.is_ascii_alphanumeric() || b"+/=".contains(&b);
     let known = kind.starts_with("ssh-") || kind.starts_with("ecdsa-sha2-");
     match known && !text.contains(char::is_control) && key.starts_with("AAAA") && key.bytes().all(base64) && text.len() <= 2048 {

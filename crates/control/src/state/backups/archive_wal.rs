@@ -35,7 +35,8 @@ pub(crate) async fn keep(app: &App, cluster: &Cluster) -> Result<(Line, KeptLog)
     follow_primary(app, &topology).await?;
     resume_if_due(app, &topology).await?;
     let (kept, ()) = tokio::join!(take_over(app, cluster, &topology), hold_on_replicas(app, &topology));
-    let ((line, kept), primary) = (kept?, &topology.primary()?.id);
+    let (line, kept) = kept?;
+    let primary = &topology.primary()?.id;
     let before = archive(app, &cluster.id).await?.node;
     if before.as_ref() == Some(primary) {
         return Ok((line, kept));
@@ -73,7 +74,8 @@ async fn hold_on_replicas(app: &App, topology: &Topology) {
         if elsewhere.is_empty() {
             return Ok(());
         }
-        let (archive, parts) = (archive(app, &cluster.id).await?, store::log::parts(&mut *app.store.read().await?, &cluster.id).await?);
+        let archive = archive(app, &cluster.id).await?;
+        let parts = store::log::parts(&mut *app.store.read().await?, &cluster.id).await?;
         let works = |storage: &&StorageId| archive.places.get(*storage).is_none_or(|place| place.trouble.is_none());
         let stored = |storage: &StorageId| of_line(&parts, archive.line.as_ref()).filter(|p| p.storage == *storage).map(|p| p.to).max();
         let least = cluster.log.iter().flat_map(|keeping| &keeping.storages).filter(works).map(|s| stored(s).unwrap_or(0)).min();
@@ -98,7 +100,8 @@ fn of_line<'a>(parts: &'a [Part], line: Option<&'a Line>) -> impl Iterator<Item 
 /// Ends the line if the primary cannot continue it. After an error it is still due, as the spool may be half replaced.
 async fn resume_if_due(app: &App, topology: &Topology) -> Result<()> {
     let Archive { line: Some(line), resuming: Some(cause), .. } = archive(app, &topology.cluster.id).await? else { return Ok(()) };
-    let (refusal, primary) = (resume(app, topology, &line).await?, topology.primary()?.id.clone());
+    let refusal = resume(app, topology, &line).await?;
+    let primary = topology.primary()?.id.clone();
     let note = |archive: &mut Archive| {
         (archive.node, archive.resuming) = (Some(primary), None);
         // A part whose reply was lost may have WAL that the new primary lacks, so it is not asked for again.
@@ -146,7 +149,8 @@ async fn take_over(app: &App, cluster: &Cluster, topology: &Topology) -> Result<
 
 /// Brings the spool to the host of the primary. If the host that has it does not answer, the new primary supplies what was not stored.
 async fn follow_primary(app: &App, topology: &Topology) -> Result<()> {
-    let (cluster, to) = (&topology.cluster.id, &topology.primary()?.host);
+    let cluster = &topology.cluster.id;
+    let to = &topology.primary()?.host;
     let before = archive(app, cluster).await?;
     if before.host == *to {
         return Ok(());
@@ -167,7 +171,8 @@ async fn follow_primary(app: &App, topology: &Topology) -> Result<()> {
 
 /// The inner error is that of the host that has the spool; after the outer one it can be tried again.
 async fn move_spool(app: &App, from: Option<&HostId>, to: Option<&HostId>, plan: NodePlan, line: &Line) -> Result<Result<()>> {
-    let (send, (frames, input)) = (SendSpool { cluster: plan.cluster.clone(), line: line.id.clone() }, tokio::sync::mpsc::channel(4));
+    let send = SendSpool { cluster: plan.cluster.clone(), line: line.id.clone() };
+    let (frames, input) = tokio::sync::mpsc::channel(4);
     let receive = ReceiveSpool { plan, line: line.id.clone() };
     let mut received = app.agent.agent(to)?.exchange(&receive, Some(input), &Progress::default()).await?;
     let sent = async move {

@@ -99,7 +99,8 @@ pub async fn keep_after_recovery(recovered: &Store, used: &UsedKey<'_>, backup_a
     if !control_plane_key::is_key(used.key) {
         return Ok(None);
     }
-    let (mut tx, sealer) = (recovered.begin_write().await?, recovered.sealer());
+    let mut tx = recovered.begin_write().await?;
+    let sealer = recovered.sealer();
     store::secrets::put(&mut tx, sealer, OWNER, RECOVERED_WITH, used.key).await?;
     let is_another = store::secrets::get(&mut tx, sealer, OWNER, KEY).await?.is_some_and(|key| key != *used.key);
     let warning = if is_another && used.kit_made_at.is_some_and(|at| at < backup_at) {

@@ -49,7 +49,8 @@ impl NewBackup {
 /// The row of the requested backup, with a copy for each storage.
 pub(crate) async fn wanted(app: &App, cluster: &Cluster, new: &NewBackup) -> Result<Backup> {
     new.check()?;
-    let (mut copies, mut rows) = (Vec::new(), Vec::new());
+    let mut copies = Vec::new();
+    let mut rows = Vec::new();
     let names = match new.dual_region {
         true => copies::in_two_regions(app, &cluster.project, &new.storages).await?,
         false => copies::named_or_usual(app, cluster, &new.storages).await?,

@@ -35,7 +35,8 @@ pub struct Catalogue {
 
 impl Catalogue {
     pub async fn load(conn: &mut Tx, cluster: &ClusterId) -> Result<Catalogue> {
-        let (parts, archive) = (store::log::parts(conn, cluster).await?, store::log::archive(conn, cluster).await?);
+        let parts = store::log::parts(conn, cluster).await?;
+        let archive = store::log::archive(conn, cluster).await?;
         // Without WAL, no backup can be a base.
         let none = parts.is_empty() && archive.is_none();
         let bases = if none { vec![] } else { store::backups::of_cluster(conn, cluster).await? };

@@ -18,7 +18,8 @@ async fn ask_all<V: Verb>(app: &App, verb: &V) -> Result<Vec<(String, Result<V::
 
 /// The reports of the hosts that answer, and a sentence for each of the others.
 pub async fn connections(app: &App, cluster: &ClusterId) -> Result<(Vec<HostConnections>, Vec<String>)> {
-    let (mut reports, mut warnings) = (vec![], vec![]);
+    let mut reports = vec![];
+    let mut warnings = vec![];
     for (host, reply) in ask_all(app, &ListConnections { cluster: cluster.clone() }).await? {
         match reply {
             Ok(report) => reports.push((host, report)),

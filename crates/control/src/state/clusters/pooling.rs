@@ -11,7 +11,8 @@ pub(crate) async fn keep(app: &App, topology: &Topology) -> Result<()> {
     // While the primary does not answer, the poolers keep the users that they have.
     let users = app.agent.look(&PoolerUsers { plan: topology.plan(topology.primary()?)? }).await.ok();
     let verb = KeepPooler { cluster: cluster.id.clone(), engine: cluster.engine.clone(), version: cluster.version.clone(), pooling, users };
-    let (hosts, verb) = (app.agent.answering(), &verb);
+    let hosts = app.agent.answering();
+    let verb = &verb;
     let keep =
         |host: Option<HostId>| async move { app.agent.on(host.as_ref()).look(verb).await.map(drop).map_err(|e| on_host(app, &host, e)) };
     let kept: Result<()> = join_all(hosts.into_iter().map(keep)).await.into_iter().collect();

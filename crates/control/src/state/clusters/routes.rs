@@ -117,7 +117,8 @@ pub(crate) async fn lead(cx: &Cx<App>, topology: &Topology, lead: &Lead) -> Resu
     if matches!(lead, Lead::Roles { .. } | Lead::PrimaryOnly) {
         replication::apply(&cx.world, topology, true).await.or_else(unless_silent)?;
     }
-    let (route, engine) = (route(topology, lead, cx.generation, cx.world.options.hold_ms), &topology.cluster.engine);
+    let route = route(topology, lead, cx.generation, cx.world.options.hold_ms);
+    let engine = &topology.cluster.engine;
     let others = cx.world.agent.others();
     let there = |host: &Host| (host.key(), SetRoute { route: on_host(route.clone(), host), engine: engine.clone() });
     let mut all = vec![];

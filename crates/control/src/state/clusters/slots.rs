@@ -148,7 +148,9 @@ pub(crate) async fn wait_for_copies(app: &App, topology: &Topology, replica: &No
         let synced = app.agent.look(&SyncedSlots { plan: topology.plan_of(replica)? }).await?;
         let Some(missing) = slots.iter().find(|slot| slot.failover && !slot.lost && !synced.contains(&slot.name)) else { return Ok(()) };
         if Instant::now() > deadline {
-            let (node, cluster, slot) = (&topology.node(replica)?.name, &topology.cluster.name, &missing.name);
+            let node = &topology.node(replica)?.name;
+            let cluster = &topology.cluster.name;
+            let slot = &missing.name;
             let sentence = format!(
                 "{node} has no copy of the replication slot {slot} yet, so its consumer would miss changes; let the consumer read and try \
                  again, or delete the slot with `mainstay cluster slots {cluster} --delete {slot}`"

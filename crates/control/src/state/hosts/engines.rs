@@ -93,7 +93,9 @@ fn installed(entry: &EngineEntry, wanted: Option<&str>, choice: Option<Choice>) 
     let refusal = match entry.available {
         false => Error::invalid("engine", format!("{} is not installed on this host", entry.title)),
         true => {
-            let (title, wanted, there) = (&entry.title, shown(wanted.unwrap_or_default()), entry.plain_versions().join(", "));
+            let title = &entry.title;
+            let wanted = shown(wanted.unwrap_or_default());
+            let there = entry.plain_versions().join(", ");
             Error::invalid("version", format!("{title} \"{wanted}\" is not installed on this host; installed versions: {there}"))
         }
     };

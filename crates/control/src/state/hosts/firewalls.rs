@@ -28,13 +28,16 @@ pub(crate) enum Send {
 
 /// What the firewalls should let in now.
 pub(crate) async fn rules(app: &App) -> Result<Vec<FirewallRule>> {
-    let (hosts, machines, census) = (hosts::all(app).await?, providers::machines(app).await?, census(app).await?);
+    let hosts = hosts::all(app).await?;
+    let machines = providers::machines(app).await?;
+    let census = census(app).await?;
     Ok(plan::hosts::machines::firewall(&hosts, &machines, census.clusters()))
 }
 
 /// Returns the ID of the firewall.
 pub(crate) async fn update(app: &App, provider: &ProviderId, region: &str, send: Send) -> Result<String> {
-    let (mut all, key) = (app.firewalls.lock().await, (provider.clone(), region.to_string()));
+    let mut all = app.firewalls.lock().await;
+    let key = (provider.clone(), region.to_string());
     let rules = rules(app).await?;
     let is_current = |last: &&Firewall| match (&last.result, app.now().seconds_since(last.at)) {
         (Ok(_), age) => send != Send::Always && age < REFRESH_SECONDS,

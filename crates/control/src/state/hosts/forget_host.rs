@@ -18,7 +18,8 @@ pub(crate) async fn forget(app: &App, host: &Host, may_have_nodes: bool, replace
         // One that does not hear it cannot take over either: it has no row.
         let _ = app.agent.on(Some(&host.id)).look(&mainstay_rpc::verbs::SetStandby { standby: None }).await;
     }
-    let (mut tx, mut homeless) = (app.store.begin_write().await?, vec![]);
+    let mut tx = app.store.begin_write().await?;
+    let mut homeless = vec![];
     for node in store::nodes::all(&mut tx).await?.into_iter().filter(|node| node.host == host.key()) {
         let is_deleted = store::clusters::get(&mut tx, &node.cluster).await?.deleted_at.is_some();
         if !may_have_nodes && !is_deleted {

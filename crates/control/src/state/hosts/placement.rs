@@ -113,12 +113,13 @@ async fn choose_without(
 
 /// All hosts, and the nodes that the cluster has.
 async fn rooms(app: &App, cluster: &Cluster, homeless: &BTreeSet<NodeId>) -> Result<(Vec<Room>, Vec<Node>)> {
-    let (census, mut nodes) =
-        (crate::state::clusters::topology::census(app).await?, store::nodes::all(&mut *app.store.read().await?).await?);
+    let census = crate::state::clusters::topology::census(app).await?;
+    let mut nodes = store::nodes::all(&mut *app.store.read().await?).await?;
     nodes.retain(|node| !homeless.contains(&node.id));
     let is_primary = |node: &Node| census.get(&node.cluster).is_some_and(|of| of.is_primary(node) && !of.cluster.setup.attached);
     let memory = |node: &Node| Some(census.get(&node.cluster)?.cluster.setup.size_of(&node.id)?.memory_bytes);
-    let (all, mut asked) = (hosts::all(app).await?, vec![]);
+    let all = hosts::all(app).await?;
+    let mut asked = vec![];
     for host in &all {
         let there: Vec<&Node> = nodes.iter().filter(|n| n.host == host.key()).collect();
         let counts = (there.len(), there.iter().filter(|n| is_primary(n)).count());
@@ -143,7 +144,9 @@ async fn rooms(app: &App, cluster: &Cluster, homeless: &BTreeSet<NodeId>) -> Res
 async fn room(app: &App, host: &Host, cluster: &Cluster, (nodes, primaries): (usize, usize), planned_bytes: u64) -> Room {
     // On one machine the request has checked all that.
     let fit = if app.agent.is_alone() { Ok(usize::MAX) } else { room_for(app, host, cluster, planned_bytes).await };
-    let (key, name, region) = (host.key(), host.name.clone(), host.region.clone());
+    let key = host.key();
+    let name = host.name.clone();
+    let region = host.region.clone();
     let is_rented = providers::machine_of(app, &host.id).await.is_ok_and(|machine| machine.is_some());
     Room { key, name, region, nodes, primaries, is_rented, room_for: fit.clone().unwrap_or_default(), unfit: fit.err() }
 }

@@ -28,8 +28,8 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<Account> {
 
 pub async fn open(app: &App, id: &ProviderId) -> Result<Arc<dyn Provider>> {
     let mut conn = app.store.read().await?;
-    let (account, secret) =
-        (store::providers::get(&mut conn, id).await?, store::providers::secret(&mut conn, app.store.sealer(), id).await?);
+    let account = store::providers::get(&mut conn, id).await?;
+    let secret = store::providers::secret(&mut conn, app.store.sealer(), id).await?;
     drop(conn);
     open_with(app, account, secret).await
 }

@@ -47,7 +47,8 @@ pub(crate) async fn update(app: &App) -> Result<Vec<Trouble>> {
     // The node of an attached cluster listens nowhere.
     nodes.retain(|node| node.address.port != 0);
     confirmed.retain(|host, _| !app.agent.is_silent(host.as_ref()));
-    let (mut telling, mut with_peers) = (vec![], BTreeMap::new());
+    let mut telling = vec![];
+    let mut with_peers = BTreeMap::new();
     if all.len() > 1 {
         let facts = app.description().await?.facts;
         let census = census(app).await?;
@@ -62,7 +63,8 @@ pub(crate) async fn update(app: &App) -> Result<Vec<Trouble>> {
         }
     }
     for host in all.iter().filter(|host| !app.agent.is_silent(host.key().as_ref())) {
-        let (floating, peers) = (app.options.shared_address.floating, peers(host, &nodes, &with_peers));
+        let floating = app.options.shared_address.floating;
+        let peers = peers(host, &nodes, &with_peers);
         let tunnels = Tunnels { floating, peers, ..table(host, &all, &nodes) };
         if confirmed.get(&host.key()) != Some(&tunnels) {
             confirmed.remove(&host.key());

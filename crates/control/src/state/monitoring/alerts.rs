@@ -98,7 +98,8 @@ async fn notify(tx: &mut Tx, alert: &Alert, kind: NoticeKind, now: Time) -> Resu
 
 /// Without the advice of the alert, which is of no use now.
 async fn resolved(tx: &mut Tx, alert: &Alert, what: &str) -> Result<String> {
-    let (name, since) = (&alert.condition.object_name, alert.raised_at);
+    let name = &alert.condition.object_name;
+    let since = alert.raised_at;
     Ok(match alert.condition.kind {
         AlertKind::NodeDown | AlertKind::HostUnreachable if is_removed(tx, &alert.condition).await? => format!("{name} was removed."),
         AlertKind::NodeDown => format!("{name} is up again."),
@@ -135,7 +136,8 @@ pub async fn settle_where(app: &App, is_decided: impl Fn(&Condition) -> bool + S
     let holds: HashSet<_> = holding.iter().map(key).collect();
     let known = |c: &Condition| told.get(&key(c)) == Some(&c);
     let gone = |a: &&Alert| is_decided(&a.condition) && !holds.contains(&key(&a.condition));
-    let (news, past): (Vec<_>, Vec<_>) = (holding.iter().filter(|c| !known(c)).collect(), open.iter().filter(gone).collect());
+    let news: Vec<_> = holding.iter().filter(|c| !known(c)).collect();
+    let past: Vec<_> = open.iter().filter(gone).collect();
     if news.is_empty() && past.is_empty() {
         return Ok(());
     }

@@ -43,7 +43,8 @@ pub async fn coverage(app: &App, topology: &Topology, node: &Node) -> Result<Cov
 
 /// The same by the latest probes.
 pub async fn coverage_as_seen(app: &App, topology: &Topology, node: &Node) -> Result<Coverage> {
-    let (cluster, seen) = (&topology.cluster, &app.observed(&node.id));
+    let cluster = &topology.cluster;
+    let seen = &app.observed(&node.id);
     if cluster.is_multi_primary() {
         let staying = topology.nodes.iter().find(|other| other.id != node.id && multi_primary::serves(app, other));
         let sole_copies = match staying {

@@ -162,7 +162,9 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
         let outcome = leader::outcome(cluster.name.as_str(), &old.name, &new.name, &lost);
         let detail = serde_json::json!({ "sentence": outcome, "from": old.id, "to": new.id, "lost_bytes": replaced.lost_bytes });
         store::audit::append(&mut tx, &entry(app.now(), &cluster, detail)).await?;
-        let (from, to, lost) = (old.name.clone(), Some(new.name.clone()), Some(lost));
+        let from = old.name.clone();
+        let to = Some(new.name.clone());
+        let lost = Some(lost);
         takeover = Some((id.clone(), Takeover { epoch: key.epoch, at: Some(app.now()), from, to, timeline: key.timeline, lost }));
         cluster.failover = Some(Failover { at: app.now(), from: old.id.clone(), outcome: Some(outcome) });
         store::nodes::update(&mut tx, &Node { phase: Some(NodeStatus::Fenced), ..old }).await?;

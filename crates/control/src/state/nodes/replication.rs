@@ -21,8 +21,8 @@ use mainstay_rpc::verbs::SetMembers;
 /// While clients are kept out, nothing waits for replicas: they may be stopped, and Mainstay's own writes would never end.
 pub(crate) async fn members(app: &App, topology: &Topology, all: &[Host], is_open: bool) -> Result<Members> {
     let member = |node: &Node| {
-        let (host, address) =
-            (all.iter().find(|host| host.key() == node.host)?, (node.address.host.parse::<std::net::IpAddr>().ok()?, node.address.port));
+        let host = all.iter().find(|host| host.key() == node.host)?;
+        let address = (node.address.host.parse::<std::net::IpAddr>().ok()?, node.address.port);
         Some((
             node.id.clone(),
             MemberNode { name: node.name.clone(), host: host.id.clone(), region: host.region.clone(), address: address.into() },

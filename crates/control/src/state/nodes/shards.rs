@@ -53,7 +53,8 @@ pub async fn record(app: &App, cluster: &ClusterId, is_planned: bool) -> Result<
     let changed: Vec<_> = stored.setup.shards.iter().zip(&seen.setup.shards).filter(|(old, new)| !is_planned && old != new).collect();
     let mut outcomes = vec![];
     for (old, new) in &changed {
-        let (from, to) = (store::nodes::get(&mut tx, &old.primary).await?, store::nodes::get(&mut tx, &new.primary).await?);
+        let from = store::nodes::get(&mut tx, &old.primary).await?;
+        let to = store::nodes::get(&mut tx, &new.primary).await?;
         let outcome = format!(
             "{} took over shard {} of cluster {} from {}. Writes that it had not received are lost; how many is unknown. When {} runs, \
              it is a replica",

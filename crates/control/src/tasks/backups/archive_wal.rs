@@ -184,7 +184,11 @@ async fn begin_store(app: &Arc<App>, cluster: &Cluster, line: &Line, storage: &S
     if !app.storing_logs.begin(&cluster.id, storage) {
         return Ok(());
     }
-    let (app, cluster, line, storage, kept) = (app.clone(), cluster.clone(), line.clone(), storage.clone(), kept.clone());
+    let app = app.clone();
+    let cluster = cluster.clone();
+    let line = line.clone();
+    let storage = storage.clone();
+    let kept = kept.clone();
     tokio::spawn(async move {
         let outcome = catch_panic(&app, NAME, store_one(&app, &cluster, &line, &storage, &kept, &reached)).await;
         if let Err(e) = outcome {

@@ -281,8 +281,11 @@ mod tests {
     fn what_has_no_day_is_locked_again_when_half_of_it_is_over() {
         let now = Time(1000 * HOUR);
         let due = |lock: Option<CopyLock>| is_due(lock.as_ref(), now.plus_seconds(RENEW_SECONDS), now);
-        assert!(due(None) && due(Some(locked(1000 * HOUR))) && due(Some(locked(1035 * HOUR))));
-        assert!(!due(Some(locked(1036 * HOUR))) && !due(Some(locked(2000 * HOUR))));
+        assert!(due(None));
+        assert!(due(Some(locked(1000 * HOUR))));
+        assert!(due(Some(locked(1035 * HOUR))));
+        assert!(!due(Some(locked(1036 * HOUR))));
+        assert!(!due(Some(locked(2000 * HOUR))));
         let failed = |at: i64| CopyLock { error: Some("away".into()), tried_at: Time(at), ..locked(0) };
         assert!(!due(Some(failed(1000 * HOUR - 1))), "it was tried a moment ago");
         assert!(due(Some(failed(999 * HOUR))));

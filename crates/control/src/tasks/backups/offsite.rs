@@ -66,7 +66,9 @@ async fn partial_final_backups(app: &App) -> Result<Vec<Condition>> {
     let backups = store::backups::list(&mut *app.store.read().await?, &filter, &Paging::default()).await?.items;
     let condition = |backup: &Backup| {
         let copy = backup.copies.iter().find(|copy| copy.status == BackupStatus::Failed && copy.snapshot.is_none())?;
-        let (id, name, storage) = (&backup.id, &backup.cluster_name, &copy.storage_name);
+        let id = &backup.id;
+        let name = &backup.cluster_name;
+        let storage = &copy.storage_name;
         let sentence =
             format!("the final backup of {name} is not in storage {storage}; run `mainstay backup copy {id} --storage {storage}`");
         Some(Condition::of_object(&backup.project, AlertKind::OffsiteBehind, ("backup", id.as_str(), name.as_str()), sentence))

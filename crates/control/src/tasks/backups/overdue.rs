@@ -128,7 +128,8 @@ struct Known {
 
 impl Known {
     fn found(&mut self, cluster: &ClusterId, schedules: &[(Schedule, Option<ScheduleRun>)]) -> Result<BackupSummary> {
-        let (passed, failed) = (self.passed.get(cluster).copied(), self.failed.get(cluster).copied());
+        let passed = self.passed.get(cluster).copied();
+        let failed = self.failed.get(cluster).copied();
         let failed = failed.filter(|f| passed.is_none_or(|p| p < *f));
         let newest = self.good.remove(cluster).transpose()?;
         // A manual backup counts for a schedule if it is in all the schedule's storages. Backups of other schedules do

@@ -115,9 +115,11 @@ mod tests {
     fn tries_come_later_and_later_and_end() {
         let minutes = |m: i64| Time(m * 60_000_000);
         let due = |copy: &Copy, now| is_due(copy, minutes(0), minutes(now), 600);
-        assert!(!due(&failed(0, None), 9) && due(&failed(0, None), 10));
+        assert!(!due(&failed(0, None), 9));
+        assert!(due(&failed(0, None), 10));
         let once = failed(1, Some(minutes(10)));
-        assert!(!due(&once, 49) && due(&once, 50));
+        assert!(!due(&once, 49));
+        assert!(due(&once, 50));
         assert!(!due(&failed(TRIES, Some(minutes(10))), 1_000_000));
         let damaged = Copy { snapshot: Some("x".into()), ..failed(0, None) };
         assert!(!due(&damaged, 1_000));

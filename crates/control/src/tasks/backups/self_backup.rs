@@ -103,7 +103,8 @@ pub async fn run(app: Arc<App>, is_automatic: bool, shutdown: CancellationToken)
 
 /// Makes the copies that are due, by way of `dir`.
 pub async fn check(app: &App, dir: &Path, seen: &mut Option<Seen>, asked: bool) -> Result<()> {
-    let (mark, now) = (mark(app).await?, app.now());
+    let mark = mark(app).await?;
+    let now = app.now();
     let last = seen.get_or_insert_with(|| Seen { mark: String::new(), at: now, since: now });
     if last.mark != mark {
         (last.mark, last.at) = (mark, now);
@@ -211,7 +212,8 @@ async fn keep(app: &App, row: &StorageRow, standing: &Standing) -> Result<()> {
 async fn lay(app: &App, dir: &Path, id: &BackupId) -> Result<()> {
     clear(dir).await?;
     let copy = dir.join(id.as_str());
-    let (made, key) = (copy.clone(), *app.store.sealer().reveal_key());
+    let made = copy.clone();
+    let key = *app.store.sealer().reveal_key();
     blocking(move || {
         DirBuilder::new().recursive(true).mode(0o700).create(&made)?;
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(made.join("key"))?;
@@ -259,7 +261,8 @@ async fn put(app: &App, row: &StorageRow, id: &BackupId, made_at: Time) -> Resul
 
 /// The copies in each storage of the default project.
 pub async fn list(app: &App) -> Result<Vec<CopyView>> {
-    let (mark, now) = (mark(app).await?, app.now());
+    let mark = mark(app).await?;
+    let now = app.now();
     let mut all = Vec::new();
     for row in taking(app).await? {
         let standing = self_backup::standing(app, &row).await?;
@@ -275,7 +278,8 @@ pub(crate) async fn late(app: &App) -> Result<Vec<Condition>> {
     if app.options.control_plane_copies.is_none() {
         return Ok(vec![]);
     }
-    let (mark, now) = (mark(app).await?, app.now());
+    let mark = mark(app).await?;
+    let now = app.now();
     let mut all = Vec::new();
     for row in taking(app).await? {
         let standing = self_backup::standing(app, &row).await?;
@@ -336,7 +340,8 @@ mod tests {
         assert!(is_due(&standing(99_000, "a"), "b", now));
         assert!(is_due(&standing(1, "a"), "a", now));
         let failed = |at| Standing { error: Some("full".into()), tried_at: Some(Time(0).plus_seconds(at)), ..Standing::default() };
-        assert!(!is_due(&failed(99_900), "a", now) && is_due(&failed(99_000), "a", now));
+        assert!(!is_due(&failed(99_900), "a", now));
+        assert!(is_due(&failed(99_000), "a", now));
     }
 
     #[test]
@@ -360,6 +365,7 @@ mod tests {
         assert!(is_late(&standing(196_000, "a"), "b", Time(0), now));
         assert!(!is_late(&standing(196_000, "a"), "a", Time(0), now));
         assert!(is_late(&standing(100_000, "a"), "a", Time(0), now), "at least once a day");
-        assert!(is_late(&Standing::default(), "a", Time(0), now) && !is_late(&Standing::default(), "a", now, now));
+        assert!(is_late(&Standing::default(), "a", Time(0), now));
+        assert!(!is_late(&Standing::default(), "a", now, now));
     }
 }

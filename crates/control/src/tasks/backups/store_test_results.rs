@@ -90,7 +90,9 @@ async fn keep(app: &App, cluster: &Cluster, storage: &StorageId, tests: &Tests) 
         description: "Results of restore tests of the backups in this storage".into(),
         created_at: app.now(),
     };
-    let (id, engine, engine_version) = (label.backup.clone(), cluster.engine.clone(), cluster.version.clone());
+    let id = label.backup.clone();
+    let engine = cluster.engine.clone();
+    let engine_version = cluster.version.clone();
     let verb = StoreTests { repository, label, engine, engine_version, tests: tests.clone() };
     // The record's own ID takes the place of an operation's.
     app.agent.perform(id.as_str(), app.now().micros(), &verb, |_| {}).await?;

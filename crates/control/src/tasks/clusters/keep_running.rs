@@ -99,10 +99,13 @@ async fn check_clusters(app: &Arc<App>, turns: &Arc<Semaphore>, attempts: &Arc<A
             attempts.end(id, true);
             continue;
         }
-        let (app, route, turn) = (app.clone(), route.cloned(), turns.clone().acquire_owned().await);
+        let app = app.clone();
+        let route = route.cloned();
+        let turn = turns.clone().acquire_owned().await;
         let attempts = attempts.clone();
         tokio::spawn(async move {
-            let (cluster, _turn) = (&topology.cluster, turn);
+            let cluster = &topology.cluster;
+            let _turn = turn;
             let kept = catch_panic(&app, NAME, keep(&app, cluster, route.as_ref())).await;
             if let Err(e) = &kept {
                 tracing::warn!(inside = e.inside, "cluster {} is not running correctly, retrying: {e}", cluster.name);

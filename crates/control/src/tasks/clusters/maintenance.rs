@@ -48,7 +48,9 @@ async fn begin(app: &App, cluster: &Cluster, planned: &Maintenance) -> Result<()
 
 fn refusal(cluster: &Cluster) -> Option<Condition> {
     let planned = cluster.setup.maintenance.as_ref()?;
-    let (verb, name, problem) = (if planned.size.is_some() { "resize" } else { "restart" }, &cluster.name, planned.problem.as_ref()?);
+    let verb = if planned.size.is_some() { "resize" } else { "restart" };
+    let name = &cluster.name;
+    let problem = planned.problem.as_ref()?;
     let sentence =
         format!("the planned {verb} of cluster {name} could not start: {problem}. To cancel it: `mainstay cluster {verb} {name} --cancel`");
     Some(Condition::of_cluster(cluster, AlertKind::MaintenanceRefused, sentence))

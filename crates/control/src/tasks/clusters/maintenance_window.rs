@@ -48,7 +48,8 @@ pub struct Memory {
 }
 
 pub async fn all(app: &App, memory: &mut Memory) -> Result<()> {
-    let (census, now) = (census(app).await?, app.now());
+    let census = census(app).await?;
+    let now = app.now();
     if memory.idle.as_ref().is_some_and(|(seen, time)| seen.ptr_eq(&Arc::downgrade(&census)) && time.contains(&now)) {
         return Ok(());
     }
@@ -86,7 +87,8 @@ fn run_of(cluster: &Cluster) -> Option<&MaintenanceRun> {
 /// The clusters with work under way or with a window that has begun, and when the next other window begins. Work under way comes
 /// first, then the clusters that have waited longest.
 fn due(census: &Census, now: Time) -> (Vec<(&Topology, Option<Span>)>, Time) {
-    let (mut due, mut next_window) = (vec![], Time(i64::MAX));
+    let mut due = vec![];
+    let mut next_window = Time(i64::MAX);
     for topology in census.staying() {
         let cluster = &topology.cluster;
         let span = windows::unhandled(cluster).unwrap_or_else(|e| {
@@ -136,7 +138,8 @@ impl Round<'_> {
 
     /// Starts the next operation of the cluster, or records what came of its window.
     async fn visit(&mut self, topology: &Topology, span: Option<Span>) -> Result<()> {
-        let (app, cluster) = (self.app, &topology.cluster);
+        let app = self.app;
+        let cluster = &topology.cluster;
         let Some(span) = span else { return self.finish(cluster, Outcome::withdrawn(), app.now()).await };
         let pending = state::clusters::updates::pending(app, &self.description, cluster, &topology.nodes);
         let work = updates::work(cluster, &pending, span.begins);

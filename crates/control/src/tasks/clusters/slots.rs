@@ -109,7 +109,8 @@ async fn with_data(app: &App, cluster: &Cluster, names: Vec<String>) -> Result<S
 }
 
 fn behind(cluster: &Cluster, slot: &ReplicationSlot) -> Option<Condition> {
-    let (name, delete) = (&slot.name, format!("`mainstay cluster slots {} --delete {}`", cluster.name, slot.name));
+    let name = &slot.name;
+    let delete = format!("`mainstay cluster slots {} --delete {}`", cluster.name, slot.name);
     let sentence = match slot.retained_bytes.zip(slot.limit_bytes) {
         _ if slot.lost => format!(
             "the replication slot {name} of cluster {} is lost: changes that its consumer has not read are gone. Delete it with {delete}, and \

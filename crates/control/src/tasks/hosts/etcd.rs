@@ -57,7 +57,8 @@ async fn check(app: &App, host: &Host) {
 
 async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<()> {
     let hosts = all.iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
-    let (first, removed) = (all.first().and_then(|first| first.address), stored.removed.keys().cloned().collect());
+    let first = all.first().and_then(|first| first.address);
+    let removed = stored.removed.keys().cloned().collect();
     let coordination = Coordination { hosts, listen: host.listen_address, first, removed, ..stored.coordination.clone() };
     if app.leaders.told.lock().get(&host.id).is_some_and(|told| told.coordination.as_ref() == Some(&coordination)) {
         return Ok(());

@@ -32,9 +32,11 @@ pub async fn appoint_watchers(app: &App) -> Result<()> {
     if able.is_empty() {
         return Ok(());
     }
-    let (first, mut channels) = (hosts::first(app).await?.name, vec![]);
+    let first = hosts::first(app).await?.name;
+    let mut channels = vec![];
     for row in notifiers::wanting(app, NoticeKind::AlertRaised).await? {
-        let (spec, wants_resolved) = (notifiers::spec(app, &row.id).await?, row.events.wants(NoticeKind::AlertCleared));
+        let spec = notifiers::spec(app, &row.id).await?;
+        let wants_resolved = row.events.wants(NoticeKind::AlertCleared);
         channels.push(WatchChannel { project: row.project, spec, wants_resolved });
     }
     let watchers = &able[..able.len().min(if channels.is_empty() { 0 } else { WATCHERS })];
@@ -72,7 +74,8 @@ impl UsedStorages {
 
 /// On one machine everything depends on it, and each cluster's page says so.
 pub(crate) async fn check_backups(app: &App, used: &mut UsedStorages) -> Result<()> {
-    let (census, mut exposed) = (census(app).await?, BTreeMap::<&ProjectId, Vec<&Cluster>>::new());
+    let census = census(app).await?;
+    let mut exposed = BTreeMap::<&ProjectId, Vec<&Cluster>>::new();
     used.0.retain(|id, _| census.get(id).is_some());
     if !app.agent.is_alone() {
         let has_standby = app.options.for_standbys.is_some() && app.agent.others().iter().any(|known| known.host.standby);

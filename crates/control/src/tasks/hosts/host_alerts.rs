@@ -29,10 +29,12 @@ pub(crate) async fn unreachable(app: &App, pending: &mut Pending) -> Result<()> 
     if others.is_empty() && !has_alert {
         return Ok(());
     }
-    let (census, project) = (census(app).await?, projects::resolve(app, projects::DEFAULT).await?.id);
+    let census = census(app).await?;
+    let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut holding = vec![];
     for known in others {
-        let (key, seen) = (known.host.key(), known.seen);
+        let key = known.host.key();
+        let seen = known.seen;
         // A host that answers can only end an alert, or the wait for one.
         if seen.silent.is_none() && pending.is_empty() && !has_alert {
             continue;
@@ -65,7 +67,8 @@ pub async fn clones(app: &App) -> Result<()> {
 /// Such nodes are left when Mainstay's own database was lost, or set back to an older copy.
 pub async fn unknown_nodes(app: &App) -> Result<()> {
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
-    let (project, mut holding) = (projects::resolve(app, projects::DEFAULT).await?.id, vec![]);
+    let project = projects::resolve(app, projects::DEFAULT).await?.id;
+    let mut holding = vec![];
     let was_recovered = store::kv::get(&mut *app.store.read().await?, RECOVERED_AT).await?.is_some();
     let cause = match was_recovered {
         true => "They are newer than the backup from which Mainstay was recovered",

@@ -25,7 +25,8 @@ pub async fn firewalls(app: &App) -> Result<()> {
     let results = firewalls::update_all(app, firewalls::Send::IfDue).await?;
     let mut holding = vec![];
     for (provider, e) in results.into_iter().filter_map(|(provider, result)| Some((provider, result.err()?))) {
-        let (account, project) = (providers::resolve(app, provider.as_str()).await?, project(app).await?);
+        let account = providers::resolve(app, provider.as_str()).await?;
+        let project = project(app).await?;
         let sentence = format!("the firewall at {} may not match the hosts and allow-lists: {e}", account.name);
         holding.push(condition(&project, AlertKind::FirewallOutdated, &account, sentence));
     }
@@ -35,8 +36,11 @@ pub async fn firewalls(app: &App) -> Result<()> {
 
 /// A drained host is meant to have no nodes.
 pub async fn unused_machines(app: &App) -> Result<()> {
-    let (machines, mut holding) = (providers::machines(app).await?, vec![]);
-    let (hosts, census, project) = (hosts::all(app).await?, census(app).await?, project(app).await?);
+    let machines = providers::machines(app).await?;
+    let mut holding = vec![];
+    let hosts = hosts::all(app).await?;
+    let census = census(app).await?;
+    let project = project(app).await?;
     for machine in machines.iter().filter(|machine| app.now().seconds_since(machine.created_at) > UNUSED_SECONDS) {
         let has_nodes = |host: &Host| census.all().any(|cluster| cluster.nodes.iter().any(|node| node.host == host.key()));
         let way_out = match hosts.iter().find(|host| host.id == machine.host) {
@@ -51,7 +55,9 @@ pub async fn unused_machines(app: &App) -> Result<()> {
 }
 
 pub async fn unknown_machines(app: &App) -> Result<()> {
-    let (open, project, mut holding) = (store::alerts::all_open(&mut *app.store.read().await?).await?, project(app).await?, vec![]);
+    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let project = project(app).await?;
+    let mut holding = vec![];
     for account in providers::all(app).await? {
         let name = &account.name;
         match strangers(app, &account).await {
@@ -81,8 +87,10 @@ pub async fn unknown_machines(app: &App) -> Result<()> {
 
 async fn strangers(app: &App, account: &Account) -> Result<Vec<String>> {
     // Before and after the question, as machines come and go meanwhile.
-    let (mut rows, provider) = (providers::machines(app).await?, providers::open(app, &account.id).await?);
-    let (mut found, leftovers) = (provider.find(None).await?, provider.leftovers().await?);
+    let mut rows = providers::machines(app).await?;
+    let provider = providers::open(app, &account.id).await?;
+    let mut found = provider.find(None).await?;
+    let leftovers = provider.leftovers().await?;
     rows.extend(providers::machines(app).await?);
     found.retain(|found| !rows.iter().any(|row| row.is(found.machine.as_ref(), &found.remote_id)));
     Ok(found.iter().map(|found| format!("machine {} ({})", found.name, found.remote_id)).chain(leftovers).collect())

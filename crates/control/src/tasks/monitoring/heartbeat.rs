@@ -19,12 +19,14 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 async fn send(app: &App, row: &NotifierRow) -> Result<()> {
-    let (title, text) = ("heartbeat".into(), "Mainstay is running.".into());
+    let title = "heartbeat".into();
+    let text = "Mainstay is running.".into();
     let draft =
         Draft { kind: NoticeKind::Heartbeat, cluster: None, object_kind: "notifier", object: row.id.to_string(), good: true, title, text };
     let notice = notices::notice(&row.project, draft, app.now());
     let sent = async { notifiers::open(app, &row.id).await?.send(&notice, app.now()).await }.await;
-    let (mut tx, now) = (app.store.begin_write().await?, app.now());
+    let mut tx = app.store.begin_write().await?;
+    let now = app.now();
     let mut row = store::notifiers::get(&mut tx, &row.id).await?;
     match sent {
         Ok(_) => {

@@ -62,7 +62,8 @@ pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let primaries: HashSet<&NodeId> = census.clusters().filter_map(serving).collect();
     outages.0.lock().retain(|node, _| primaries.contains(node));
-    let (mut holding, mut looks) = (vec![], vec![]);
+    let mut holding = vec![];
+    let mut looks = vec![];
     for topology in census.all() {
         holding.extend(taken_over(app, topology));
         if let Some(primary) = in_doubt(app, outages, &topology.cluster) {
@@ -155,7 +156,8 @@ async fn send_past(app: &App, topology: &Topology, failed: &NodeId) -> Result<()
 }
 
 async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<Facts<'a>> {
-    let (cluster, primary) = (&topology.cluster, topology.primary()?);
+    let cluster = &topology.cluster;
+    let primary = topology.primary()?;
     let measured = hosts::measure(app, topology.replicas().collect()).await?.0.nodes;
     // Only beside the old primary can a replica get what it lacks.
     let is_sync = app.leaders.key(&cluster.id).is_some_and(|value| !value.key.paused && value.key.replication != Replication::Async);
@@ -180,7 +182,8 @@ async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<
 
 /// Records the time of the attempt, so that it is not repeated soon.
 async fn promote(app: &App, topology: &Topology, node: &Node) -> Result<()> {
-    let (cluster, old) = (&topology.cluster, topology.primary()?);
+    let cluster = &topology.cluster;
+    let old = topology.primary()?;
     interrupt::make_way_for_failover(app, cluster).await?;
     let state = forced::State { automatic: true, ..forced::State::new(&cluster.id, &node.id, &old.id) };
     // Clients must not wait for a running backup.
@@ -211,7 +214,9 @@ fn taken_over(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Option<C
 }
 
 fn condition(cluster: &Cluster, object_kind: &str, object: &str, name: &str, sentence: String) -> Condition {
-    let (object_kind, object, object_name) = (object_kind.into(), object.into(), name.into());
+    let object_kind = object_kind.into();
+    let object = object.into();
+    let object_name = name.into();
     Condition { object_kind, object, object_name, ..Condition::of_cluster(cluster, AlertKind::PrimaryLost, sentence) }
 }
 

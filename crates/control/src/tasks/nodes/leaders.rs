@@ -161,7 +161,8 @@ async fn hear(app: &App, host: &Host, census: &Census) -> Result<()> {
 /// Returns whether nothing is left to do until the cluster, its key, its route or a host changes.
 async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route: Option<&RouteState>) -> Result<bool> {
     let turn = app.leaders.locks.acquire(id).await;
-    let (key, stored) = (app.leaders.key(id).map(|value| value.key).filter(|key| !key.paused), leaders::stored(app).await?);
+    let key = app.leaders.key(id).map(|value| value.key).filter(|key| !key.paused);
+    let stored = leaders::stored(app).await?;
     if let Some(key) = &key {
         leaders::record(app, id, key).await?;
         if !stored.led.contains(id) {
@@ -170,7 +171,8 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
     }
     let is_idle = app.runner.blocker(id.as_str(), Lock::Joining).await?.is_none();
     let topology = topology::load(app, id).await?;
-    let (cluster, nodes) = (&topology.cluster, topology.nodes.iter().collect::<Vec<&Node>>());
+    let cluster = &topology.cluster;
+    let nodes = topology.nodes.iter().collect::<Vec<&Node>>();
     if is_idle {
         let_in_again(app, &topology).await?;
     }
@@ -180,10 +182,8 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
         return Ok(false);
     };
     let lead = if cluster.wanted == Wanted::Running { Lead::Roles { without: without_clients(app, &topology) } } else { Lead::Closed };
-    let (members, route) = (
-        Arc::new(replication::members(app, &topology, all, cluster.wanted == Wanted::Running).await?),
-        Arc::new(routes::route(&topology, &lead, generation, app.options.hold_ms)),
-    );
+    let members = Arc::new(replication::members(app, &topology, all, cluster.wanted == Wanted::Running).await?);
+    let route = Arc::new(routes::route(&topology, &lead, generation, app.options.hold_ms));
     let are_told = join_all(told.iter().map(|host| tell(app, host, cluster, &members, &route))).await;
     let are_told = !are_told.into_iter().collect::<Result<Vec<bool>>>()?.contains(&false);
     // A backup would be interrupted with the first host.
@@ -211,7 +211,8 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
 
 /// A primary that was shut out for a promotion which was then undone.
 async fn let_in_again(app: &App, topology: &Topology) -> Result<()> {
-    let (cluster, primary) = (&topology.cluster.id, topology.primary()?);
+    let cluster = &topology.cluster.id;
+    let primary = topology.primary()?;
     let is_shut_out = app.leaders.key(cluster).is_some_and(|v| v.key.paused && v.key.phase == Phase::Vacant && v.key.by == primary.id);
     if is_shut_out && !app.agent.is_silent(primary.host.as_ref()) {
         let value = app.agent.look(&PauseLead { cluster: cluster.clone(), node: primary.id.clone(), is_lost: false }).await?;
@@ -257,7 +258,9 @@ fn serves(app: &App, topology: &Topology) -> bool {
 
 /// What the host has not confirmed of the cluster's nodes and route. Returns whether it has them now.
 async fn tell(app: &App, host: &Host, cluster: &Cluster, members: &Arc<Members>, route: &Arc<ClusterRoute>) -> Result<bool> {
-    let (id, key, route) = (&cluster.id, host.key(), (route.clone(), host.address));
+    let id = &cluster.id;
+    let key = host.key();
+    let route = (route.clone(), host.address);
     let agent = app.agent.on(key.as_ref());
     let is_new = app.leaders.told.lock().get(&host.id).is_none_or(|told| told.members.get(id) != Some(members));
     if is_new {

@@ -36,7 +36,8 @@ async fn find(app: &App, id: &NodeId) -> Result<Option<Node>> {
 
 async fn attempt(app: &App, node: &Node) -> Result<()> {
     let topology = topology::load(app, &node.cluster).await?;
-    let (cluster, primary) = (&topology.cluster, topology.primary()?);
+    let cluster = &topology.cluster;
+    let primary = topology.primary()?;
     let is_there = |node: &Node| !app.observed(&node.id).missing && app.observed(&node.id).state != EngineState::Unknown;
     let serves = cluster.wanted == Wanted::Running && cluster.phase.is_none() && app.observed(&primary.id).state == EngineState::Ready;
     if !serves || !is_there(node) || app.runner.blocker(cluster.id.as_str(), Lock::Exclusive).await?.is_some() {

@@ -36,7 +36,8 @@ const MOVES: [&str; 2] = [Reshard::KIND, ConvertToShards::KIND];
 pub(crate) type Unspread = HashMap<ClusterId, Time>;
 
 pub(crate) async fn all(app: &App, unspread: &mut Unspread) -> Result<()> {
-    let (census, mut holding) = (census(app).await?, vec![]);
+    let census = census(app).await?;
+    let mut holding = vec![];
     unspread.retain(|cluster, _| census.get(cluster).is_some());
     for topology in census.all().filter(|t| t.cluster.is_sharded() && t.cluster.wanted == Wanted::Running && t.cluster.phase.is_none()) {
         let cluster = shards::as_seen(app, topology.cluster.clone());
@@ -95,7 +96,9 @@ async fn keep(app: &App, topology: &Topology, seen: &Cluster, holder: Option<&Vi
 
 /// An operation such as a restart moves primaries for a moment, which raises no alert.
 async fn crowded(app: &App, cluster: &Cluster, nodes: &[Node], is_idle: bool) -> Result<Option<Condition>> {
-    let (looks, count, name) = (shards::looks(app, nodes), cluster.setup.shards.len(), &cluster.name);
+    let looks = shards::looks(app, nodes);
+    let count = cluster.setup.shards.len();
+    let name = &cluster.name;
     let Some((key, most)) = plan::nodes::shards::fullest_host(cluster, &looks).filter(|(_, most)| most * 2 > count) else {
         return Ok(None);
     };

@@ -24,7 +24,8 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 async fn prune_if_due(app: &App, cluster: &Cluster) -> Result<()> {
-    let (key, now) = (repositories::pruned_at(&cluster.id), app.now());
+    let key = repositories::pruned_at(&cluster.id);
+    let now = app.now();
     let last = store::kv::get(&mut *app.store.read().await?, &key).await?.as_deref().and_then(Time::parse);
     if (0.0..DAY_SECONDS).contains(&now.seconds_since(last.unwrap_or(cluster.created_at))) {
         return Ok(());

@@ -57,7 +57,8 @@ async fn again(app: &App, storage: &StorageId, cluster: &ClusterId, left: Vec<Le
 /// Splits off the snapshots that were found in the storage and listed as backups again: they must not be deleted.
 async fn lives_again(app: &App, left: Vec<LeftBehind>) -> Result<(Vec<LeftBehind>, Vec<LeftBehind>)> {
     let mut conn = app.store.read().await?;
-    let (mut alive, mut rest) = (vec![], vec![]);
+    let mut alive = vec![];
+    let mut rest = vec![];
     for one in left {
         let backup = match &one.backup {
             Some(id) => store::backups::get(&mut conn, id).await.optional()?,

@@ -15,18 +15,23 @@ async fn a_drill_that_finds_loss_fails_the_backup_and_one_that_cannot_be_done_do
     let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, Status::Failed);
     let found = s.look(&s.backup).await;
-    assert!(!found.is_restorable() && found.drill.is_some_and(|d| !d.ok));
+    assert!(!found.is_restorable());
+    assert!(found.drill.is_some_and(|d| !d.ok));
 
     // That its copies read well is no news. That a drill passes is.
     let id = requests::backups::verify(s.app(), &somebody(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, Status::Succeeded);
     let found = s.look(&s.backup).await;
-    assert!(!found.is_restorable() && found.proof == Proof::None && found.error.unwrap().starts_with("the restore test failed"));
+    assert!(!found.is_restorable());
+    assert!(found.proof == Proof::None);
+    assert!(found.error.unwrap().starts_with("the restore test failed"));
     s.world.outside.faults.switch("engine.check_finds_loss", false);
     let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, Status::Succeeded);
     let found = s.look(&s.backup).await;
-    assert!(found.is_good() && found.proof == Proof::Drilled && found.error.is_none(), "{found:?}");
+    assert!(found.is_good(), "{found:?}");
+    assert!(found.proof == Proof::Drilled, "{found:?}");
+    assert!(found.error.is_none(), "{found:?}");
 }
 
 #[tokio::test]
@@ -47,7 +52,8 @@ async fn what_users_assert_is_asked_of_each_drill() {
     };
     let drilled = async || {
         let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
-        let (end, found) = (s.end(&id).await, s.look(&s.backup).await);
+        let end = s.end(&id).await;
+        let found = s.look(&s.backup).await;
         let record = restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
         let asked = |checks: &[Check]| -> Vec<(String, bool)> {
             checks.iter().filter(|c| c.name.starts_with("assertion:")).map(|c| (c.name.clone(), c.ok)).collect()
@@ -67,7 +73,8 @@ async fn what_users_assert_is_asked_of_each_drill() {
     // One that cannot be answered now says nothing of the backup.
     s.world.outside.faults.fail("engine.ask", 9, away());
     let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
-    let (end, found) = (s.end(&id).await, s.look(&s.backup).await);
+    let end = s.end(&id).await;
+    let found = s.look(&s.backup).await;
     s.world.outside.faults.clear();
     assert_eq!((end.status, found.is_good()), (Status::Failed, true), "{end:?}");
     let record = restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
@@ -85,13 +92,12 @@ async fn what_users_assert_is_asked_of_each_drill() {
     assert!(drilled().await.2.is_good());
     set(&[("understood", "?", "not empty")]).await;
     let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
-    let (end, found) = (s.end(&id).await, s.look(&s.backup).await);
+    let end = s.end(&id).await;
+    let found = s.look(&s.backup).await;
     let record = restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
     assert_eq!((end.status, found.is_good(), record.result), (Status::Failed, true, DrillResult::NotDone));
-    assert!(
-        record.reason.unwrap().contains("assertion:understood could not run")
-            && record.checks.iter().any(|c| c.name == "assertion:understood")
-    );
+    assert!(record.reason.unwrap().contains("assertion:understood could not run"));
+    assert!(record.checks.iter().any(|c| c.name == "assertion:understood"));
 
     // It was the question that was wrong.
     set(&[]).await;

@@ -59,7 +59,8 @@ async fn start(world: &World, failures: &Arc<Failures>) -> Result<Desk> {
 impl Operator {
     pub async fn new(world: &Arc<World>, mut dice: Dice) -> Result<Operator> {
         let failures = Arc::new(Failures::new(world.clone()));
-        let (desk, is_careful) = (start(world, &failures).await?, dice.one_in(2));
+        let desk = start(world, &failures).await?;
+        let is_careful = dice.one_in(2);
         Ok(Operator { world: world.clone(), desk, dice, failures, is_careful, announced: vec![], recoverable: vec![] })
     }
 
@@ -89,7 +90,8 @@ impl Operator {
 
     /// Follows a user's own operation. Some users cancel it, and skip or abandon it once it is stuck.
     pub async fn see_through(&mut self, id: &OperationId) -> Result<()> {
-        let (decision, after_steps) = (self.dice.below(6), self.dice.below(12));
+        let decision = self.dice.below(6);
+        let after_steps = self.dice.below(12);
         let kind = self.app().runner.get(id).await?.kind;
         self.failures.tell(format!("request {kind}"));
         if decision < 2 {
@@ -193,7 +195,8 @@ impl Operator {
 
     pub async fn repair(&mut self) -> Result<()> {
         self.note_recoverable().await?;
-        let (mut tried, mut waits) = (Vec::<Remedy>::new(), 0);
+        let mut tried = Vec::<Remedy>::new();
+        let mut waits = 0;
         while tried.len() <= MAX_REMEDIES && waits <= 2 * MAX_REMEDIES {
             self.settle().await?;
             let (status, offered) = self.offered().await?;
@@ -225,7 +228,8 @@ impl Operator {
     }
 
     async fn follow(&mut self, remedy: &Remedy) -> Result<()> {
-        let (app, target) = (self.desk.app.clone(), remedy.target.as_deref().unwrap_or_default());
+        let app = self.desk.app.clone();
+        let target = remedy.target.as_deref().unwrap_or_default();
         let mut operation = None;
         match remedy.action {
             RemedyAction::Wait => {
@@ -252,7 +256,8 @@ impl Operator {
 
     /// All hosts share one agent, which must lose the nodes of this one.
     async fn remove_host(&self, name: &str) -> Result<()> {
-        let (app, host) = (self.app(), hosts::resolve(self.app(), name).await?);
+        let app = self.app();
+        let host = hosts::resolve(self.app(), name).await?;
         let agent = mainstay_rpc::Agent::on_socket(self.world.socket())?;
         for node in topology(app, "shop").await?.nodes.into_iter().filter(|node| node.host == host.key()) {
             agent.perform("loss", app.runner.last_generation().await?, &RemoveNode { node: node.id }, |_| {}).await?;
@@ -277,13 +282,17 @@ impl Operator {
     }
 
     pub async fn check(&mut self) -> Result<()> {
-        let (app, world) = (self.app(), &self.world);
+        let app = self.app();
+        let world = &self.world;
         let topology = topology(app, "shop").await?;
-        let (shop, primary, user) = (&topology.cluster, topology.primary()?, &topology.accounts.user);
+        let shop = &topology.cluster;
+        let primary = topology.primary()?;
+        let user = &topology.accounts.user;
         let before = world.clients.acks(&shop.id).len();
         // The first write may end a session on a former primary.
         [(); 2].iter().for_each(|()| world.clients.turn("the end"));
-        let (engine, acks) = (world.outside.engine(&shop.engine), world.clients.acks(&shop.id));
+        let engine = world.outside.engine(&shop.engine);
+        let acks = world.clients.acks(&shop.id);
         let rows = engine.read(&primary.id)?;
         let failed_over = shop.failover.as_ref().zip(self.failures.first_at()).map(|(failover, from)| (from, failover.at));
         let is_announced = |ack: &Ack| self.announced.iter().chain(&failed_over).any(|(from, to)| *from < ack.at && ack.at <= *to);

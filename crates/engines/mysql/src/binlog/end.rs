@@ -25,7 +25,8 @@ pub(crate) fn read(data: &Path, kinds: &Kinds, mut note: impl FnMut(u32, &[u8]))
     let mut logs: Vec<(u64, PathBuf)> = files::read_dir(data)?.flatten().filter_map(|entry| numbered(entry.path())).collect();
     logs.sort();
     for (_, log) in logs.iter().rev() {
-        let (mut list, mut begun) = (None, None);
+        let mut list = None;
+        let mut begun = None;
         walk(log, (START, files::metadata(log)?.len()), &[kinds.list, kinds.gtid, QUERY], |event| {
             if event.kind == kinds.list {
                 list.get_or_insert_with(|| event.body.to_vec());

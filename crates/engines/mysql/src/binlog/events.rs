@@ -173,7 +173,8 @@ mod tests {
         let found = seen(&log(&gtids(7, 4..=5), &gtids(9, 6..=8))).unwrap();
         assert_eq!((found.from(), found.last()), (Some(5), Some(Gtid { server: 9, number: 8 })));
         assert_eq!(found.transactions.iter().map(|t| t.second).collect::<Vec<_>>(), [6, 7, 8]);
-        let (bytes, second) = (std::fs::read(&path).unwrap(), found.transactions[1].at);
+        let bytes = std::fs::read(&path).unwrap();
+        let second = found.transactions[1].at;
         let rest = read(&path, second, bytes.len() as u64).unwrap();
         assert_eq!(rest.transactions, found.transactions[1..]);
 

@@ -133,7 +133,9 @@ impl Logs {
 /// Copies what is new in the logs, which are of this format.
 pub(super) async fn take_over(node: &Node, spool: &Path, logs: Logs, format: impl Format + Send + 'static) -> Result<Reach> {
     let last = reached(spool)?;
-    let (to, id, data) = (spool.to_owned(), node.plan.id.clone(), node.paths.data.clone());
+    let to = spool.to_owned();
+    let id = node.plan.id.clone();
+    let data = node.paths.data.clone();
     let taken = tokio::task::spawn_blocking(move || spool::take_over(&to, &id, &data, &logs.sources, &format)).await;
     match (taken.map_err(Error::internal)??, last) {
         (Taken::Up { to, is_all }, _) => Ok(Reach { position: to, at: is_all.then_some(logs.at), broken: None }),
@@ -163,7 +165,8 @@ mod tests {
 
     #[test]
     fn a_part_has_the_logs_with_its_transactions() {
-        let (spool, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let spool = tempfile::tempdir().unwrap();
+        let data = tempfile::tempdir().unwrap();
         let write = |n: u32, bytes: Vec<u8>| {
             let file = format!("binlog.{n:06}");
             std::fs::write(data.path().join(&file), &bytes).unwrap();

@@ -114,7 +114,8 @@ pub(super) async fn run(node: &Node, goal: ReplayGoal) -> Result<Check> {
         check.detail.extend(plan.written.and_then(|second| past_the_target(second, goal.until)));
         return Ok(check);
     }
-    let (reached, last) = (reached.map_or("none".into(), |p| p.text), last.text);
+    let reached = reached.map_or("none".into(), |p| p.text);
+    let last = last.text;
     Ok(Check::new("replay", false, format!("replayed to transaction {reached}, but the log goes to {last}")))
 }
 

@@ -107,13 +107,15 @@ fn read(spool: &Path, file: &str) -> Result<Vec<Log>> {
 
 /// Takes over what is new in the node's logs, which lie in `data` and are in order.
 pub(super) fn take_over(spool: &Path, node: &NodeId, data: &Path, sources: &[Source], format: &impl Format) -> Result<Taken> {
-    let (mut logs, archived) = (list(spool)?, archived(spool)?);
+    let mut logs = list(spool)?;
+    let archived = archived(spool)?;
     let is_cut = |log: &Log| sources.iter().any(|source| log.node == *node && log.file == source.file && log.bytes > source.bytes);
     if logs.last().is_some_and(is_cut) {
         return Ok(Taken::Cut);
     }
     let Some(first) = go_on(logs.last().or(archived.as_ref()), node, data, sources, format)? else { return Ok(Taken::Gone) };
-    let (mut taken, mut is_all) = (0, true);
+    let mut taken = 0;
+    let mut is_all = true;
     for source in &sources[first..] {
         if taken >= AT_ONCE {
             is_all = false;
@@ -219,7 +221,8 @@ mod tests {
 
     #[test]
     fn a_log_is_taken_over_as_it_grows() {
-        let (spool, server) = (tempfile::tempdir().unwrap(), Server::new());
+        let spool = tempfile::tempdir().unwrap();
+        let server = Server::new();
         let spool = spool.path();
         let old = server.write("binlog.000001", &log(&[], &gtids(7, 1..=3)));
         let begun = log(&gtids(7, 3..=3), &gtids(7, 4..=4));
@@ -241,7 +244,9 @@ mod tests {
 
     #[test]
     fn another_primary_goes_on_where_the_last_one_was() {
-        let (spool, old, new) = (tempfile::tempdir().unwrap(), Server::new(), Server::new());
+        let spool = tempfile::tempdir().unwrap();
+        let old = Server::new();
+        let new = Server::new();
         let spool = spool.path();
         old.spooled(spool, &[old.write("binlog.000001", &log(&[], &gtids(7, 1..=5)))]);
         let copied_at_3 = new.write("binlog.000001", &log(&[], &gtids(7, 3..=4)));

@@ -31,7 +31,8 @@ pub(crate) fn walk(
 ) -> io::Result<()> {
     let mut log = BufReader::with_capacity(256 << 10, files::open(path)?);
     log.seek(SeekFrom::Start(from))?;
-    let (mut at, mut body) = (from, vec![]);
+    let mut at = from;
+    let mut body = vec![];
     while at + HEAD as u64 <= to {
         let mut head = [0; HEAD];
         log.read_exact(&mut head)?;

@@ -86,8 +86,10 @@ impl Conversation for Talk {
     }
 
     fn prompt(&self) -> ConsolePrompt {
-        let (more, in_transaction) = (self.splitter.is_unfinished(), self.in_transaction);
-        let (turn, mark) = (if more { "-" } else { "=" }, if in_transaction { "*" } else { "" });
+        let more = self.splitter.is_unfinished();
+        let in_transaction = self.in_transaction;
+        let turn = if more { "-" } else { "=" };
+        let mark = if in_transaction { "*" } else { "" };
         let database = self.opened.database.as_deref().unwrap_or_default();
         ConsolePrompt { text: format!("{database}{turn}{mark}> "), more, in_transaction, confirm: None }
     }
@@ -121,13 +123,15 @@ impl Conversation for Talk {
         if let Some(why) = guard::refuses(&self.cluster, statement) {
             return to.say(ConsoleSaid::refused(why)).await;
         }
-        let (begun, conn) = (Instant::now(), self.conn.get().map_err(lost)?);
+        let begun = Instant::now();
+        let conn = self.conn.get().map_err(lost)?;
         let end = match answer(conn, statement, to).await {
             Ok(done) => ConsoleSaid::Done(ConsoleDone { seconds: begun.elapsed().as_secs_f64(), ..done }),
             Err(Ended::Listener(e)) => return Err(e),
             Err(Ended::Server(e)) => match server_error(&e) {
                 Some((code, message)) => {
-                    let (message, code) = (message.to_string(), Some(code.to_string()));
+                    let message = message.to_string();
+                    let code = Some(code.to_string());
                     ConsoleSaid::Error(ConsoleError { message, code, ..ConsoleError::default() })
                 }
                 None => return Err(lost(e)),
@@ -189,8 +193,12 @@ impl From<Error> for Ended {
 /// Passes on what a statement says, as it comes. A procedure may give several results.
 async fn answer(conn: &mut MySqlConnection, statement: &str, to: &mut dyn Listener) -> std::result::Result<ConsoleDone, Ended> {
     let statement = AssertSqlSafe(statement.to_string()).into_sql_str();
-    let (mut counted, mut affected, mut is_new) = (None, 0, true);
-    let (mut rows, mut bytes, mut passed_over) = (vec![], 0, 0);
+    let mut counted = None;
+    let mut affected = 0;
+    let mut is_new = true;
+    let mut rows = vec![];
+    let mut bytes = 0;
+    let mut passed_over = 0;
     let mut parts = raw_sql(statement.clone()).fetch_many(&mut *conn);
     while let Some(part) = parts.try_next().await? {
         match part {

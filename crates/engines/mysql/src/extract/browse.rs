@@ -61,7 +61,9 @@ SET sql_mode = @old_sql_mode, time_zone = @old_time_zone, foreign_key_checks = @
 
 /// For the engine's client. Triggers belong to whoever loads the file.
 async fn statements(session: &mut Session, source: &Node, table: &Table<()>, output: File) -> Result<()> {
-    let (database, name, quoted) = (&table.schema, &table.name, ident(&table.name));
+    let database = &table.schema;
+    let name = &table.name;
+    let quoted = ident(&table.name);
     let mut output = BufWriter::with_capacity(1 << 16, tokio::fs::File::from_std(output));
     let create = create_table(session, source, database, name).await?;
     output.write_all(format!("{}DROP TABLE IF EXISTS {quoted};\n{create};\n", FILE_SETTINGS[0]).as_bytes()).await?;
@@ -72,7 +74,8 @@ async fn statements(session: &mut Session, source: &Node, table: &Table<()>, out
     if original.is_none_or(|table| table.has_rows()) {
         let mut columns = columns(session, database, name).await?;
         columns.retain(|column| !column.is_generated);
-        let (head, mut length) = (insert(&quoted, &columns), 0);
+        let head = insert(&quoted, &columns);
+        let mut length = 0;
         let mut rows = session.stream(select(columns.iter().map(Column::exact), &full(database, name))).map_err(unread)?;
         while let Some(row) = rows.try_next().await.map_err(unread)? {
             // Only texts have these. The client refuses a NUL, and drops a CR before a line end.

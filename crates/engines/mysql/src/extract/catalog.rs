@@ -177,12 +177,14 @@ impl Catalog {
         let mut catalog = Catalog::default();
         let checks = if dialect(node).vendor == Vendor::MySql { &CHECKS_OF_MYSQL } else { &CHECKS_OF_MARIADB };
         for kind in KINDS.iter().chain([checks]).filter(|kind| only.is_none() || kind.keys[1] != NONE) {
-            let ([schema, table, name], Kind { from, definition, .. }) = (kind.keys, kind);
+            let [schema, table, name] = kind.keys;
+            let Kind { from, definition, .. } = kind;
             let within = within(schema, database, table, only.map(|[name, _]| name));
             for row in session.rows(DOING, &format!("SELECT {table}, {name}, {definition} FROM information_schema.{from} {within}")).await?
             {
                 let mut row = row.into_iter().map(Option::unwrap_or_default);
-                let (table, name) = (row.next().unwrap_or_default(), row.next().unwrap_or_default());
+                let table = row.next().unwrap_or_default();
+                let name = row.next().unwrap_or_default();
                 // Older versions have another name for this character set.
                 let definition = row.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ").replace("utf8mb3", "utf8");
                 let table = only.map_or(table, |[_, name]| name.into());

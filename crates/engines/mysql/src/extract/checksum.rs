@@ -36,7 +36,8 @@ impl Checksum {
 
     /// How the `copy` differs from this original, as the rest of a sentence about the table.
     pub fn brief_difference(&self, copy: &Checksum) -> Option<String> {
-        let (theirs, ours) = (self.names(), copy.names());
+        let theirs = self.names();
+        let ours = copy.names();
         if let Some(name) = theirs.iter().chain(&ours).find(|name| !theirs.contains(name) || !ours.contains(name)) {
             return Some(format!("has the column {} on one side only", shown(name)));
         }

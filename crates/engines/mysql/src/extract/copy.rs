@@ -63,7 +63,8 @@ pub(super) async fn copy(source: &Node, target: &Node, part: &Part, progress: &P
     let into = part.rename.clone().filter(|_| part.name.is_none()).unwrap_or_else(|| from.clone());
     let mut copying = Copying { there, here: here(target).await?, target, from, into, part, progress };
     copying.begin().await?;
-    let (mut rows, mut left_out) = (0, vec![]);
+    let mut rows = 0;
+    let mut left_out = vec![];
     for table in &tables {
         progress.say(&format!("copying the rows of {}", shown(&table.table)));
         rows += copying.table(table, &mut left_out).await.map_err(|e| e.context(format!("table {}", shown(&table.table))))?;
@@ -139,7 +140,8 @@ impl Copying<'_> {
 
     /// Returns the number of rows, which are the same on both sides.
     async fn table(&mut self, table: &Named, left_out: &mut Vec<String>) -> Result<u64> {
-        let (name, to) = (table.table.as_str(), full(&self.into, &table.copy));
+        let name = table.table.as_str();
+        let to = full(&self.into, &table.copy);
         let gone = || Error::failed(ErrorCode::BackupUnreadable, "the table could not be read in the backup");
         let original = tables(&mut self.there, &self.from, Some(name)).await?.remove(name).ok_or_else(gone)?;
         let create = self.definition(table, &full(&self.from, name)).await?;

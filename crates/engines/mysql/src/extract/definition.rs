@@ -37,7 +37,9 @@ pub(crate) async fn exact(session: &mut Session, node: &Node, database: &str, on
     let mut tables: BTreeMap<String, Columns> = BTreeMap::new();
     for row in session.rows(DOING, &doubtful).await? {
         let [Some(table), Some(column), Some(kind), in_default] = row.as_slice() else { continue };
-        let (mut exact, from, name) = (Exact::default(), full(database, table), ident(column));
+        let mut exact = Exact::default();
+        let from = full(database, table);
+        let name = ident(column);
         if kind.contains('?') {
             exact.members = Some(members(session, &from, &name, kind).await?.ok_or_else(|| not_exact(table, column))?);
         }
@@ -50,7 +52,8 @@ pub(crate) async fn exact(session: &mut Session, node: &Node, database: &str, on
 }
 
 fn not_exact(table: &str, column: &str) -> Error {
-    let (table, column) = (shown(table), shown(column));
+    let table = shown(table);
+    let column = shown(column);
     let sentence = format!("the members or the default of the column {column} of {table} cannot be copied exactly");
     Error::failed(ErrorCode::DefinitionInexact, sentence)
         .with_hint("give the column a type and a default without emoji, binary values or '?'")

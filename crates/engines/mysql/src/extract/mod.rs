@@ -91,7 +91,8 @@ fn find<'a>(typed: &str, all: &'a [Table<()>], own: &str) -> Result<&'a Table<()
 
 /// Without the quotes around names. One that is in a name is written twice.
 fn unquoted(typed: &str) -> String {
-    let (mut text, mut rest) = (String::new(), typed.chars().peekable());
+    let mut text = String::new();
+    let mut rest = typed.chars().peekable();
     while let Some(c) = rest.next() {
         if c != '`' || rest.next_if_eq(&'`').is_some() {
             text.push(c);

@@ -23,7 +23,8 @@ const CREATED: &str = "database created for this copy";
 
 /// Which table is meant is certain only when the backup runs. Until then its facts, which list the tables, have to do.
 pub(super) async fn check(target: &Node, facts: &Facts, part: &Part) -> Result<Option<u64>> {
-    let (mut session, own) = (here(target).await?, database(target, part));
+    let mut session = here(target).await?;
+    let own = database(target, part);
     if part.rename.as_ref().is_some_and(|name| name.chars().count() > LONGEST_NAME) {
         return Err(Error::invalid("rename", format!("a name can have at most {LONGEST_NAME} characters")));
     }
@@ -61,7 +62,8 @@ fn rows(facts: &Facts, full: &str) -> Option<u64> {
 
 /// What has that name, in the server's words; empty where nothing has.
 async fn kind(session: &mut Session, database: &str, name: &str) -> Result<String> {
-    let (database, name) = (literal(database), literal(name));
+    let database = literal(database);
+    let name = literal(name);
     let kind = format!("SELECT TABLE_TYPE FROM information_schema.TABLES WHERE TABLE_SCHEMA = {database} AND TABLE_NAME = {name}");
     session.one("looking for the table", &kind).await
 }
@@ -133,13 +135,16 @@ async fn listed(session: &mut Session, list: &List, stage: &str) -> Result<Vec<(
 
 /// Clients see the old table until then, and the new one from then on.
 pub(super) async fn publish(target: &Node, part: &Part) -> Result<()> {
-    let (mut session, stage) = (here(target).await?, part.stage.as_str());
+    let mut session = here(target).await?;
+    let stage = part.stage.as_str();
     let gone = || Error::conflict(ErrorCode::CopyGone, "the copy was deleted before it got its name");
     let list = find(&mut session, stage).await?.ok_or_else(gone)?;
     if list.is_published {
         return Ok(());
     }
-    let (names, mut renames, mut replaced) = (listed(&mut session, &list, stage).await?, vec![], None);
+    let names = listed(&mut session, &list, stage).await?;
+    let mut renames = vec![];
+    let mut replaced = None;
     if names.is_empty() {
         let why = format!("the copy in {} is not complete, as after a failover that lost its end; start it again", target.plan.name);
         return Err(Error::conflict(ErrorCode::CopyIncomplete, why));
@@ -172,7 +177,8 @@ async fn swap(
         Some((LOCK_WAIT_TIMEOUT, _)) => table_busy(),
         _ => reading(&target.plan.name, "renaming the tables", &e),
     };
-    let (statement, mut holder) = (renamed(database, renames), here(target).await?);
+    let statement = renamed(database, renames);
+    let mut holder = here(target).await?;
     if let Some([current, successor]) = &replaced {
         if target.plan.peers.is_none() && counters::read(&mut holder, database, current).await?.is_some() {
             holder.try_rows(&format!("LOCK TABLES {} WRITE", full(database, current))).await.map_err(failed)?;
@@ -199,7 +205,8 @@ async fn swap(
 
 /// Whether a table with that name has to make way. An error if it may not or cannot: keys that refer to it would go with it.
 async fn is_replaced(session: &mut Session, database: &str, name: &str, may_replace: bool) -> Result<bool> {
-    let (shown_name, kind) = (format!("{database}.{name}"), kind(session, database, name).await?);
+    let shown_name = format!("{database}.{name}");
+    let kind = kind(session, database, name).await?;
     if kind.is_empty() {
         return Ok(false);
     }
@@ -210,7 +217,8 @@ async fn is_replaced(session: &mut Session, database: &str, name: &str, may_repl
         let why = format!("{} is a view in the cluster, which is not replaced; give the copy another name", shown(&shown_name));
         return Err(Error::conflict(ErrorCode::TableNeeded, why));
     }
-    let (database, name) = (literal(database), literal(name));
+    let database = literal(database);
+    let name = literal(name);
     let keys = format!(
         "SELECT DISTINCT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.KEY_COLUMN_USAGE
           WHERE REFERENCED_TABLE_SCHEMA = {database} AND REFERENCED_TABLE_NAME = {name}
@@ -225,11 +233,14 @@ async fn is_replaced(session: &mut Session, database: &str, name: &str, may_repl
 
 /// Whatever there is of the copy goes. What it replaced has its name again.
 pub(super) async fn withdraw(target: &Node, part: &Part) -> Result<()> {
-    let (mut session, stage) = (here(target).await?, part.stage.as_str());
+    let mut session = here(target).await?;
+    let stage = part.stage.as_str();
     let Some(list) = find(&mut session, stage).await? else { return Ok(()) };
     if list.is_published {
-        let (there, old) = (names(&mut session, &list.database).await?, old_name(stage));
-        let (mut renames, mut replaced) = (vec![], None);
+        let there = names(&mut session, &list.database).await?;
+        let old = old_name(stage);
+        let mut renames = vec![];
+        let mut replaced = None;
         for (copy, place) in listed(&mut session, &list, stage).await? {
             if there.contains(&place) {
                 renames.push((place.clone(), copy));

@@ -142,7 +142,8 @@ impl Writer<'_> {
         self.session.run(DOING, STRICT).await?;
         let longest = self.session.one(DOING, "SELECT @@max_allowed_packet").await?.parse().unwrap_or(BATCH);
         let mut rows = from.stream(select(columns.iter().map(Column::exact), &full(database, table))).map_err(self.unread)?;
-        let (mut statement, mut empty_enums) = (head.clone(), 0);
+        let mut statement = head.clone();
+        let mut empty_enums = 0;
         while let Some(values) = rows.try_next().await.map_err(self.unread)? {
             let row = written(&values, &columns);
             if statement.len() > head.len() {

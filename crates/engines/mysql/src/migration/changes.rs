@@ -102,7 +102,8 @@ mod tests {
     #[test]
     fn a_table_that_is_created_with_rows_gets_them_in_one_transaction() {
         for create in ["CREATE TABLE t (a int)", "CREATE TABLE t (a int) START TRANSACTION"] {
-            let (mut changes, mut out) = (Changes::new(at("l.1", 4), 900, ""), vec![]);
+            let mut changes = Changes::new(at("l.1", 4), 900, "");
+            let mut out = vec![];
             format!("BEGIN\n/*!*/;\n{create}\n/*!*/;\n")
                 .split_inclusive('\n')
                 .for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
@@ -116,7 +117,8 @@ mod tests {
                    #261225 22:00:00 server id 1  end_log_pos 812 CRC32 0x1 \tXid = 9\nCOMMIT/*!*/;\n\
                    create user a\n/*!*/;\nALTER DATABASE `a` READ ONLY = 1\n/*!*/;\nALTER TABLE t\n# why\nADD a int\n/*!*/;\nDROP TABLE t\n";
         let later = "#261225 22:00:01 server id 1  end_log_pos 901 CRC32 0x1\nDROP TABLE t\n/*!*/;\n";
-        let (mut changes, mut out) = (Changes::new(at("l.1", 4), 900, ""), vec![]);
+        let mut changes = Changes::new(at("l.1", 4), 900, "");
+        let mut out = vec![];
         log.split_inclusive('\n').for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
         let noted = at("l.1", 812).noted();
         let wanted = format!(

@@ -122,7 +122,8 @@ impl Grants {
 /// Without some of these, the tool leaves things out and does not say so.
 async fn privileges(node: &Node, from: &mut Session, grants: &Grants, user: &str) -> Result<MigrationCheck> {
     let mut on_database = grants.lacking(&["SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "EXECUTE"], false);
-    let (mut on_server, mut on_routines) = (vec![], vec![]);
+    let mut on_server = vec![];
+    let mut on_routines = vec![];
     // Without EXECUTE not even their names are seen.
     let hidden = "SELECT COUNT(*) FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE() AND ROUTINE_DEFINITION IS NULL";
     if on_database.contains(&"EXECUTE") || from.one(DOING, hidden).await? != "0" {

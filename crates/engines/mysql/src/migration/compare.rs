@@ -49,7 +49,8 @@ pub(super) struct Content {
 impl Content {
     /// `session` has begun a [`snapshot`].
     pub async fn read(mut session: Session, node: &Node, database: &str) -> Result<Content> {
-        let (tables, mut checksums) = (tables(&mut session, database, None).await?, BTreeMap::new());
+        let tables = tables(&mut session, database, None).await?;
+        let mut checksums = BTreeMap::new();
         let catalog = Catalog::read(&mut session, node, database, None).await?;
         let exact = exact(&mut session, node, database, None).await?;
         for (name, _) in tables.iter().filter(|(_, table)| is_compared(table)) {
@@ -91,7 +92,8 @@ pub(super) async fn fully(source: &Source, mut theirs: Content, mut ours: Conten
     // The log of `CREATE TABLE … AS SELECT` has the definition as the server prints it.
     let inexact = theirs.exact.iter().try_for_each(|(table, columns)| refuse_inexact(table, columns, ours.exact.get(table)));
     inexact.map_err(|e| e.with_hint("if the table was created during the migration, starting again is enough"))?;
-    let (there, here) = (&mut theirs.session, &mut ours.session);
+    let there = &mut theirs.session;
+    let here = &mut ours.session;
     // MariaDB would write a commit to its log, because of the savepoint.
     there.run(DOING, "ROLLBACK").await?;
     here.run(DOING, "ROLLBACK").await?;
@@ -167,7 +169,8 @@ pub(super) async fn quickly(node: &Node, source: &Source, since: &Since) -> Resu
     let is_unlogged = |name: &str| is_changed(name) && ours[name].changed_at < since.0[1];
     let mut unread: Vec<&str> = theirs.iter().filter(|(_, table)| is_compared(table)).map(|(name, _)| name.as_str()).collect();
     unread.sort_by_key(|name| (!is_unlogged(name), !is_changed(name), theirs[*name].bytes));
-    let (all, mut notes) = (unread.len(), vec![]);
+    let all = unread.len();
+    let mut notes = vec![];
     let small: Vec<&str> = unread.iter().copied().filter(|name| theirs[*name].bytes <= QUICK_BYTES).collect();
     let again = async {
         for session in [&mut there, &mut here] {
@@ -192,7 +195,8 @@ pub(super) async fn quickly(node: &Node, source: &Source, since: &Since) -> Resu
     }
     let changed: Vec<String> = unread.iter().filter(|name| is_changed(name)).map(|name| shown(name)).collect();
     if !changed.is_empty() {
-        let (tables, names) = (count(changed.len(), "table"), changed[..changed.len().min(5)].join(", "));
+        let tables = count(changed.len(), "table");
+        let names = changed[..changed.len().min(5)].join(", ");
         notes.push(format!("the last writes to {tables} ({names}) came from the binary log after the comparison, and were not compared"));
     }
     Ok(Arrived { tables: all as u64, rows: None, notes })

@@ -70,7 +70,9 @@ async fn attempt(
     progress: &Progress,
 ) -> Result<Option<(Vec<String>, Option<Place>)>> {
     prepare(node).await?;
-    let (database, mut from, mut to) = (&source.database, snapshot::reader(node, source).await?.patient(), here(node).await?);
+    let database = &source.database;
+    let mut from = snapshot::reader(node, source).await?.patient();
+    let mut to = here(node).await?;
     if node.plan.accounts.user.database.as_ref() == Some(database) {
         // It exists, so the tool's statement does not give it the source's character set.
         let of = format!("SELECT DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {}", literal(database));
@@ -99,7 +101,8 @@ async fn definitions(
     exact: BTreeMap<String, Columns>,
     progress: &Progress,
 ) -> Result<Vec<String>> {
-    let (from, client) = (login::source_file(node, source).await?, login::cluster_user(node).await?);
+    let from = login::source_file(node, source).await?;
+    let client = login::cluster_user(node).await?;
     let (program, own) = dialect(node).dump;
     let all = ["--no-data", "--single-transaction", "--no-tablespaces", "--default-character-set=utf8mb4"];
     let mut args = vec![from.argument()];

@@ -116,7 +116,8 @@ pub(super) fn read_only(node: &Node, source: &Source, on: bool) -> String {
 
 /// Whoever may make MariaDB read-only can still write to it. The migration's own sessions select no database.
 async fn refuse_own_sessions(source: &Source, from: &mut Session) -> Result<()> {
-    let (user, database) = (literal(&source.user), literal(&source.database));
+    let user = literal(&source.user);
+    let database = literal(&source.database);
     let open = format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER = {user} AND DB = {database}");
     // The one of the checks may still be ending.
     for _ in 0..10 {

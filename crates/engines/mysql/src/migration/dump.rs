@@ -190,7 +190,9 @@ impl Dump {
         }
         let ends: Vec<usize> =
             statement.outermost().into_iter().filter(|at| statement.has(*at, &[","])).chain([statement.tokens.len()]).collect();
-        let (mut start, mut is_global, mut is_any_kept) = (1, false, false);
+        let mut start = 1;
+        let mut is_global = false;
+        let mut is_any_kept = false;
         for end in ends {
             let first = statement.token(start);
             is_global = first.is_any(&["GLOBAL", "PERSIST", "PERSIST_ONLY"]) || is_global && !first.is_any(&["SESSION", "LOCAL"]);
@@ -246,7 +248,8 @@ impl Dump {
 
 /// The note for a statement that only an administrator of the old server could run.
 fn of_the_server(statement: &Statement<'_>, kind: Option<usize>) -> Option<&'static str> {
-    let (verb, next) = (statement.token(0), statement.token(1));
+    let verb = statement.token(0);
+    let next = statement.token(1);
     let is_account = kind.is_some_and(|at| statement.token(at).is_any(&["USER", "ROLE"])) || statement.has(0, &["RENAME", "USER"]);
     let is_login = verb.is("SET") && next.is_any(&["PASSWORD", "ROLE", "DEFAULT"]);
     if is_account || is_login || verb.is_any(&["GRANT", "REVOKE"]) {

@@ -63,7 +63,8 @@ pub(super) async fn load(node: &Node, dump: &Path, progress: &Progress) -> Resul
         was_utf16: matches!(file.encoding, Encoding::Utf16Le | Encoding::Utf16Be),
         answers: Some(File::from(OwnedFd::from(answers))),
     };
-    let (home, only_innodb) = (upload.database.clone(), upload.only_innodb);
+    let home = upload.database.clone();
+    let only_innodb = upload.only_innodb;
     let loading = pipe::feed(node, &client, file.content, Dump::uploaded(dialect(node).vendor, upload), progress);
     let mut notes = cancellable(progress, "loading the dump", loading).await.map_err(with_advice)?.notes;
     notes.extend(warnings.await.map_err(Error::internal)??);
@@ -87,7 +88,10 @@ fn with_advice(error: Error) -> Error {
 
 /// Dumps turn strict mode off, so the server only warns where it changes a value: `Warning (Code 1265): Data truncated …`.
 fn changed_values(printed: impl Read) -> io::Result<Option<String>> {
-    let (mut printed, mut line, mut count, mut first) = (BufReader::new(printed), vec![], 0u64, None);
+    let mut printed = BufReader::new(printed);
+    let mut line = vec![];
+    let mut count = 0u64;
+    let mut first = None;
     // What a dump selects may be endless.
     while printed.by_ref().take(4096).read_until(b'\n', &mut line)? > 0 {
         let text = String::from_utf8_lossy(&line);
@@ -136,7 +140,8 @@ pub(super) async fn count(node: &Node) -> Result<Arrived> {
         "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE IN ('MRG_MyISAM', 'FEDERATED') FROM information_schema.TABLES \
          WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') AND TABLE_SCHEMA {USERS}"
     );
-    let (tables, mut rows) = (session.rows(DOING, &all).await?, 0);
+    let tables = session.rows(DOING, &all).await?;
+    let mut rows = 0;
     for table in &tables {
         // Tables of those two engines have no rows of their own.
         let [Some(database), Some(name), is_borrowed] = table.as_slice() else { continue };

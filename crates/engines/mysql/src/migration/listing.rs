@@ -23,7 +23,8 @@ pub(super) async fn each_event(
 ) -> Result<()> {
     while !part.is_empty() {
         let listing = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT {EVENTS_AT_ONCE}", literal(file), part.start);
-        let (begun, events) = (part.start, server.rows("reading its binary log", &listing).await?);
+        let begun = part.start;
+        let events = server.rows("reading its binary log", &listing).await?;
         let number = |event: &[Option<String>], column: usize| event.get(column)?.as_ref()?.parse::<u64>().ok().filter(|at| *at > 0);
         for (index, event) in events.iter().enumerate() {
             // Within a transaction, MariaDB tells only where events begin.

@@ -103,7 +103,8 @@ impl<'a> Follower<'a> {
     /// after the rows of the last note.
     async fn note_definitions(&mut self) -> Result<()> {
         let Some(before) = self.note(BEFORE_DEFINITIONS).await? else { return Ok(()) };
-        let (database, mut unnoted) = (&self.source.database, 0);
+        let database = &self.source.database;
+        let mut unnoted = 0;
         for (begin, end) in parts(&mut self.to, Some(before), None).await?.unwrap_or_default() {
             let count = |event: Event| {
                 unnoted = if event.kind == "Table_map" { 0 } else { unnoted + usize::from(changes_definition(&event, database)) };
@@ -127,7 +128,8 @@ impl<'a> Follower<'a> {
 
     /// Where changes of definitions end in this part of the source's log. An error if one of them cannot be followed.
     async fn definitions(&mut self, begin: &Place, end: u64) -> Result<Vec<Place>> {
-        let (database, mut ends) = (&self.source.database, vec![]);
+        let database = &self.source.database;
+        let mut ends = vec![];
         let collect = |event: Event| {
             ends.extend(changes_definition(&event, database).then(|| Place { at: event.end, ..begin.clone() }));
             unfollowed::refuse(&event, database)
@@ -143,7 +145,8 @@ impl<'a> Follower<'a> {
         if parts.is_empty() {
             return Ok(());
         }
-        let (from, client) = (login::source_file(self.node, self.source).await?, self.client().await?);
+        let from = login::source_file(self.node, self.source).await?;
+        let client = self.client().await?;
         let (program, own) = dialect(self.node).read_log;
         for (begin, end) in parts {
             if !self.definitions(&begin, end).await?.is_empty()
@@ -175,7 +178,8 @@ impl<'a> Follower<'a> {
     }
 
     async fn client(&mut self) -> Result<LoginFile> {
-        let (password, who) = (Secret::new(hex::encode(rand::random::<[u8; 16]>())), format!("{NAME}@localhost"));
+        let password = Secret::new(hex::encode(rand::random::<[u8; 16]>()));
+        let who = format!("{NAME}@localhost");
         let rights = dialect(self.node).to_replay_log;
         // In a grant, these two stand for any characters.
         let database = self.source.database.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%");

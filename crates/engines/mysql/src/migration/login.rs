@@ -59,7 +59,9 @@ pub(super) async fn source_file(node: &Node, source: &Source) -> Result<SourceFi
         (Vendor::MariaDb, SourceTls::Require) => "ssl\nskip-ssl-verify-server-cert".into(),
         (Vendor::MariaDb, SourceTls::Off) => "skip-ssl".into(),
     };
-    let (host, user, password) = (quoted(&host(source)), quoted(&source.user), quoted(source.password.reveal()));
+    let host = quoted(&host(source));
+    let user = quoted(&source.user);
+    let password = quoted(source.password.reveal());
     let lines = format!("[client]\nprotocol = tcp\nhost = {host}\nport = {}\nuser = {user}\npassword = {password}\n{tls}\n", source.port);
     Ok(SourceFile { login: LoginFile::with(node, lines).await?, _ca: ca })
 }

@@ -56,7 +56,8 @@ pub(super) async fn feed<F: Filter>(
     let comments = filter.keeps_comments().then(|| "--comments".into());
     let args = std::iter::once(login.argument()).chain(flags.map(String::from)).chain(warnings).chain(comments).collect();
     let client = Exec { timeout: LONG, ..tool(node, dialect(node).client, args)? };
-    let ((input, output), progress) = (io::pipe()?, progress.clone());
+    let (input, output) = io::pipe()?;
+    let progress = progress.clone();
     let passing = tokio::task::spawn_blocking(move || pass(from, &mut filter, output, &progress).map(|()| filter));
     // What a dump selects is of no interest, and may be endless.
     #[allow(clippy::disallowed_methods, reason = "a device")]
@@ -85,7 +86,9 @@ pub(super) async fn from_tool<F: Filter>(node: &Node, tool: Exec, login: &LoginF
 }
 
 fn pass(from: impl Read, filter: &mut impl Filter, to: impl Write, progress: &Progress) -> io::Result<()> {
-    let (mut from, mut to, mut line) = (BufReader::with_capacity(1 << 16, from), BufWriter::with_capacity(1 << 16, to), vec![]);
+    let mut from = BufReader::with_capacity(1 << 16, from);
+    let mut to = BufWriter::with_capacity(1 << 16, to);
+    let mut line = vec![];
     while from.by_ref().take(LONGEST).read_until(b'\n', &mut line)? > 0 {
         filter.line(&line, &mut to)?;
         progress.add(line.len() as u64);

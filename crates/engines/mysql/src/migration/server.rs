@@ -19,7 +19,8 @@ const SETTINGS: &str = "'sql_mode', 'old_mode', 'time_zone', 'system_time_zone',
 
 /// A sentence for each that differs.
 pub(super) async fn settings(there: &mut Session, here: &mut Session) -> Result<Vec<String>> {
-    let (theirs, ours) = (values(there).await?, values(here).await?);
+    let theirs = values(there).await?;
+    let ours = values(here).await?;
     let sentence = |(name, theirs): (&String, &String)| {
         let ours = ours.get(name).filter(|ours| *ours != theirs)?;
         Some(format!("the setting {name} is '{}' at the source and '{ours}' in the cluster", said(theirs)))

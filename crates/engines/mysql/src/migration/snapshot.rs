@@ -68,7 +68,8 @@ async fn begin_under_lock(from: &mut Session) -> Result<Option<Place>> {
 /// unless a long one is to be seen.
 async fn wait_for_statements(from: &mut Session) -> Result<()> {
     const LONG: &str = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE COMMAND IN ('Query', 'Execute') AND TIME > 10";
-    let (mut busy, deadline) = (in_use(from).await?, Instant::now() + QUIET_WITHIN);
+    let mut busy = in_use(from).await?;
+    let deadline = Instant::now() + QUIET_WITHIN;
     while !busy.is_empty() && Instant::now() < deadline {
         sleep(Duration::from_millis(20)).await;
         let now = in_use(from).await?;

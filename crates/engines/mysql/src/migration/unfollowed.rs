@@ -36,7 +36,8 @@ fn is_missed(text: &str, database: &str) -> bool {
     }
     let statement = text.strip_prefix("use `").and_then(|rest| rest.split_once("`; ")).map_or(text, |(_, statement)| statement);
     let is_of_a_name = |c: char| c.is_alphanumeric() || c == '_' || c == '$';
-    let (plain, name) = (statement.to_lowercase().replace(['`', '"'], ""), database.to_lowercase().replace(['`', '"'], ""));
+    let plain = statement.to_lowercase().replace(['`', '"'], "");
+    let name = database.to_lowercase().replace(['`', '"'], "");
     let qualifies = |at: usize| !plain[..at].ends_with(is_of_a_name) && plain[at + name.len()..].trim_start().starts_with('.');
     // Clients put comments before statements.
     let changes = statement.split(|c| !is_of_a_name(c)).any(|word| CHANGING.iter().any(|known| known.eq_ignore_ascii_case(word)));

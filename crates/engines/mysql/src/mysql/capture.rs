@@ -50,7 +50,8 @@ pub(super) async fn capture(node: &Node, gate: Option<Arc<dyn Gate>>, progress: 
     let is_replica = node.plan.peers.is_none() && status(&mut session).await?.is_some();
     let role = if is_replica { NodeRole::Replica } else { NodeRole::Primary };
     // All that was there now will be in the clone.
-    let (as_of, start) = (now(), position(node, &mut session).await?);
+    let as_of = now();
+    let start = position(node, &mut session).await?;
     let log = if gate.is_some() { Some(binary_log::current(&mut session).await?) } else { None };
     let before = counts::tables(&mut session).await?;
     let scratch = Scratch(scratch(&node.paths.root));
@@ -133,7 +134,8 @@ fn files_below(root: &Path) -> Result<Vec<Item>> {
     let mut next = 0;
     while next < items.len() {
         if items[next].metadata.is_dir() {
-            let (from, path) = (items[next].from.clone(), items[next].path.clone());
+            let from = items[next].from.clone();
+            let path = items[next].path.clone();
             for entry in files::read_dir(&from)? {
                 let name = entry?.file_name();
                 items.push(Item { is_scratch: true, ..Item::of(from.join(&name), path.join(&name))? });
@@ -233,7 +235,8 @@ impl Capture {
 
     fn entry(&self, item: Item) -> Result<Entry> {
         let Item { from, path, metadata, size, is_scratch } = item;
-        let (mode, mtime) = (metadata.mode() & 0o7777, modified(&metadata));
+        let mode = metadata.mode() & 0o7777;
+        let mtime = modified(&metadata);
         if metadata.is_dir() {
             return Ok(Entry { path, mode, mtime, kind: EntryKind::Dir });
         }
@@ -242,7 +245,8 @@ impl Capture {
         }
         // As it is called after a restore.
         let ticket = self.sums.file(restored(&path).unwrap_or(&path));
-        let (keeper, entry) = (self.keeper.clone(), path.clone());
+        let keeper = self.keeper.clone();
+        let entry = path.clone();
         let open = move || -> io::Result<Box<dyn Read + Send>> {
             let file = files::open(&from)?;
             if is_scratch {
@@ -264,7 +268,8 @@ impl Capture {
         let (Some(gate), Some(first)) = (&self.gate, &self.log) else { return Ok(items) };
         gate.pass()?;
         let as_of = now();
-        let (node, session) = (&self.node, &mut self.session);
+        let node = &self.node;
+        let session = &mut self.session;
         let point = async { Ok::<_, Error>((binary_log::since(session, first).await?, position(node, session).await?)) };
         let (logs, stop) = self.handle.block_on(point)?;
         gate.passed();

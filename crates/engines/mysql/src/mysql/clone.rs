@@ -124,7 +124,9 @@ impl Drop for Running {
         if self.has_ended {
             return;
         }
-        let (node, of, kill) = (self.node.clone(), self.of.clone(), format!("KILL {}", self.id));
+        let node = self.node.clone();
+        let of = self.of.clone();
+        let kill = format!("KILL {}", self.id);
         self.handle.spawn(async move {
             // Where the server is gone, so is the clone.
             if let Ok(mut session) = of.session(&node).await {

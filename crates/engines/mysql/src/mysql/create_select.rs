@@ -14,9 +14,11 @@ const BUFFER: usize = 1 << 16;
 
 /// Copies the output of `mysqlbinlog`.
 pub(super) fn split(from: impl Read, to: impl Write) -> io::Result<()> {
-    let (mut from, mut to) = (BufReader::with_capacity(BUFFER, from), BufWriter::with_capacity(BUFFER, to));
+    let mut from = BufReader::with_capacity(BUFFER, from);
+    let mut to = BufWriter::with_capacity(BUFFER, to);
     // A transaction is held back from its GTID up to its first rows.
-    let (mut head, mut line) = (vec![], vec![]);
+    let mut head = vec![];
+    let mut line = vec![];
     while from.read_until(b'\n', &mut line)? > 0 {
         if line.starts_with(GTID) || line.starts_with(b"BINLOG '") {
             to.write_all(&head)?;

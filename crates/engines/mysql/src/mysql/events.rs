@@ -88,7 +88,8 @@ pub(super) fn set(bytes: &[u8]) -> io::Result<String> {
     let cut = || io::Error::new(io::ErrorKind::InvalidData, "the set of earlier transactions is not readable");
     let number = |at: usize| bytes.get(at..at + 8).map(long);
     let servers = number(0).filter(|count| *count < 1 << 32).ok_or_else(cut)?;
-    let (mut at, mut all) = (8, vec![]);
+    let mut at = 8;
+    let mut all = vec![];
     for _ in 0..servers {
         let mut one = uuid(bytes.get(at..at + 16).ok_or_else(cut)?);
         let ranges = number(at + 16).ok_or_else(cut)?;

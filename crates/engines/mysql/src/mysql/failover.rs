@@ -126,7 +126,8 @@ pub(super) fn position_of(held: &Named, following: Option<&Named>) -> Position {
 
 /// Returns when the replica has applied all that it has received.
 async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
-    let (mut last, mut moved) = (None, Instant::now());
+    let mut last = None;
+    let mut moved = Instant::now();
     while let Some(status) = status(session).await? {
         let text = |key: &str| status.get(key).cloned().unwrap_or_default();
         let lacking = format!("SELECT GTID_SUBTRACT({}, @@GLOBAL.gtid_executed)", literal(&text("Retrieved_Gtid_Set")));

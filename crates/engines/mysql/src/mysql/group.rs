@@ -71,7 +71,8 @@ impl MultiPrimary for MySql {
         let mut session = admin(node).await?;
         let held = session.named(DOING, HELD).await?.unwrap_or_default();
         let members: Vec<Named> = session.try_rows(MEMBERS).await.map(|rows| rows.iter().map(by_name).collect()).unwrap_or_default();
-        let (is_online, others) = (stands(&members), connected(node, &members));
+        let is_online = stands(&members);
+        let others = connected(node, &members);
         let serves = is_online && held.get("refuses").is_some_and(|value| value == "0");
         let detail = (!serves).then(|| "it is not connected to a majority of the nodes, or is still catching up".into());
         Ok(Membership { serves, others, position: held.get("held").map(|set| position_of(node, transactions(set))), detail })
@@ -224,8 +225,13 @@ mod tests {
             let members: Vec<_> = states.iter().enumerate().map(|(n, state)| member(if n == 0 { "1" } else { "0" }, state)).collect();
             stands(&members)
         };
-        assert!(with(&["ONLINE"]) && with(&["ONLINE", "ONLINE", "UNREACHABLE"]) && with(&["ONLINE", "RECOVERING"]));
-        assert!(!with(&["ONLINE", "UNREACHABLE"]) && !with(&["OFFLINE"]) && !with(&["RECOVERING", "ONLINE", "ONLINE"]) && !with(&[]));
+        assert!(with(&["ONLINE"]));
+        assert!(with(&["ONLINE", "ONLINE", "UNREACHABLE"]));
+        assert!(with(&["ONLINE", "RECOVERING"]));
+        assert!(!with(&["ONLINE", "UNREACHABLE"]));
+        assert!(!with(&["OFFLINE"]));
+        assert!(!with(&["RECOVERING", "ONLINE", "ONLINE"]));
+        assert!(!with(&[]));
     }
 
     #[test]

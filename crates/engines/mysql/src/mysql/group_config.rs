@@ -50,6 +50,7 @@ pub(super) fn include(node: &Node) -> String {
 
 /// How a node logs in where it fetches what it lacks.
 pub(super) fn login(node: &Node) -> String {
-    let (user, password) = (literal(REPLICATION), literal(node.plan.accounts.replication.reveal()));
+    let user = literal(REPLICATION);
+    let password = literal(node.plan.accounts.replication.reveal());
     format!("CHANGE REPLICATION SOURCE TO SOURCE_USER = {user}, SOURCE_PASSWORD = {password} FOR CHANNEL 'group_replication_recovery'")
 }

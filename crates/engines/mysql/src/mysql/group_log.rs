@@ -60,7 +60,8 @@ enum Part {
 
 /// A crash of the server leaves a piece of a transaction, which it takes back.
 fn count(log: &Path, part: Part) -> io::Result<u64> {
-    let (mut all, mut is_open) = (0, false);
+    let mut all = 0;
+    let mut is_open = false;
     walk(log, (START, files::metadata(log)?.len()), &[QUERY, PREVIOUS], |event| {
         let body = &event.body[..event.body.len().saturating_sub(CHECKSUM)];
         let has_ended = match event.kind {

@@ -7,7 +7,8 @@ use mainstay_model::node::{Position, TRANSACTION_BYTES};
 
 /// How many transactions are in a set, and how many of them are of one server.
 fn count(set: &str, server: &str) -> (u64, u64) {
-    let (mut all, mut own) = (0, 0);
+    let mut all = 0;
+    let mut own = 0;
     for member in set.split(',') {
         let mut parts = member.trim().split(':');
         let uuid = parts.next().unwrap_or_default();
@@ -38,7 +39,8 @@ pub(super) fn written(set: &str) -> String {
 /// `7` or `7-9`
 fn numbers(text: &str) -> Option<u64> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (first.parse::<u64>().ok()?, last.parse::<u64>().ok()?);
+    let first = first.parse::<u64>().ok()?;
+    let last = last.parse::<u64>().ok()?;
     Some((last + 1).saturating_sub(first))
 }
 
@@ -59,7 +61,8 @@ pub(super) fn place(last: String, number: u64) -> Position {
 
 /// Bytes that a server lacks of a position, by the set of what is missing and by the set that it has.
 pub(super) fn missing(lacking: &str, held: &str, wanted: &Position) -> u64 {
-    let (lacking, held) = (count(lacking, "").0, count(held, "").0);
+    let lacking = count(lacking, "").0;
+    let held = count(held, "").0;
     (lacking * TRANSACTION_BYTES).max(wanted.bytes.saturating_sub(held * TRANSACTION_BYTES))
 }
 
@@ -84,10 +87,12 @@ mod tests {
 
     #[test]
     fn positions_compare_within_one_reign() {
-        let (first, later) = (position(&format!("{A}:1-5"), A), position(&format!("{A}:1-7"), A));
+        let first = position(&format!("{A}:1-5"), A);
+        let later = position(&format!("{A}:1-7"), A);
         assert_eq!((first.text.as_str(), first.behind(&later)), (&*format!("{A}:1-5"), Some(2 * TRANSACTION_BYTES)));
         // B took over after the seventh, and A wrote on.
-        let (promoted, old) = (position(&format!("{A}:1-7,\n{B}:1"), B), position(&format!("{A}:1-9"), A));
+        let promoted = position(&format!("{A}:1-7,\n{B}:1"), B);
+        let old = position(&format!("{A}:1-9"), A);
         assert_eq!((promoted.behind(&old), old.behind(&promoted)), (None, None));
         assert_eq!(position(&format!("{A}:1-7"), B).behind(&promoted), Some(TRANSACTION_BYTES), "its replica is one behind");
         // And back again.

@@ -46,7 +46,8 @@ fn rounds(password: &[u8], salt: &[u8]) -> Vec<u8> {
 
 /// Three bytes are four characters, in an order of its own.
 fn encoded(bytes: &[u8]) -> Vec<u8> {
-    let (mut text, mut at) = (vec![], [0, 10, 20]);
+    let mut text = vec![];
+    let mut at = [0, 10, 20];
     let mut push = |value: u32, characters: u32| text.extend((0..characters).map(|n| ALPHABET[(value >> (6 * n)) as usize & 63]));
     for _ in 0..10 {
         push(at.iter().fold(0, |all, n| (all << 8) | u32::from(bytes[*n])), 4);

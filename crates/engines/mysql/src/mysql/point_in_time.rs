@@ -119,7 +119,8 @@ async fn unlogged(node: &Node, session: &mut Session, logs: &Logs) -> Result<Str
 
 /// Those of earlier primaries stay, as their logs do. A reader finds the old file or the new one.
 fn note(spool: &Path, name: &str, unlogged: &str) -> Result<()> {
-    let (path, fresh) = (spool.join(name), spool.join("unlogged.new"));
+    let path = spool.join(name);
+    let fresh = spool.join("unlogged.new");
     let known = files::read_to_string(&path).unwrap_or_default();
     if unlogged.is_empty() || known.lines().any(|set| set == unlogged) {
         return Ok(());
@@ -202,7 +203,9 @@ fn union(sets: &[&str]) -> String {
 }
 
 fn plan(logs: Vec<PathBuf>, until: Time) -> Result<Plan> {
-    let (mut plan, mut before, mut ranges) = (Plan::default(), vec![], Ranges::default());
+    let mut plan = Plan::default();
+    let mut before = vec![];
+    let mut ranges = Ranges::default();
     for log in logs {
         let events = events::read(&log, START, files::metadata(&log)?.len())?;
         before.extend(events.before.filter(|set| !set.is_empty()));
@@ -289,13 +292,15 @@ mod tests {
         }
         assert_eq!(noted(spool.path()), "a:1-5,b:1,a:1-9");
         note(spool.path(), UNLOGGED, "c:1").unwrap();
-        assert!(noted(spool.path()).contains("c:1") && noted(spool.path()).contains("a:1-9"));
+        assert!(noted(spool.path()).contains("c:1"));
+        assert!(noted(spool.path()).contains("a:1-9"));
     }
 
     #[test]
     fn transactions_are_counted_through_all_logs() {
         let dir = archive();
-        let (path, size) = (dir.path().join("binlog.00000001"), log(1, 2, 4).len() as u64);
+        let path = dir.path().join("binlog.00000001");
+        let size = log(1, 2, 4).len() as u64;
         let whole = Unlogged(10).read(&path, START, size, None).unwrap();
         assert_eq!((whole.from, whole.last), (Some(12), Some(place(format!("{A}:6"), 16))));
         let nothing_new = Unlogged(10).read(&path, size, size, Some(16)).unwrap();

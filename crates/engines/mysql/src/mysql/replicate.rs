@@ -89,7 +89,8 @@ pub(super) async fn join_group(node: &Node, member: &Upstream, progress: &Progre
 async fn copy(node: &Node, upstream: &Upstream, progress: &Progress) -> Result<PathBuf> {
     refuse_other_host(node, upstream).await?;
     progress.say(&format!("copying the data of {}", upstream.name));
-    let (fresh, of) = (sibling(&node.paths.data, ".new"), Of::Upstream(upstream.clone()));
+    let fresh = sibling(&node.paths.data, ".new");
+    let of = Of::Upstream(upstream.clone());
     if node.isolation.sandbox.is_none() {
         clone_to(node, &of, &fresh, progress).await?;
     } else {

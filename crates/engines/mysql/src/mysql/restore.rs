@@ -133,7 +133,8 @@ impl Restore for SummedRestore {
 
     async fn prepare(&self, facts: &Facts) -> Result<Vec<Check>> {
         same_series(&self.node, facts)?;
-        let (data, files) = (self.node.paths.data.clone(), self.files.clone());
+        let data = self.node.paths.data.clone();
+        let files = self.files.clone();
         give_to(&self.node, &data).await?;
         let compared = tokio::task::spawn_blocking(move || compare(&data, &files)).await;
         Ok(vec![compared.map_err(mainstay_model::Error::internal)??])

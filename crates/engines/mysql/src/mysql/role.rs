@@ -169,7 +169,8 @@ mod tests {
     fn a_replica_starts_to_follow_last() {
         let password = Secret::new("a'b");
         let all = statements(&Role::ReplicaOf { address: "127.64.0.1".parse().unwrap(), port: 3306, password: &password });
-        assert!(all[0].contains("SOURCE_HOST = '127.64.0.1'") && all[0].contains("SOURCE_PASSWORD = 'a''b'"));
+        assert!(all[0].contains("SOURCE_HOST = '127.64.0.1'"));
+        assert!(all[0].contains("SOURCE_PASSWORD = 'a''b'"));
         assert_eq!(all.last().map(String::as_str), Some(START));
         assert!(!statements(&Role::Primary).iter().any(|s| s.contains(START)));
     }

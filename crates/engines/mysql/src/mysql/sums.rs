@@ -139,8 +139,10 @@ pub(super) fn compare(data: &Path, written: &WrittenFiles) -> Result<Check> {
 }
 
 fn sum_of(path: &Path) -> io::Result<(u32, u64)> {
-    let (mut file, mut piece) = (files::open(path)?, vec![0; 1 << 20]);
-    let (mut sum, mut size) = (0, 0);
+    let mut file = files::open(path)?;
+    let mut piece = vec![0; 1 << 20];
+    let mut sum = 0;
+    let mut size = 0;
     loop {
         let read = file.read(&mut piece)?;
         if read == 0 {

@@ -100,8 +100,10 @@ impl Changed {
              WHERE relforknumber = 0
              GROUP BY 1, 2, 3, 4, 5";
         let doing = "reading the changes since the previous backup";
-        let (timeline, piece) = (i64::from(timeline), i64::try_from(self.shape.piece).unwrap_or(i64::MAX));
-        let (start, end) = (lsn(start), lsn(end));
+        let timeline = i64::from(timeline);
+        let piece = i64::try_from(self.shape.piece).unwrap_or(i64::MAX);
+        let start = lsn(start);
+        let end = lsn(end);
         let arguments: [&(dyn tokio_postgres::types::ToSql + Sync); 4] = [&timeline, &start, &end, &piece];
         let rows = session.query_raw(CONTENTS, arguments).await.map_err(sql(doing))?;
         pin_mut!(rows);
@@ -142,8 +144,10 @@ impl Changed {
         if self.databases.contains(&relation.database) || !size.is_multiple_of(block_bytes) || size > segment * block_bytes {
             return None;
         }
-        let (first, bytes) = (number * segment, piece * block_bytes);
-        let (count, whole_before) = (size.div_ceil(bytes), before / bytes);
+        let first = number * segment;
+        let bytes = piece * block_bytes;
+        let count = size.div_ceil(bytes);
+        let whole_before = before / bytes;
         let mut read: BTreeSet<u64> = BTreeSet::new();
         if let Some(fate) = self.fates.get(&relation) {
             if fate.limit.is_some_and(|limit| limit <= first) {
@@ -172,7 +176,9 @@ async fn covering(session: &Session, stretch: Stretch) -> Result<Option<Vec<(u64
          ORDER BY start_lsn";
     let deadline = Instant::now() + SUMMARY_TIMEOUT;
     loop {
-        let (timeline, from, to) = (i64::from(stretch.timeline), lsn(stretch.from), lsn(stretch.to));
+        let timeline = i64::from(stretch.timeline);
+        let from = lsn(stretch.from);
+        let to = lsn(stretch.to);
         let rows = session.query(SUMMARIES, &[&timeline, &from, &to]).await.map_err(sql("looking for WAL summaries"))?;
         let mut all: Vec<(u64, u64)> = vec![];
         for row in rows {

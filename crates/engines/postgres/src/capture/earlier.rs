@@ -86,7 +86,8 @@ impl Earlier {
 
     /// The pieces of a file that have to be read, where those are not nearly all.
     pub fn part(&self, found: &Found) -> Option<Part> {
-        let (changed, size) = (self.changed.as_ref()?, found.metadata.len());
+        let changed = self.changed.as_ref()?;
+        let size = found.metadata.len();
         let held = self.known.base.files.get(&Path::new("data").join(&found.path))?;
         let old = self.lines.get(found.path.to_str()?)?.pieces.clone()?;
         let piece = self.pieces.piece;
@@ -100,7 +101,8 @@ impl Earlier {
     /// The line of a file that is as it was.
     pub fn same(&self, found: &Found) -> Option<&Line> {
         let held = self.known.base.files.get(&Path::new("data").join(&found.path))?;
-        let (size, changed) = (found.metadata.len(), modified(&found.metadata));
+        let size = found.metadata.len();
+        let changed = modified(&found.metadata);
         let settled = changed < self.captured.began_at.plus_seconds(-GRAIN_SECONDS);
         let line = self.lines.get(found.path.to_str()?)?;
         (settled && held.size == size && held.mtime == changed && line.size == size && line.sum != Sum::default()).then_some(line)

@@ -178,7 +178,8 @@ async fn end(session: &Session, begun: &Begun) -> Result<(u64, String)> {
 
 /// The WAL from the first needed byte to the last, and the histories of all timelines.
 fn log(pg_wal: &Path, begun: &Begun, stop: u64) -> Result<BTreeMap<PathBuf, Item>> {
-    let (size, mut items) = (begun.segment_size, BTreeMap::new());
+    let size = begun.segment_size;
+    let mut items = BTreeMap::new();
     for number in begun.start / size..=(stop - 1) / size {
         let name = segment_name(begun.timeline, number, size);
         let file = pg_wal.join(&name);

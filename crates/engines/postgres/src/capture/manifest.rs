@@ -29,7 +29,8 @@ pub(super) fn render(files: &[Line], range: &Range) -> String {
             file.sum.hex,
         );
     }
-    let (start, stop) = (lsn(range.start), lsn(range.stop));
+    let start = lsn(range.start);
+    let stop = lsn(range.stop);
     let _ = write!(
         out,
         "],\n\"WAL-Ranges\": [\n{{ \"Timeline\": {}, \"Start-LSN\": \"{start}\", \"End-LSN\": \"{stop}\" }}\n],\n",

@@ -69,7 +69,8 @@ struct Begun {
 
 impl Begun {
     async fn now(node: &Node, session: &Session) -> Result<Begun> {
-        let (doing, at) = ("starting a backup", now());
+        let doing = "starting a backup";
+        let at = now();
         let standing = Standing::look(session).await.map_err(sql(doing))?;
         let slot = format!("mainstay_backup_{:016x}", rand::random::<u64>());
         const HOLD: &str = "SELECT FROM pg_create_physical_replication_slot($1, true, true)";

@@ -172,7 +172,9 @@ mod tests {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(content).unwrap();
         let pages = Pages { ledger: ledger.clone(), path: "base/5/7".into(), size: PAGE, first, start: 1000 };
-        let (mut judged, mut out, mut buf) = (Judged::new(file).judging(Some(pages)), vec![], vec![0; 10_007]);
+        let mut judged = Judged::new(file).judging(Some(pages));
+        let mut out = vec![];
+        let mut buf = vec![0; 10_007];
         while let n @ 1.. = judged.read_at(&mut buf, out.len() as u64).unwrap() {
             out.extend_from_slice(&buf[..n]);
         }

@@ -62,7 +62,8 @@ impl AllPieces {
             return None;
         }
         let mut left = body.strip_prefix(MAGIC)?;
-        let (piece, count) = (take_u64(&mut left)?, take_u64(&mut left)?);
+        let piece = take_u64(&mut left)?;
+        let count = take_u64(&mut left)?;
         let mut files = BTreeMap::new();
         for _ in 0..count {
             let length = u32::from_le_bytes(take(&mut left, 4)?.try_into().ok()?) as usize;

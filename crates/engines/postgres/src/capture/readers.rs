@@ -109,7 +109,8 @@ impl Patched {
         let left = stretches.iter().map(|r| r.end - r.start).sum();
         pieces.size = line.size;
         pieces.sums.resize(usize::try_from(line.size.div_ceil(piece)).unwrap_or_default(), 0);
-        let (changed, numbers) = (Stretches::new(file, stretches), numbers.into_iter());
+        let changed = Stretches::new(file, stretches);
+        let numbers = numbers.into_iter();
         let mut reader = Patched { changed, numbers, piece, summing: Summing::new(piece), left, line, pieces, ticket };
         reader.finish_if_read();
         reader
@@ -251,7 +252,8 @@ mod tests {
             Measured::new(file(content), Path::new("f"), 4, 0, fill, ledger.ticket("f")).read_to_end(&mut out).unwrap();
             assert_eq!(out, wanted);
         }
-        assert!(ledger.idle_within(Duration::ZERO) && ledger.failure().is_none());
+        assert!(ledger.idle_within(Duration::ZERO));
+        assert!(ledger.failure().is_none());
         assert_eq!(ledger.take_lines()[0].sum, Sum::crc32c(crc32c::crc32c(b"abcd")));
         assert!(Measured::new(file(b"ab"), Path::new("f"), 4, 0, false, ledger.ticket("f")).read_to_end(&mut vec![]).is_err());
         assert!(ledger.failure().is_some());
@@ -279,13 +281,15 @@ mod tests {
         read(b"abcd");
         assert!(ledger.failure().is_none());
         read(b"abcX");
-        assert!(ledger.is_of_the_earlier() && ledger.failure().unwrap().contains("base/1/2"));
+        assert!(ledger.is_of_the_earlier());
+        assert!(ledger.failure().unwrap().contains("base/1/2"));
     }
 
     #[test]
     fn a_file_read_in_part_has_the_checksum_of_the_whole() {
         let ledger = Arc::new(Ledger::default());
-        let (old, new) = (b"aaaabbbbccccdd".as_slice(), b"aaaaBBBBccccDDDDE".as_slice());
+        let old = b"aaaabbbbccccdd".as_slice();
+        let new = b"aaaaBBBBccccDDDDE".as_slice();
         let mut whole = vec![];
         Measured::new(file(old), Path::new("f"), 14, 0, true, ledger.ticket("f")).in_pieces(Some(4)).read_to_end(&mut whole).unwrap();
         let earlier = ledger.take_lines().remove(0);
@@ -299,7 +303,8 @@ mod tests {
         // Nothing of it changed, and it is not even looked at.
         drop(Patched::new(file(b""), Line { size: 14, ..line }, pieces, 4, vec![], ledger.ticket("f")));
         assert_eq!(ledger.take_lines()[0].sum.hex, hex::encode(crc32c::crc32c(old).to_le_bytes()));
-        assert!(ledger.idle_within(Duration::ZERO) && ledger.failure().is_none());
+        assert!(ledger.idle_within(Duration::ZERO));
+        assert!(ledger.failure().is_none());
     }
 
     #[test]

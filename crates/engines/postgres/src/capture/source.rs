@@ -205,7 +205,8 @@ impl Capture {
     }
 
     fn entry(&self, found: Found) -> Result<Entry> {
-        let (mode, mtime) = (found.metadata.mode() & 0o7777, modified(&found.metadata));
+        let mode = found.metadata.mode() & 0o7777;
+        let mtime = modified(&found.metadata);
         let path = Path::new("data").join(&found.path);
         if found.metadata.is_dir() {
             return Ok(dir_entry(path, mode, mtime));
@@ -229,11 +230,14 @@ impl Capture {
 
     /// A relation of which only the changed pieces are read.
     fn in_part(&self, found: Found, part: Part, mode: u32, mtime: Time) -> Entry {
-        let (size, changed) = (found.metadata.len(), stretches(part.numbers.iter().copied(), part.piece, found.metadata.len()));
+        let size = found.metadata.len();
+        let changed = stretches(part.numbers.iter().copied(), part.piece, found.metadata.len());
         let keep = Keep::Except(changed);
         self.ledger.spared(keep.bytes(size));
-        let (full, path) = (self.node.paths.data.join(&found.path), found.path.to_string_lossy().into_owned());
-        let (ticket, pages) = (self.ledger.ticket(&path), self.pages(&found.path));
+        let full = self.node.paths.data.join(&found.path);
+        let path = found.path.to_string_lossy().into_owned();
+        let ticket = self.ledger.ticket(&path);
+        let pages = self.pages(&found.path);
         let line = Line { path, size, modified: found.metadata.mtime(), sum: Sum::default(), pieces: None };
         let open =
             move || match files::open(&full) {
@@ -252,7 +256,8 @@ impl Capture {
     /// Relations are opened when their turn comes. The few files that are replaced as a whole are
     /// opened now, so that size and content are of the same file.
     fn opener(&self, entry: &Path, found: Found, same: Option<Line>) -> Result<(u64, Opener)> {
-        let (keeper, entry) = (self.keeper.clone(), entry.to_owned());
+        let keeper = self.keeper.clone();
+        let entry = entry.to_owned();
         let kept = move |file, size| match keeper {
             Some(keeper) => keeper.keep(&entry, file, size),
             None => file,
@@ -268,7 +273,9 @@ impl Capture {
             let reader = Measured::new(file, &found.path, metadata.len(), metadata.mtime(), false, ticket).wanting(wanted);
             return Ok((metadata.len(), Box::new(move || Ok(Box::new(reader)))));
         }
-        let (size, mtime, pages) = (found.metadata.len(), found.metadata.mtime(), self.pages(&found.path));
+        let size = found.metadata.len();
+        let mtime = found.metadata.mtime();
+        let pages = self.pages(&found.path);
         let open = move || match files::open(&full) {
             Ok(file) => {
                 let reader = Measured::new(kept(file, size), &found.path, size, mtime, true, ticket).wanting(wanted).in_pieces(piece);
@@ -285,7 +292,8 @@ impl Capture {
 
     /// How the pages of a file are judged; `None` where they bear no checksums.
     fn pages(&self, path: &Path) -> Option<Pages> {
-        let (begun, segment) = (&self.begun, pages::segment(path).filter(|_| self.begun.checksums == "on")?);
+        let begun = &self.begun;
+        let segment = pages::segment(path).filter(|_| self.begun.checksums == "on")?;
         let size = usize::try_from(begun.block_bytes).ok().filter(|size| size.is_power_of_two())?;
         let first = u32::try_from(begun.segment_blocks).unwrap_or(u32::MAX).wrapping_mul(segment);
         Some(Pages { ledger: self.ledger.clone(), path: path.to_string_lossy().into_owned(), size, first, start: begun.start })

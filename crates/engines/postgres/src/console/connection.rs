@@ -121,7 +121,8 @@ impl Wire {
         match &message {
             Message::ReadyForQuery(ready) => self.status = ready.status(),
             Message::ParameterStatus(set) => {
-                let (name, value) = (set.name().map_err(lost)?, set.value().map_err(lost)?);
+                let name = set.name().map_err(lost)?;
+                let value = set.value().map_err(lost)?;
                 self.settings.insert(name.into(), value.into());
             }
             _ => {}

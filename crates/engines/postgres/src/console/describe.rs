@@ -107,7 +107,8 @@ mod tests {
         assert_eq!((of(0), of(99)), (None, None));
         let long = format!("SELECT {} x", "1,".repeat(300));
         let p = place(&long, 608).unwrap();
-        assert!(p.text.chars().count() <= EXCERPT && p.text.chars().nth(p.column as usize - 1) == Some(' '), "{p:?}");
+        assert!(p.text.chars().count() <= EXCERPT, "{p:?}");
+        assert!(p.text.chars().nth(p.column as usize - 1) == Some(' '), "{p:?}");
     }
 
     #[test]

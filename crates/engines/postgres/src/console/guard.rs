@@ -90,7 +90,8 @@ fn touches_login(rest: &[&str]) -> bool {
 fn words(statement: &str) -> Vec<String> {
     /// Enough for what is looked for.
     const MOST: usize = 400;
-    let (mut words, mut chars) = (Vec::new(), statement.chars().peekable());
+    let mut words = Vec::new();
+    let mut chars = statement.chars().peekable();
     while let Some(c) = chars.next() {
         match c {
             '\'' => skip_to(&mut chars, '\''),
@@ -118,7 +119,8 @@ fn skip_to(chars: &mut impl Iterator<Item = char>, end: char) {
 }
 
 fn skip_comment(chars: &mut impl Iterator<Item = char>) {
-    let (mut depth, mut before) = (1, ' ');
+    let mut depth = 1;
+    let mut before = ' ';
     chars.next();
     for c in chars {
         match (before, c) {

@@ -41,7 +41,8 @@ impl Console for Postgres {
     }
 
     async fn open(&self, node: &Node) -> Result<Box<dyn Conversation>> {
-        let (user, database) = (&node.plan.accounts.user, own_database(node).to_string());
+        let user = &node.plan.accounts.user;
+        let database = own_database(node).to_string();
         let (wire, cancel) = log_in(node, &database).await?;
         let writable = wire.setting("in_hot_standby").is_none_or(|v| v == "off");
         let opened = ConsoleOpened {
@@ -66,7 +67,8 @@ impl Console for Postgres {
 }
 
 async fn log_in(node: &Node, database: &str) -> Result<(Wire, Cancel)> {
-    let (user, address) = (&node.plan.accounts.user, (node.plan.address, port(node)).into());
+    let user = &node.plan.accounts.user;
+    let address = (node.plan.address, port(node)).into();
     connection::connect(&connection::Login { address, user: &user.user, database, password: &user.password, whom: &node.plan.name }).await
 }
 

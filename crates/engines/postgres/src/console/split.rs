@@ -44,7 +44,8 @@ impl Splitter {
     /// One more line, and the statements that are whole with it.
     pub fn line(&mut self, line: &str) -> Vec<String> {
         let chars: Vec<char> = line.chars().chain(['\n']).collect();
-        let (mut at, mut whole) = (0, Vec::new());
+        let mut at = 0;
+        let mut whole = Vec::new();
         while at < chars.len() {
             let taken = self.step(&chars[at..]);
             self.text.extend(&chars[at..at + taken]);
@@ -69,7 +70,9 @@ impl Splitter {
     /// The words, quoted texts and signs of a statement, without spaces and comments, as ranges of its bytes.
     pub fn tokens(&self, statement: &str) -> impl Iterator<Item = Range<usize>> + use<> {
         let mut reader = Splitter { has_escapes: self.has_escapes, ..Splitter::default() };
-        let (chars, mut at, mut byte) = (statement.chars().collect::<Vec<_>>(), 0, 0);
+        let chars = statement.chars().collect::<Vec<_>>();
+        let mut at = 0;
+        let mut byte = 0;
         std::iter::from_fn(move || {
             let mut start = byte;
             reader.has_code = false;

@@ -66,7 +66,9 @@ async fn export_hypertable(source: &Node, session: &Session, table: &Table, outp
             vec![format!("--table={}", qualified(&table.schema, &table.name)), format!("--section={name}"), "--encoding=UTF8".into()];
         dump(source, args, None)
     };
-    let (before, after, name) = (section("pre-data").await?, section("post-data").await?, quoted(table));
+    let before = section("pre-data").await?;
+    let after = section("post-data").await?;
+    let name = quoted(table);
     let convert = format!("SELECT create_hypertable({}, 'TIME_COLUMN', migrate_data => true);", literal(&name)).replace(['\n', '\r'], " ");
     let first = format!("-- The rows of a hypertable, in a plain table. To make it a hypertable again, run:\n-- {convert}\n");
     write(&output, format!("{first}{before}COPY {name} ({columns}) FROM stdin;\n")).await?;

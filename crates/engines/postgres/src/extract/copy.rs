@@ -44,8 +44,10 @@ struct Sides<'a> {
 }
 
 pub(super) async fn copy(source: &Node, target: &Node, part: &Part, table: &str, progress: &Progress) -> Result<Copied> {
-    let (stage, database) = (part.stage.as_str(), database(target, part));
-    let (there, here) = (admin_named(source, database).await?, admin_named(target, database).await?);
+    let stage = part.stage.as_str();
+    let database = database(target, part);
+    let there = admin_named(source, database).await?;
+    let here = admin_named(target, database).await?;
     let origin = set_apart(&there, part, table).await?;
     detach_partition(source, &there, database, stage).await?;
     let interrupted = format!("DROP SCHEMA IF EXISTS {}, {} CASCADE", ident(stage), ident(&links::attaching(part)));
@@ -127,7 +129,8 @@ async fn set_apart(session: &Session, part: &Part, typed: &str) -> Result<Origin
         parents: Parent::all_of(session, table.id).await?,
         elsewhere: first_column(&elsewhere)?,
     };
-    let (stage, mark) = (ident(&part.stage), ident(&before));
+    let stage = ident(&part.stage);
+    let mark = ident(&before);
     let mut statements = vec![
         format!("CREATE SCHEMA {stage}"),
         format!("COMMENT ON SCHEMA {stage} IS {}", literal(&table.schema)),

@@ -65,8 +65,10 @@ pub(super) async fn plan_attaching(
     parents: &[Parent],
 ) -> Result<Vec<String>> {
     const DOING: &str = "attaching the copy";
-    let (staged, place) = (qualified(&part.stage, table.1), qualified(table.0, table.1));
-    let (mut planned, mut left_out) = (vec![], vec![]);
+    let staged = qualified(&part.stage, table.1);
+    let place = qualified(table.0, table.1);
+    let mut planned = vec![];
+    let mut left_out = vec![];
     for parent in parents {
         let tried = owner.batch_execute(&format!("BEGIN; SET LOCAL lock_timeout = '10s'; {}", parent.attach(&staged))).await;
         owner.batch_execute("ROLLBACK").await.map_err(sql(DOING))?;

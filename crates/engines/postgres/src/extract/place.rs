@@ -82,7 +82,8 @@ pub(super) async fn publish(target: &Node, part: &Part) -> Result<()> {
 
 /// Everybody sees the old table until the commit, and the new one from then on. The reply is its full name.
 async fn give_name(session: &Session, part: &Part) -> Result<String> {
-    let (stage, old) = (part.stage.as_str(), replaced(part));
+    let stage = part.stage.as_str();
+    let old = replaced(part);
     let gone = || Error::conflict(ErrorCode::CopyGone, "the copy was deleted before it got its name");
     let schema = note(session, stage).await?.ok_or_else(gone)?;
     let (table, name) = only_table(session, stage).await?.ok_or_else(gone)?;
@@ -153,7 +154,8 @@ async fn renames(session: &Session, stage: &str, schema: &str) -> Result<Vec<Str
 
 pub(super) async fn withdraw(target: &Node, part: &Part) -> Result<()> {
     let session = admin_named(target, database(target, part)).await?;
-    let (stage, old) = (part.stage.as_str(), replaced(part));
+    let stage = part.stage.as_str();
+    let old = replaced(part);
     let mut statements = vec![];
     if let Some(place) = note(&session, &old).await? {
         let schema = note(&session, stage).await?.unwrap_or_else(|| "public".into());

@@ -76,7 +76,8 @@ impl Transfer<'_> {
         let writing = writer(write, self.target, &login, options).run_on(self.target, Streams { input: Some(from), output: None });
         let (read, written) = tokio::join!(reading, writing);
         remove_file(&login).await?;
-        let (read, written) = (read?, written?);
+        let read = read?;
+        let written = written?;
         // Where the second gives up, the first can write no more: what it says then says little.
         if written.status == 0 && read.status != 0 {
             return Err(Error::failed(ErrorCode::ToolFailed, format!("pg_dump of the backup failed: {}", last_words(&read))));
@@ -155,6 +156,7 @@ mod tests {
                     Command was: ALTER TABLE ONLY s.orders\n    ADD CONSTRAINT x FOREIGN KEY (c) REFERENCES public.customers(id);\n\
                     pg_restore: warning: errors ignored on restore: 1\n";
         assert_eq!(errors(said), ["relation \"public.customers\" does not exist"]);
-        assert!(!is_full(said) && is_full("ERROR:  could not extend file \"base/5/1\": No space left on device"));
+        assert!(!is_full(said));
+        assert!(is_full("ERROR:  could not extend file \"base/5/1\": No space left on device"));
     }
 }

@@ -51,8 +51,10 @@ pub(super) async fn check(target: &Node, part: &Part) -> Result<()> {
 }
 
 pub(super) async fn copy(source: &Node, target: &Node, part: &Part, progress: &Progress) -> Result<Copied> {
-    let (stage, name) = (part.stage.as_str(), database(target, part));
-    let (there, here) = (admin(source).await?, admin(target).await?);
+    let stage = part.stage.as_str();
+    let name = database(target, part);
+    let there = admin(source).await?;
+    let here = admin(target).await?;
     const BOTH: &str = "SELECT datname::text FROM pg_database WHERE datname IN ($1::text, $2::text)";
     let row = there.query_opt(BOTH, &[&name, &stage]).await.map_err(sql("looking for the database"))?;
     let found: String = row.ok_or_else(|| Error::not_found("database", name).with_field("database"))?.cell(0)?;
@@ -71,7 +73,8 @@ pub(super) async fn copy(source: &Node, target: &Node, part: &Part, progress: &P
     Transfer { source, target, database: stage, schema: stage }.whole().await?;
     progress.say("comparing the rows");
     let (rows, notes) = rows::compare(source, target, stage, None).await?;
-    let (there, here) = (admin_named(source, stage).await?, admin_named(target, stage).await?);
+    let there = admin_named(source, stage).await?;
+    let here = admin_named(target, stage).await?;
     rows::compare_large_objects(&there, &here).await?;
     left_out.extend(notes);
     left_out.extend(listed(&there, "listing what a copy lacks", LOST).await?);
@@ -135,7 +138,8 @@ async fn leave_extensions(there: &Session, here: &Session) -> Result<Vec<String>
 pub(super) async fn place(target: &Node, part: &Part, placing: Placing) -> Result<()> {
     const MARKED: &str =
         "SELECT datname::text FROM pg_database WHERE shobj_description(oid, 'pg_database') = $1::text AND datname <> $1::text";
-    let (session, stage) = (admin(target).await?, part.stage.as_str());
+    let session = admin(target).await?;
+    let stage = part.stage.as_str();
     let row = session.query_opt(MARKED, &[&stage]).await.map_err(sql("looking for the copied database"))?;
     let published: Option<String> = row.map(|row| row.cell(0)).transpose()?;
     let statements = match (placing, published) {

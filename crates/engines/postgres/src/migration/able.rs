@@ -174,7 +174,8 @@ mod tests {
     fn what_cannot_be_followed_is_copied_with_a_pause() {
         let paused = |paused_bytes| Able { paused: vec!["large objects".into()], paused_bytes, ..able() };
         assert_eq!(judge(&paused(MOST_PAUSED_BYTES), 13).result, CheckResult::Ok);
-        assert!(delays(&able()).is_empty() && delays(&paused(1))[0].detail.contains("1 MB are copied while writes pause: large objects"));
+        assert!(delays(&able()).is_empty());
+        assert!(delays(&paused(1))[0].detail.contains("1 MB are copied while writes pause: large objects"));
         for (able, major, why) in [
             (able(), 12, "too old"),
             (Able { wal_level: "replica".into(), ..able() }, 17, "wal_level is replica"),
@@ -186,7 +187,8 @@ mod tests {
             (paused(MOST_PAUSED_BYTES + 1), 17, "large objects"),
         ] {
             let check = judge(&able, major);
-            assert!(check.result == CheckResult::Warning && check.detail.contains(why), "{check:?}");
+            assert!(check.result == CheckResult::Warning, "{check:?}");
+            assert!(check.detail.contains(why), "{check:?}");
         }
     }
 }

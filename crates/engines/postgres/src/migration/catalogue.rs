@@ -144,7 +144,8 @@ pub(super) async fn stamp(session: &mut Dialogue) -> Result<String> {
 
 /// One sentence for each kind of thing that differs. Without `of_objects`, only for what [`stamp`] does not notice.
 pub(super) async fn notes(node: &Node, sides: &mut Sides, of_objects: bool) -> Result<Vec<String>> {
-    let (mut listed, mut never) = (Listed::new(), Vec::<(String, String)>::new());
+    let mut listed = Listed::new();
+    let mut never = Vec::<(String, String)>::new();
     if of_objects {
         let (theirs, ours) = sides.read::<Vec<Object>>(&(with_objects() + &DEFINED.replace("{ours}", OURS))).await?;
         listed = differences(&theirs, &ours);

@@ -189,7 +189,8 @@ fn versions(source: u32, target: u32) -> MigrationCheck {
 /// A dump may be anybody's, but its owner chose it.
 fn tools(version: &str, is_build: bool, has_source: bool) -> MigrationCheck {
     let key = version_key(version);
-    let (major, minor) = (key.first().copied().unwrap_or_default(), key.get(1).copied().unwrap_or_default());
+    let major = key.first().copied().unwrap_or_default();
+    let minor = key.get(1).copied().unwrap_or_default();
     let since = SAFE_TOOLS.iter().find(|(of, _)| *of == major).map_or(0, |(_, since)| *since);
     let update = match is_build {
         true => format!(
@@ -208,12 +209,14 @@ fn tools(version: &str, is_build: bool, has_source: bool) -> MigrationCheck {
 }
 
 fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
-    let (database, user) = (shown(&source.database), shown(&source.user));
+    let database = shown(&source.database);
+    let user = shown(&source.user);
     let mut checks = vec![];
     if facts.standby {
         checks.push(MigrationCheck::stop("primary", "the source is a replica", "use the address of its primary"));
     } else if let Some(owner) = &facts.owned_by {
-        let (found, owner) = (format!("{user} does not own the database {database}, so its writes cannot be stopped"), shown(owner));
+        let found = format!("{user} does not own the database {database}, so its writes cannot be stopped");
+        let owner = shown(owner);
         checks.push(MigrationCheck::stop("owner", found, &format!("log in as {owner}, or run: GRANT {owner} TO {user}")));
     }
     if !facts.unreadable.is_empty() {
@@ -265,7 +268,8 @@ fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
 }
 
 async fn extensions(node: &Node, used: &[Used]) -> Result<Vec<MigrationCheck>> {
-    let (here, known) = (creatable(node).await?, Postgres::PLAIN.list(node, None).await?);
+    let here = creatable(node).await?;
+    let known = Postgres::PLAIN.list(node, None).await?;
     let hint = |name: &str| known.iter().find(|e| e.name == name).and_then(|e| e.install_hint.clone());
     let one = |e: &Used| {
         let name = shown(&e.name);
@@ -316,7 +320,8 @@ async fn empty_target(node: &Node) -> Result<MigrationCheck> {
 pub(super) async fn empty(node: &Node) -> Result<()> {
     const DOING: &str = "emptying the database of the cluster";
     const PUBLIC: &str = "CREATE SCHEMA IF NOT EXISTS public AUTHORIZATION pg_database_owner; GRANT USAGE ON SCHEMA public TO PUBLIC";
-    let (admin, user) = (target(node).await?, &node.plan.accounts.user.user);
+    let admin = target(node).await?;
+    let user = &node.plan.accounts.user.user;
     // A statement goes on after its tool was killed, and holds its locks.
     let end_statements = format!(
         "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity

@@ -118,7 +118,8 @@ impl Comparison {
     /// `which` is a condition on the table `c` in the schema `n`.
     pub async fn tables(&mut self, which: &str) -> Result<()> {
         let (theirs, ours) = self.sides.read::<Vec<(Name, Table)>>(&tables(which)).await?;
-        let (theirs, ours) = (BTreeMap::from_iter(theirs), BTreeMap::from_iter(ours));
+        let theirs = BTreeMap::from_iter(theirs);
+        let ours = BTreeMap::from_iter(ours);
         for (name, table) in &theirs {
             let Some(here) = ours.get(name) else {
                 self.differences.push(format!("{} is missing", displayed(name)));
@@ -206,7 +207,8 @@ mod tests {
     #[test]
     fn the_parts_of_a_table_leave_no_page_out() {
         let columns = serde_json::from_str(r#"{"written": [], "generated": []}"#).unwrap();
-        let (name, table) = (("s".into(), "t".into()), Table { columns, is_view: false, has_chunks: false, pages: PART + 1 });
+        let name = ("s".into(), "t".into());
+        let table = Table { columns, is_view: false, has_chunks: false, pages: PART + 1 };
         let halves = [r#"ONLY "s"."t" WHERE ctid >= '(0,0)' AND ctid < '(131072,0)'"#, r#"ONLY "s"."t" WHERE ctid >= '(131072,0)'"#];
         assert_eq!(parts(&name, &table, 14), halves);
         assert_eq!(parts(&name, &table, 13), [r#"ONLY "s"."t""#]);

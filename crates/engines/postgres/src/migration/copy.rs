@@ -34,7 +34,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const MEASURE_EVERY: u64 = 10;
 
 pub(super) async fn copy(node: &Node, source: &Source, progress: &Progress) -> Result<Vec<String>> {
-    let (archive, from) = (Archive::of(node), login::source(node, source).await?);
+    let archive = Archive::of(node);
+    let from = login::source(node, source).await?;
     let copied = told(node, progress, "copying the database", copy_parts(node, from, &archive)).await;
     archive.remove().await?;
     copied
@@ -43,7 +44,8 @@ pub(super) async fn copy(node: &Node, source: &Source, progress: &Progress) -> R
 async fn copy_parts(node: &Node, from: Login, archive: &Archive) -> Result<Vec<String>> {
     empty(node).await?;
     archive.fetch(node, from.clone()).await?;
-    let (entries, hypertables) = (archive.restore_tables(node, &from).await?, Hypertables::of(node, &from).await?);
+    let entries = archive.restore_tables(node, &from).await?;
+    let hypertables = Hypertables::of(node, &from).await?;
     copy_all_rows(node, &from).await?;
     let notes = policies::create_roles(node, &from).await?;
     archive.restore(node, &entries, "--section=post-data").await?;
@@ -107,7 +109,8 @@ impl Archive {
         }
         let mut present = vec![];
         for row in target(node).await?.query(SCHEMAS, &[&node.plan.accounts.user.user]).await.map_err(sql("listing the schemas"))? {
-            let (name, is_own): (&str, bool) = (row.cell(0)?, row.cell(1)?);
+            let name: &str = row.cell(0)?;
+            let is_own: bool = row.cell(1)?;
             present.extend(oids.get(name).map(|oid| format!("2615 {oid} SCHEMA ")));
             present.extend((!is_own).then(|| format!("0 0 COMMENT - SCHEMA {name} ")));
         }
@@ -142,7 +145,8 @@ pub(super) fn split_keys(entries: &str, indexes: &[Name]) -> (String, String) {
     let is = |line: &[String], kind: &[&str]| line.iter().zip(kind).filter(|(a, b)| a == b).count() == kind.len();
     let named = entries.lines().map(words).filter(|line| is(line, &["CONSTRAINT"]));
     let keys: BTreeSet<String> = named.filter_map(|line| line.get(3).cloned()).collect();
-    let (mut first, mut rest) = (String::new(), String::new());
+    let mut first = String::new();
+    let mut rest = String::new();
     for line in entries.lines() {
         let entry = words(line);
         let is_key =
@@ -168,7 +172,8 @@ pub(super) async fn refresh(node: &Node, from: Login) -> Result<usize> {
     let count = views.len();
     let client = login::target_client(node).await?;
     while !views.is_empty() {
-        let (mut later, mut refused) = (vec![], None);
+        let mut later = vec![];
+        let mut refused = None;
         for view in &views {
             if let Err(e) = client.batch_execute(&format!("REFRESH MATERIALIZED VIEW {view}")).await {
                 later.push(view.clone());
@@ -205,7 +210,8 @@ async fn copy_all_rows(node: &Node, from: &Login) -> Result<()> {
 async fn rows_left_out(node: &Node, from: &Login) -> Result<Vec<String>> {
     const TABLES: &str = "SELECT coalesce(json_agg(json_build_array(extname, json_build_array(n.nspname, c.relname))), '[]')
   FROM pg_extension JOIN pg_class c ON c.oid = ANY (extconfig) JOIN pg_namespace n ON n.oid = c.relnamespace;";
-    let (tables, here): (Vec<(String, Name)>, _) = (read(node, from.clone(), SOURCE, TABLES).await?, creatable(node).await?);
+    let tables: Vec<(String, Name)> = read(node, from.clone(), SOURCE, TABLES).await?;
+    let here = creatable(node).await?;
     let is_filled = |name: &str| here.get(name).is_some_and(|by_user| *by_user || extensions::is_offered(name));
     let others =
         tables.iter().filter(|(extension, _)| !is_filled(extension)).map(|(_, table)| format!("--exclude-table-data={}", quoted(table)));
@@ -228,7 +234,8 @@ fn shares(largest_first: impl Iterator<Item = (String, u64)>, jobs: u32) -> Vec<
 
 /// Only a superuser may create event triggers and some extensions. A table that needs one of those fails later, by name.
 pub(super) fn entries(list: &str, creatable: &BTreeMap<String, bool>) -> (String, Vec<String>) {
-    let (mut kept, mut notes) = (String::new(), vec![]);
+    let mut kept = String::new();
+    let mut notes = vec![];
     for line in list.lines() {
         let entry = line.splitn(4, ' ').nth(3).unwrap_or_default();
         let (about, entry) = entry.strip_prefix("COMMENT - ").map_or((false, entry), |of| (true, of));
@@ -261,7 +268,8 @@ pub(super) async fn told<T>(node: &Node, progress: &Progress, doing: &str, work:
 }
 
 async fn tell(node: &Node, progress: &Progress, doing: &str) -> Error {
-    let (begun, mut megabytes) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut megabytes = 0;
     for look in 0u64.. {
         if look.is_multiple_of(MEASURE_EVERY) {
             megabytes = size(node).await.unwrap_or(megabytes);
@@ -325,6 +333,7 @@ mod tests {
         let wanted = list.lines().filter(|l| !l.contains("stat_statements") && !l.contains("watch"));
         assert_eq!(kept.lines().collect::<Vec<_>>(), wanted.collect::<Vec<_>>());
         assert_eq!(notes.len(), 2);
-        assert!(notes[0].contains("extension pg_stat_statements") && notes[1].contains("event trigger watch"), "{notes:?}");
+        assert!(notes[0].contains("extension pg_stat_statements"), "{notes:?}");
+        assert!(notes[1].contains("event trigger watch"), "{notes:?}");
     }
 }

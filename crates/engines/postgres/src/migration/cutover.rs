@@ -135,7 +135,8 @@ END",
 /// Returns a session that holds the writers, when the cluster has all their changes. They go on when it ends, or is silent for
 /// 3 s. `source` is another session.
 async fn hold(node: &Node, from: &Login, source: &mut Dialogue, name: &str) -> Result<Dialogue> {
-    let (mut holder, cluster) = (Dialogue::open(node, from.clone(), SOURCE).await?, target(node).await?);
+    let mut holder = Dialogue::open(node, from.clone(), SOURCE).await?;
+    let cluster = target(node).await?;
     for _ in 0..HOLD_TRIES {
         if !caught_up(source, &cluster, name, CATCH_UP).await? {
             break;
@@ -190,7 +191,9 @@ pub(super) async fn verify(node: &Node, source: &Source, name: &str, progress: &
 /// Sessions that began meanwhile are ended after it, and their changes waited for.
 pub(super) async fn hand_over(node: &Node, source: &Source, name: &str, verified: &str) -> Result<Mark> {
     let from = login::source(node, source).await?;
-    let (database, refuse, end) = (ident(&source.database), refuse_strangers(), format!("{END_SESSIONS}{MAY_END};"));
+    let database = ident(&source.database);
+    let refuse = refuse_strangers();
+    let end = format!("{END_SESSIONS}{MAY_END};");
     let (mut sides, admin) = tokio::try_join!(Sides::open(node, &from), target(node))?;
     // What is known to fail ends no session.
     sides.source.ask(&refuse).await?;

@@ -180,6 +180,7 @@ mod tests {
         let changes = |theirs, ours| enum_changes("e", &values(theirs), Some(&values(ours)));
         assert_eq!(changes("ab", "ab"), [""; 0]);
         assert_eq!(changes("abc", "b"), ["ALTER TYPE e ADD VALUE 'a' BEFORE 'b';", "ALTER TYPE e ADD VALUE 'c';"]);
-        assert!(changes("ba", "ab")[0].contains("RENAME") && changes("ax", "ab")[0].contains("RENAME"));
+        assert!(changes("ba", "ab")[0].contains("RENAME"));
+        assert!(changes("ax", "ab")[0].contains("RENAME"));
     }
 }

@@ -30,10 +30,13 @@ pub(super) struct Dialogue {
 
 impl Dialogue {
     pub async fn open(node: &Node, login: Login, whom: &'static str) -> Result<Dialogue> {
-        let ((stdin, input), (output, stdout)) = (io::pipe()?, io::pipe()?);
+        let (stdin, input) = io::pipe()?;
+        let (output, stdout) = io::pipe()?;
         let streams = Streams { input: Some(File::from(OwnedFd::from(stdin))), output: Some(File::from(OwnedFd::from(stdout))) };
-        let (input, output) = (Sender::from_owned_fd(input.into())?, BufReader::new(Receiver::from_owned_fd(output.into())?));
-        let (runtime, exec) = (node.runtime.clone(), login::psql(login, &["-f", "-"]).exec(node)?);
+        let input = Sender::from_owned_fd(input.into())?;
+        let output = BufReader::new(Receiver::from_owned_fd(output.into())?);
+        let runtime = node.runtime.clone();
+        let exec = login::psql(login, &["-f", "-"]).exec(node)?;
         let psql = tokio::spawn(async move { runtime.exec_on(exec, streams).await });
         let mut dialogue = Dialogue { psql, input, output, whom };
         dialogue.ask(login::FIRST).await?;
@@ -43,7 +46,8 @@ impl Dialogue {
     /// What the statements return: one line a row. The last one ends with a semicolon too.
     pub async fn ask(&mut self, statements: &str) -> Result<String> {
         let sent = format!("{}\n\\echo {END}", login::without_nul(statements)?);
-        let (mut output, mut answer) = ((&mut self.output).take(MOST_BYTES), vec![]);
+        let mut output = (&mut self.output).take(MOST_BYTES);
+        let mut answer = vec![];
         let reading = async {
             loop {
                 let start = answer.len();

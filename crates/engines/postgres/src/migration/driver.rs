@@ -35,7 +35,8 @@ impl Migration for Postgres {
     /// Sessions are ended twice: one that was logging in may have read the setting of before.
     async fn stop_writes(&self, node: &Node, source: &Source) -> Result<String> {
         let database = ident(&source.database);
-        let (refuse, end) = (refuse_strangers(), format!("{END_SESSIONS}{MAY_END};"));
+        let refuse = refuse_strangers();
+        let end = format!("{END_SESSIONS}{MAY_END};");
         let statements = format!(
             "{refuse}\nALTER DATABASE {database} SET default_transaction_read_only = on;\n{end}\nSELECT pg_sleep(0.2);\n{end}\n\
              SELECT pg_sleep({ENDED});\n{WRITTEN}"
@@ -45,7 +46,8 @@ impl Migration for Postgres {
     }
 
     async fn allow_writes(&self, node: &Node, source: &Source, before: Option<&str>) -> Result<()> {
-        let (by_hand, before) = (self.to_allow_writes(node, source, before), Before::read(before));
+        let by_hand = self.to_allow_writes(node, source, before);
+        let before = Before::read(before);
         let allowed = allow_writes(node, source, before.read_only.as_deref()).await;
         allowed.map_err(|e| e.context(format!("the source may still be read-only; to allow writes there, run: {by_hand}")))
     }
@@ -81,7 +83,8 @@ impl Migration for Postgres {
     }
 
     async fn compare(&self, node: &Node, source: &Source, mark: &str, quickly: bool) -> Result<Arrived> {
-        let (from, mark) = (login::source(node, source).await?, Mark::read(mark));
+        let from = login::source(node, source).await?;
+        let mark = Mark::read(mark);
         policies::bypass(node, true).await?;
         let compared = compare(node, &from, &mark, quickly).await;
         policies::bypass(node, false).await?;

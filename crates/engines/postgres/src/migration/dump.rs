@@ -94,7 +94,8 @@ pub(super) async fn count(node: &Node) -> Result<Arrived> {
     const DOING: &str = "counting the rows";
     let tables = format!("SELECT format('%I.%I', n.nspname, c.relname) {OWN} AND c.relkind = 'r'");
     let counting = async {
-        let (client, mut rows) = (login::target_client(node).await?, 0);
+        let client = login::target_client(node).await?;
+        let mut rows = 0;
         let tables = client.query(&tables, &[]).await.map_err(sql(DOING))?;
         for table in &tables {
             let count = format!("SELECT pg_catalog.count(*) FROM ONLY {}", table.cell::<&str>(0)?);

@@ -122,7 +122,8 @@ impl Hypertables {
     pub async fn copy(&self, node: &Node, from: &Login) -> Result<()> {
         for table in &self.tables {
             ask(node, login::target(node), CLUSTER, &table.statements()).await?;
-            let (name, columns) = (quoted(&table.name), table.columns.written.iter().map(|c| ident(c)).collect::<Vec<_>>().join(", "));
+            let name = quoted(&table.name);
+            let columns = table.columns.written.iter().map(|c| ident(c)).collect::<Vec<_>>().join(", ");
             let copy = |login, statement: String| psql(login, &["-c", FIRST, "-c", SETTINGS, "-c", &statement]);
             let reading = copy(from.clone(), format!("COPY (SELECT {columns} FROM {name}) TO STDOUT"));
             let writing = copy(rest::as_replica(node).await?, format!("COPY {name} ({columns}) FROM STDIN"));

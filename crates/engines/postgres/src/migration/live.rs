@@ -83,8 +83,10 @@ async fn begin(node: &Node, source: &Source, from: &Login, name: &str) -> Result
 
 /// Copies and follows tables that were created, exchanged or taken out of the publication since the migration began.
 pub(super) async fn follow_new_tables(node: &Node, source: &Source, name: &str, progress: &Progress) -> Result<()> {
-    let (from, session) = (login::source(node, source).await?, target(node).await?);
-    let (tables, refresh) = (publication::unpublished(node, &from, name).await?, format!("ALTER SUBSCRIPTION {name} REFRESH PUBLICATION"));
+    let from = login::source(node, source).await?;
+    let session = target(node).await?;
+    let tables = publication::unpublished(node, &from, name).await?;
+    let refresh = format!("ALTER SUBSCRIPTION {name} REFRESH PUBLICATION");
     // The subscription has to forget a table to copy it again.
     run(&session, &refresh).await?;
     if !tables.is_empty() {
@@ -141,7 +143,8 @@ async fn copied(node: &Node, source: &Source, name: &str, progress: &Progress) -
     for look in 0u64.. {
         let session = target(node).await?;
         let row = session.query_one(TABLES, &[&name]).await.map_err(sql("looking at the copy"))?;
-        let (done, all): (i64, i64) = (row.cell(0)?, row.cell(1)?);
+        let done: i64 = row.cell(0)?;
+        let all: i64 = row.cell(1)?;
         if done == all {
             break;
         }

@@ -37,13 +37,16 @@ pub(super) async fn copy_rows(node: &Node, from: Login, which: Vec<String>, into
 
 /// The rows pass from one tool to the other and never lie on the disk in between.
 pub(crate) async fn pipe(node: &Node, reader: Tool<'_>, writer: Tool<'_>) -> Result<()> {
-    let (first, second) = (reader.name, writer.name);
+    let first = reader.name;
+    let second = writer.name;
     let (input, output) = io::pipe()?;
-    let (input, output) = (File::from(OwnedFd::from(input)), File::from(OwnedFd::from(output)));
+    let input = File::from(OwnedFd::from(input));
+    let output = File::from(OwnedFd::from(output));
     let reading = reader.run_on(node, Streams { input: None, output: Some(output) });
     let writing = writer.run_on(node, Streams { input: Some(input), output: None });
     let (read, written) = tokio::join!(reading, writing);
-    let (read, written) = (read?, written?);
+    let read = read?;
+    let written = written?;
     // Where the second gives up, the first fails at its next write and has nothing more to say.
     let has_no_reader = read.status < 0 || last_words(&read).contains("Broken pipe");
     if has_no_reader && written.status != 0 {

@@ -19,7 +19,8 @@ const CREATED: &str = "migrated because a policy names it";
 pub(super) async fn bypass(node: &Node, on: bool) -> Result<()> {
     const IS_ON: &str = "SELECT rolbypassrls FROM pg_roles WHERE rolname = $1::text";
     const DOING: &str = "changing row-level security";
-    let (admin, user) = (target(node).await?, &node.plan.accounts.user.user);
+    let admin = target(node).await?;
+    let user = &node.plan.accounts.user.user;
     if admin.query_one_scalar::<bool, _>(IS_ON, &[user]).await.map_err(sql(DOING))? == on {
         return Ok(());
     }

@@ -339,7 +339,8 @@ impl Loader<'_> {
 
     /// Some rows, and whether they are the last.
     async fn next_rows(&mut self) -> Result<(Bytes, bool)> {
-        let (mut rows, mut is_over) = (BytesMut::new(), false);
+        let mut rows = BytesMut::new();
+        let mut is_over = false;
         while !is_over && rows.len() < BLOCK {
             let line = self.lines.next().await?.ok_or_else(|| incomplete("it ends in the middle of a table"))?;
             is_over = matches!(&line[..], b"\\.\n" | b"\\.\r\n" | b"\\.");

@@ -71,7 +71,8 @@ async fn at_the_source(source: &mut Dialogue) -> Result<(Settings, BTreeMap<Stri
 
 async fn in_the_cluster(node: &Node) -> Result<Settings> {
     let question = format!("SELECT ({})::text", STORED.replace("{databases}", "d.oid").replace("{user}", "$1::text"));
-    let (admin, user) = (target(node).await?, &node.plan.accounts.user.user);
+    let admin = target(node).await?;
+    let user = &node.plan.accounts.user.user;
     let answer: String = admin.query_one_scalar(&question, &[user]).await.map_err(sql("reading the settings of the database"))?;
     parse(answer.as_bytes())
 }
@@ -123,7 +124,8 @@ fn alter(node: &Node, of: Of) -> String {
 /// What the server refuses is left out, and [`notes`] finds it.
 async fn make(node: &Node, wanted: Settings) -> Result<()> {
     const DOING: &str = "changing the settings of the database";
-    let (admin, present) = (target(node).await?, in_the_cluster(node).await?);
+    let admin = target(node).await?;
+    let present = in_the_cluster(node).await?;
     let unwanted: Vec<_> = present.keys().filter(|key| !wanted.contains_key(*key)).collect();
     for (of, name) in unwanted {
         admin.batch_execute(&format!("{} RESET {}", alter(node, *of), ident(name))).await.map_err(sql(DOING))?;
@@ -132,7 +134,8 @@ async fn make(node: &Node, wanted: Settings) -> Result<()> {
     if changed.is_empty() {
         return Ok(());
     }
-    let (user, extensions) = (ident(&node.plan.accounts.user.user), creatable(node).await?);
+    let user = ident(&node.plan.accounts.user.user);
+    let extensions = creatable(node).await?;
     // Only a superuser may store a parameter of an application, such as `app.tenant`. It must not be one of a library.
     let is_of_application = |name: &str| {
         let prefix = name.split_once('.').map(|(prefix, _)| prefix.to_lowercase());
@@ -140,7 +143,8 @@ async fn make(node: &Node, wanted: Settings) -> Result<()> {
     };
     for ((of, name), value) in changed {
         let role = if is_of_application(name) { String::new() } else { format!("SET LOCAL ROLE {user};") };
-        let (set, value) = (format!("{} SET {}", alter(node, *of), ident(name)), literal(value));
+        let set = format!("{} SET {}", alter(node, *of), ident(name));
+        let value = literal(value);
         let set = match name.as_str() {
             // A text would become one name in the list.
             "search_path" => block(&format!("BEGIN PERFORM pg_catalog.set_config('search_path', {value}, true); {set} FROM CURRENT; END")),

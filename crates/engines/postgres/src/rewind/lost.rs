@@ -103,6 +103,7 @@ mod tests {
             assert_eq!(committed_transaction(&line(what)), expected, "{what}");
         }
         assert_eq!(next_transaction(&line("RUNNING_XACTS nextXid 9 latestCompletedXid 8")), Some((0x300_0148, 9)));
-        assert!(precedes(u32::MAX, 3) && !precedes(3, 3));
+        assert!(precedes(u32::MAX, 3));
+        assert!(!precedes(3, 3));
     }
 }

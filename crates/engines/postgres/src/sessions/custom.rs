@@ -39,7 +39,9 @@ pub(super) struct CustomParameters {
 
 impl CustomParameters {
     pub(super) fn scan(&mut self, text: &[u8]) {
-        let (mut at, mut builds_set, mut executes) = (0, false, false);
+        let mut at = 0;
+        let mut builds_set = false;
+        let mut executes = false;
         while at < text.len() && !self.are_unknown {
             // In a string with escapes, `\n` ends a word.
             if text[at] == b'\\' && matches!(text.get(at + 1), Some(b'n' | b'r' | b't')) {

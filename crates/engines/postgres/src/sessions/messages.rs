@@ -115,7 +115,8 @@ impl<'a> Talk<'a> {
     /// Sends messages as one transaction. The inner error is the SQLSTATE of the one that failed.
     pub(super) async fn ask(&mut self, messages: &[u8]) -> Result<Result<Answer, Vec<u8>>, Obstacle> {
         self.say(&[messages, &message(b'S', &[])].concat()).await?;
-        let (mut answer, mut failure) = (Answer::default(), None);
+        let mut answer = Answer::default();
+        let mut failure = None;
         loop {
             match self.hear().await? {
                 (b'D', body) => answer.rows.push(columns(&body).ok_or(UNKNOWN_PROTOCOL)?),

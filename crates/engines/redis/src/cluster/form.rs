@@ -52,7 +52,8 @@ pub(super) async fn prepare_conversion(node: &Node) -> Result<()> {
 pub(super) async fn claim(node: &Node, slots: &HashSlots) -> Result<()> {
     let mut session = admin(node).await?;
     let table = Table::read(&mut session).await?;
-    let (foreign, missing) = (table.own().slots.without(slots), slots.without(&table.own().slots));
+    let foreign = table.own().slots.without(slots);
+    let missing = slots.without(&table.own().slots);
     if !foreign.is_empty() {
         let sentence = format!("{} has keys of {} slots that belong to other shards", node.plan.name, foreign.len());
         return Err(Error::failed(ErrorCode::DataPresent, sentence));

@@ -22,7 +22,8 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 const KEYS_AT_ONCE: usize = 2000;
 
 pub(super) async fn merge(flavour: &Flavour, node: &Node, parts: &[RestoredPart], slots: Option<&HashSlots>) -> Result<Vec<Check>> {
-    let (mut session, dump) = (admin_within(node, LOAD_TIMEOUT).await?, node.paths.data.join(DUMP));
+    let mut session = admin_within(node, LOAD_TIMEOUT).await?;
+    let dump = node.paths.data.join(DUMP);
     let mut wrong = vec![];
     for (n, RestoredPart { directory, facts }) in parts.iter().enumerate() {
         if n > 0 {
@@ -35,7 +36,8 @@ pub(super) async fn merge(flavour: &Flavour, node: &Node, parts: &[RestoredPart]
             }
             session.ask::<()>("loading a snapshot", cmd("DEBUG").arg("RELOAD").arg("NOSAVE").arg("NOFLUSH").arg("MERGE")).await?;
         }
-        let (info, log) = (session.info().await?, unblocked::read(service(flavour, node).spec.log_file).await.unwrap_or_default());
+        let info = session.info().await?;
+        let log = unblocked::read(service(flavour, node).spec.log_file).await.unwrap_or_default();
         let number = |name| info.number::<u64>(name).unwrap_or(0);
         let found =
             number("rdb_last_load_keys_loaded") + number("rdb_last_load_keys_expired") + hashes_not_loaded(&String::from_utf8_lossy(&log));

@@ -39,7 +39,8 @@ pub(super) async fn move_slots(node: &Node, target: &Upstream, slots: &HashSlots
     let moving = async {
         let mut from = Primary::new(&node.plan.name, admin(node).await?).await?;
         let mut to = Primary::new(&target.name, admin_at(node, target).await?).await?;
-        let (arrived, rest) = (slots.intersection(&to.slots), slots.without(&to.slots));
+        let arrived = slots.intersection(&to.slots);
+        let rest = slots.without(&to.slots);
         if !rest.without(&from.slots).is_empty() {
             return Err(Error::unavailable(
                 ErrorCode::SlotsMoving,
@@ -66,7 +67,8 @@ pub(super) async fn move_slots(node: &Node, target: &Upstream, slots: &HashSlots
 }
 
 async fn hand_over(mut transfer: Transfer<'_>, slots: &[u16]) -> Result<()> {
-    let (source_id, target_id) = (transfer.from.id.clone(), transfer.to.id.clone());
+    let source_id = transfer.from.id.clone();
+    let target_id = transfer.to.id.clone();
     let direction = format!("{} to {}", transfer.from.name, transfer.to.name);
     let mut keys = 0;
     for (n, batch) in slots.chunks(SLOTS_AT_ONCE).enumerate() {

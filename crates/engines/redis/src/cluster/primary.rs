@@ -84,7 +84,8 @@ impl Primary {
                 }
             };
             session.set_timeout(patience);
-            let (mut last, mut since) = (None, Instant::now());
+            let mut last = None;
+            let mut since = Instant::now();
             loop {
                 let seen = replication(session).await?;
                 if seen.role() == Some(NodeRole::Primary) {

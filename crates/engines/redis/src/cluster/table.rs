@@ -145,7 +145,8 @@ g 127.0.0.7:19107@29107 handshake - 0 0 0 disconnected
 
     #[test]
     fn any_text_is_a_table_or_an_error() {
-        let (mut rng, mut read) = (StdRng::seed_from_u64(31), 0);
+        let mut rng = StdRng::seed_from_u64(31);
+        let mut read = 0;
         for _ in 0..2000 {
             let mut text = NODES.as_bytes().to_vec();
             (0..3).for_each(|_| text[rng.random_range(0..NODES.len())] = b" \n-[]9:@,x"[rng.random_range(0..10)]);

@@ -51,7 +51,8 @@ impl Transfer<'_> {
         keys.truncate(batch_length(&sizes));
         let bytes: u64 = sizes.iter().take(keys.len()).sum();
         self.allow_time(&keys[0], bytes).await;
-        let (mut copies, mut conflicts) = (vec![], vec![]);
+        let mut copies = vec![];
+        let mut conflicts = vec![];
         let sent = self.send(&keys, &mut copies, &mut conflicts).await;
         self.end_extra_time().await?;
         let resent = if sent.is_err() { self.resend(slots, copies, bytes, &mut conflicts).await } else { Ok(()) };

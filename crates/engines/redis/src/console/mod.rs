@@ -210,7 +210,8 @@ impl Conversation for Talk {
 impl Talk {
     /// A terminal that may write follows a key to its shard and stays there, as `redis-cli -c` does.
     async fn send(&mut self, words: &[Vec<u8>], is_full: bool) -> Result<(ConsoleValue, Option<String>)> {
-        let (mut said, node) = (self.link.say(words, is_full).await?, self.handle.node.clone());
+        let mut said = self.link.say(words, is_full).await?;
+        let node = self.handle.node.clone();
         for _ in 0..REDIRECTS {
             let ConsoleValue::Error(message) = &said.0 else { break };
             let Some((kind @ ("MOVED" | "ASK"), place)) = message.split_once(' ').filter(|_| self.opened.writable && !self.queues) else {

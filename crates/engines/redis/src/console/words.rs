@@ -5,7 +5,8 @@
 const MOST: usize = 4096;
 
 pub(super) fn split(line: &str) -> Result<Vec<Vec<u8>>, &'static str> {
-    let (mut words, mut rest) = (Vec::new(), line.trim().as_bytes());
+    let mut words = Vec::new();
+    let mut rest = line.trim().as_bytes();
     while !rest.is_empty() {
         let (word, left) = word(rest)?;
         words.push(word);

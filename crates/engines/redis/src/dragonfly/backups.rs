@@ -26,7 +26,9 @@ use std::path::{Path, PathBuf};
 #[async_trait]
 impl Backups for Dragonfly {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
-        let (staged, mut session, mut facts) = (Staged::new(node).await?, admin(node).await?, facts_now(node));
+        let staged = Staged::new(node).await?;
+        let mut session = admin(node).await?;
+        let mut facts = facts_now(node);
         remove_backup_files(node).await?;
         let before = info(&mut session).await?;
         (facts.role, facts.start) = (before.role(), position(&mut session, &before).await?);

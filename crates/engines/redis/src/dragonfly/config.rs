@@ -77,7 +77,8 @@ pub(super) fn threads(node: &Node) -> Result<u64> {
     if threads <= most {
         return Ok(threads);
     }
-    let (name, least) = (&node.plan.name, write_size(threads * THREAD_BYTES));
+    let name = &node.plan.name;
+    let least = write_size(threads * THREAD_BYTES);
     let why = format!("maxmemory must be 0 or at least {least}: Dragonfly needs 256MB for each thread, and {name} has {threads}");
     let e = Error::invalid("maxmemory", why);
     Err(if threads > 1 { e.with_hint("for fewer threads, create a cluster with the lower limit and restore a backup into it") } else { e })
@@ -109,7 +110,10 @@ pub(super) fn access_file(node: &Node) -> FileSpec {
 }
 
 pub(super) fn service(node: &Node) -> Service {
-    let (plan, all, access, served) = (&node.plan, parameters(), access_file(node), node.exposure == Exposure::Served);
+    let plan = &node.plan;
+    let all = parameters();
+    let access = access_file(node);
+    let served = node.exposure == Exposure::Served;
     let mut flags = vec![
         ("dir", arg(&node.paths.data)),
         ("dbfilename", if served { SNAPSHOT } else { BACKUP }.into()),

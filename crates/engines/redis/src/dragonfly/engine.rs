@@ -114,7 +114,8 @@ impl Settings for Dragonfly {
 impl Server for Dragonfly {
     /// Without a snapshot the server would start empty, and say nothing.
     async fn startable(&self, node: &Node) -> Result<Node> {
-        let (data, summary) = (&node.paths.data, config::summary(node, config::SNAPSHOT));
+        let data = &node.paths.data;
+        let summary = config::summary(node, config::SNAPSHOT);
         let role = files::read_to_string(data.join(config::ROLE)).map_err(|_| data_lost(node, &data.join(config::ROLE)))?;
         if node.exposure == Exposure::Served {
             config::threads(node)?;

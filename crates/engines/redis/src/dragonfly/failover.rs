@@ -71,7 +71,9 @@ impl Failover for Dragonfly {
     }
 
     async fn wait_for(&self, node: &Node, wanted: &Position, timeout: Duration) -> Result<()> {
-        let (name, deadline, mut session) = (&node.plan.name, Instant::now() + timeout, admin(node).await?);
+        let name = &node.plan.name;
+        let deadline = Instant::now() + timeout;
+        let mut session = admin(node).await?;
         loop {
             let info = info(&mut session).await?;
             match info.position().and_then(|held| held.behind(wanted)) {

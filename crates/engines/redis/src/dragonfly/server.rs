@@ -18,7 +18,8 @@ pub(crate) async fn info(session: &mut Session) -> Result<ServerInfo> {
 
 /// Returns when the files `<name>-*.dfs` are complete. The server writes one snapshot at a time.
 pub(crate) async fn save(node: &Node, name: &str) -> Result<()> {
-    let (mut session, begun) = (admin_within(node, 24 * STILL).await?, tokio::time::Instant::now());
+    let mut session = admin_within(node, 24 * STILL).await?;
+    let begun = tokio::time::Instant::now();
     loop {
         match session.ask::<()>("writing a snapshot", cmd("SAVE").arg("DF").arg(name)).await {
             Err(e) if e.message.contains("SAVING") && begun.elapsed() < STILL => tokio::time::sleep(Duration::from_millis(200)).await,

@@ -33,7 +33,8 @@ pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey
 
 async fn ask(node: &Node, target: &mut Session, source: &Source, survey: &mut Survey) -> Result<()> {
     let mut from = login::session(source).await?;
-    let (info, checks) = (from.info().await?, &mut survey.checks);
+    let info = from.info().await?;
+    let checks = &mut survey.checks;
     checks.push(MigrationCheck::ok("login", format!("the source has {}; all of its databases are copied", count(info.keys(), "key"))));
     if info.is("cluster_enabled", "1") {
         checks.push(MigrationCheck::stop("mode", "the source is a part of a sharded cluster", "migrate each shard from its RDB file"));
@@ -124,7 +125,8 @@ async fn format(from: &mut Session, target: &mut Session, info: &Info) -> Result
 }
 
 async fn fits(target: &mut Session, source: &Info) -> Result<Vec<MigrationCheck>> {
-    let (limit, needed) = (target.info().await?.number::<u64>("maxmemory").unwrap_or_default(), memory(source) / 10 * 12);
+    let limit = target.info().await?.number::<u64>("maxmemory").unwrap_or_default();
+    let needed = memory(source) / 10 * 12;
     let found = format!("{} MB are needed", needed.div_ceil(1 << 20));
     let mut checks = vec![match limit == 0 || needed <= limit {
         true => MigrationCheck::ok("memory", found),

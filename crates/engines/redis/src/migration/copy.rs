@@ -43,7 +43,8 @@ pub(super) struct Copy {
 impl Copy {
     /// Changes nothing.
     pub async fn between(from: Session, node: &Node) -> Result<Copy> {
-        let (from, to) = (Server::new(from).await?, Server::new(admin_within(node, ANSWER).await?).await?);
+        let from = Server::new(from).await?;
+        let to = Server::new(admin_within(node, ANSWER).await?).await?;
         let (large, streams, unread) = Default::default();
         Ok(Copy { from, to, tracking: None, unverified: None, large, streams, database: 0, unread, cursor: 0 })
     }
@@ -74,7 +75,8 @@ impl Copy {
         loop {
             while let Some(&database) = self.unread.first() {
                 if at_most.is_some_and(|at_most| begun.elapsed() > at_most) {
-                    let (theirs, ours) = (memory(&self.from.session.info().await?), memory(&self.to.session.info().await?));
+                    let theirs = memory(&self.from.session.info().await?);
+                    let ours = memory(&self.to.session.info().await?);
                     return Ok(theirs.saturating_sub(ours).max(FAR));
                 }
                 self.select(database).await?;
@@ -105,7 +107,8 @@ impl Copy {
             let mut changed = vec![];
             for key in streams {
                 if self.large.contains_key(&(database, key.clone())) {
-                    let (from, to) = (&mut self.from.session, &mut self.to.session);
+                    let from = &mut self.from.session;
+                    let to = &mut self.to.session;
                     let (theirs, ours) = tokio::try_join!(stream_state(from, &key), stream_state(to, &key))?;
                     if theirs == ours {
                         continue;
@@ -153,7 +156,8 @@ impl Copy {
             self.to.write(batch, &values).await?;
             for (key, value) in batch.iter().zip(values) {
                 let (is_stream, size) = value.map_or((false, 0), |value| (value.kind == "stream", value.dump.len()));
-                let (streams, place) = (self.streams.entry(self.database).or_default(), (self.database, key.clone()));
+                let streams = self.streams.entry(self.database).or_default();
+                let place = (self.database, key.clone());
                 let _ = if is_stream { streams.insert(key.clone()) } else { streams.remove(key) };
                 let _ = if size >= LARGE { self.large.insert(place, size) } else { self.large.remove(&place) };
                 bytes += size as u64;

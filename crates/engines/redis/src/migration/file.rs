@@ -40,20 +40,25 @@ pub(super) async fn load(flavour: &Flavour, node: &Node, dump: &Path, progress: 
     remove(node).await?;
     let (reader, instance) = reader(node);
     node.put_dir(&reader.paths.data).await?;
-    let (from, to, told) = (dump.to_owned(), reader.paths.data.join(DUMP), progress.clone());
+    let from = dump.to_owned();
+    let to = reader.paths.data.join(DUMP);
+    let told = progress.clone();
     let mut notes = tokio::task::spawn_blocking(move || unpack(&from, &to, &told)).await.map_err(Error::internal)??;
     notes.extend(lost_member_expiries(reader.paths.data.join(DUMP)).await?);
     give_to(node, &reader.paths.data).await?;
     let service = service(flavour, &reader);
     node.put_files(service.files).await?;
     node.runtime.ensure(&instance, &service.spec).await?;
-    let (mut copy, mut pass) = (Copy::between(loaded(&reader, &instance, progress).await?, node).await?, Pass::default());
-    let (file, log) = (copy.from.session.info().await?, unblocked::read(&service.spec.log_file).await.unwrap_or_default());
+    let mut copy = Copy::between(loaded(&reader, &instance, progress).await?, node).await?;
+    let mut pass = Pass::default();
+    let file = copy.from.session.info().await?;
+    let log = unblocked::read(&service.spec.log_file).await.unwrap_or_default();
     let expired = file.number::<u64>("rdb_last_load_keys_expired").unwrap_or(0) + hashes_not_loaded(&String::from_utf8_lossy(&log));
     notes.extend((expired > 0).then(|| format!("{} of the file had expired", count(expired, "key"))));
     copy.once(progress).await?;
     copy.compare_all(&mut pass, progress).await?;
-    let (file, cluster) = (copy.from.session.info().await?, copy.to.session.info().await?);
+    let file = copy.from.session.info().await?;
+    let cluster = copy.to.session.info().await?;
     compare_counts(&file, &cluster, None)?;
     if cluster.keys() == 0 && cluster.number::<u64>("number_of_functions").unwrap_or(0) == 0 {
         let why = if expired > 0 { "all keys of the file have expired" } else { "the file has no keys" };
@@ -64,7 +69,9 @@ pub(super) async fn load(flavour: &Flavour, node: &Node, dump: &Path, progress: 
 
 /// Returns what is doubtful about the file.
 fn unpack(dump: &Path, to: &Path, progress: &Progress) -> Result<Vec<String>> {
-    let (mut from, mut to, mut judge) = (unpacked(dump)?, files::create(to)?, Judge::default());
+    let mut from = unpacked(dump)?;
+    let mut to = files::create(to)?;
+    let mut judge = Judge::default();
     let mut buffer = vec![0; 1 << 20];
     loop {
         let piece = from.read(&mut buffer).map(|n| &buffer[..n]).map_err(unreadable)?;

@@ -11,7 +11,9 @@ const SETTINGS: [&str; 2] = ["maxmemory-policy", "notify-keyspace-events"];
 
 /// A sentence each. `user` is the migration's own at the source.
 pub(super) async fn left_out(from: &mut Session, to: &mut Session, user: &str) -> Result<Vec<String>> {
-    let (theirs, ours, mut notes) = (from.info().await?, to.info().await?, vec![]);
+    let theirs = from.info().await?;
+    let ours = to.info().await?;
+    let mut notes = vec![];
     match from.ask::<Vec<String>>("listing the users", cmd("ACL").arg("USERS")).await {
         Ok(users) => {
             let others: Vec<_> = users.iter().filter(|name| *name != "default" && *name != user).map(|name| shown(name)).collect();
@@ -58,7 +60,8 @@ mod tests {
         let ours = Info::parse("module:name=lua,ver=1\r\n");
         let theirs = Info::parse("module:name=search,ver=8\r\nmodule:name=lua,ver=1\r\nmodule:name=ReJSON,ver=2\r\nmvcc_depth:0\r\n");
         let found = extensions(&theirs, &ours);
-        assert!(found[0].contains("modules search, ReJSON:") && found[1].contains("EXPIREMEMBER"), "{found:?}");
+        assert!(found[0].contains("modules search, ReJSON:"), "{found:?}");
+        assert!(found[1].contains("EXPIREMEMBER"), "{found:?}");
         assert!(extensions(&ours, &theirs).is_empty());
     }
 }

@@ -73,17 +73,21 @@ impl Copy {
 
     /// For a source that takes no more writes: the last changes are copied and compared. Returns what could not be compared.
     pub async fn finish(&mut self) -> Result<Vec<String>> {
-        let (mut pass, progress) = (Pass::default(), Progress::default());
+        let mut pass = Pass::default();
+        let progress = Progress::default();
         self.catch_up(None, &progress).await?;
         self.copy_unreported().await?;
         let Some(changed) = self.unverified.take() else {
             return self.compare_all(&mut pass, &progress).await.map(|()| pass.notes());
         };
-        let (all, databases, begun) = (changed.len(), self.databases().await?, Instant::now());
+        let all = changed.len();
+        let databases = self.databases().await?;
+        let begun = Instant::now();
         let size = |key: &Key| databases.iter().filter_map(|database| self.large.get(&(*database, key.clone()))).sum::<usize>();
         let mut sized: Vec<_> = changed.into_iter().map(|key| (size(&key), key)).collect();
         sized.sort_unstable_by_key(|(size, _)| *size);
-        let (mut bytes, mut compared) = (0, 0);
+        let mut bytes = 0;
+        let mut compared = 0;
         let fits = |(size, key)| {
             bytes += size;
             (bytes <= PAUSE_BYTES).then_some(key)
@@ -182,7 +186,9 @@ pub(super) fn compare_counts(theirs: &Info, ours: &Info, evicted_before: Option<
     if let Some((there, here)) = there.zip(here).filter(|(there, here)| there != here) {
         return incomplete(format!("the cluster has {}, the source {there}", count(here, "function")));
     }
-    let (evicted, theirs, ours) = (evicted_since(theirs, evicted_before), theirs.keyspace(), ours.keyspace());
+    let evicted = evicted_since(theirs, evicted_before);
+    let theirs = theirs.keyspace();
+    let ours = ours.keyspace();
     let lasting = |n: &Keys| (n.keys.saturating_sub(n.expires + n.expiring_hashes), n.keys.saturating_sub(n.expires));
     for database in theirs.keys().chain(ours.keys()) {
         let [(least_there, there), (least_here, here)] = [&theirs, &ours].map(|all| all.get(database).map_or((0, 0), lasting));

@@ -20,7 +20,8 @@ pub(super) type Scan = u64;
 /// The scan of a command, its cursor, and where that ends, as soon as the last digit is there.
 pub(super) fn find(head: &[u8], place: usize) -> Option<(Scan, u64, usize)> {
     let command = [head, if head.starts_with(b"*") { &b"\r\n"[..] } else { &[] }].concat();
-    let (mut words, mut scan) = (words(&command), DefaultHasher::new());
+    let mut words = words(&command);
+    let mut scan = DefaultHasher::new();
     words.next()?.to_ascii_lowercase().hash(&mut scan);
     words.by_ref().take(place - 1).for_each(|key| key.hash(&mut scan));
     let cursor = words.next()?;

@@ -123,7 +123,8 @@ mod tests {
         let value = format!("*3\r\n*7\r\n{strings}$-1\r\n$2\r\nab\r\n");
         let bytes = format!("{value}$1\r\nx\r\n").into_bytes();
         for piece in (1..40).chain([bytes.len()]) {
-            let (mut frames, mut at) = (Frames::default(), 0);
+            let mut frames = Frames::default();
+            let mut at = 0;
             while at == 0 || !frames.is_between() {
                 at += frames.take(&bytes[at..bytes.len().min(at + piece)]).ok().unwrap();
             }

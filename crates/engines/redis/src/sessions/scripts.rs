@@ -49,7 +49,8 @@ impl Scripts {
     /// `None` if it is too long, or its client has not logged in.
     pub(super) fn sent(&mut self, body: Option<&[u8]>) {
         let Some(body) = body else { return self.has_more = true };
-        let (sha, mut known) = (Sha1::digest(body).into(), self.known.lock());
+        let sha = Sha1::digest(body).into();
+        let mut known = self.known.lock();
         if !known.scripts.contains_key(&sha) {
             if known.bytes > KNOWN_BYTES {
                 *known = Known::default();

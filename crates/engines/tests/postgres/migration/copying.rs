@@ -23,13 +23,15 @@ ALTER ROLE old SET intervalstyle = iso_8601; ALTER ROLE web IN DATABASE old SET 
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_and_extensions_arrive_and_every_difference_is_told() {
     let bed = Bed::new().await;
-    let (old, new, migration) =
-        (bed.primary("old").await, newest(&bed, "postgres", "new").await.unwrap(), bed.engine.abilities().migration.unwrap());
+    let old = bed.primary("old").await;
+    let new = newest(&bed, "postgres", "new").await.unwrap();
+    let migration = bed.engine.abilities().migration.unwrap();
     admin(&old).await.batch_execute("ALTER ROLE old SUPERUSER").await.unwrap();
     run(&old, UNTIDY).await;
     bed.engine.abilities().extensions.unwrap().create(&new, None, "earthdistance").await.unwrap();
     const SETTINGS: &str = "SELECT json_agg(setconfig ORDER BY setrole) FROM pg_db_role_setting WHERE setdatabase <> 0";
-    let (from, settings) = (source(&old), answer(&new, SETTINGS).await);
+    let from = source(&old);
+    let settings = answer(&new, SETTINGS).await;
     assert_eq!(stops(migration, &old, &new).await, None);
     let mark = migration.stop_writes(&new, &from).await.unwrap();
     migration.copy(&new, &from, &Progress::default()).await.unwrap();
@@ -61,7 +63,9 @@ async fn settings_and_extensions_arrive_and_every_difference_is_told() {
     ] {
         run(&new, change).await;
         let differs = migration.compare(&new, &from, &mark, false).await.unwrap_err();
-        assert!(differs.kind == Kind::Integrity && differs.message.contains(named) && !differs.message.contains(';'), "{differs:?}");
+        assert!(differs.kind == Kind::Integrity, "{differs:?}");
+        assert!(differs.message.contains(named), "{differs:?}");
+        assert!(!differs.message.contains(';'), "{differs:?}");
         run(&new, back).await;
     }
 }
@@ -85,8 +89,10 @@ CREATE VIEW daily AS SELECT time_bucket('1 day', at), count(*) FROM readings GRO
     let Some(old) = newest(&bed, "timescaledb", "old").await else { return mainstay_testkit::skipped("TimescaleDB is not installed") };
     run(&old, MADE).await;
     let mut plain = newest(&bed, "timescaledb", "new").await.unwrap();
-    let (new, engine) = (plain.clone(), mainstay_engines::by_name("timescaledb").unwrap());
-    let (from, migration) = (source(&old), engine.abilities().migration.unwrap());
+    let new = plain.clone();
+    let engine = mainstay_engines::by_name("timescaledb").unwrap();
+    let from = source(&old);
+    let migration = engine.abilities().migration.unwrap();
     plain.plan.engine = "postgres".into();
     assert!(
         stops(migration, &old, &plain).await.is_some_and(|why| why.contains("public.readings") && why.contains("--engine timescaledb"))

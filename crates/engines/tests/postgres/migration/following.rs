@@ -25,7 +25,8 @@ const UPDATE_ALL: &str = "DO $$ DECLARE t regclass; BEGIN FOR t IN SELECT oid FR
 
 /// Makes the user a superuser, starts to follow, and returns what the survey knows of the source.
 async fn follow(bed: &Bed, old: &Node, new: &Node, made: &str) -> Option<String> {
-    let (session, migration) = (admin(old).await, bed.engine.abilities().migration.unwrap());
+    let session = admin(old).await;
+    let migration = bed.engine.abilities().migration.unwrap();
     session.batch_execute("ALTER SYSTEM SET wal_level = logical").await.unwrap();
     run(old, made).await;
     bed.stop(old).await;
@@ -39,7 +40,8 @@ async fn follow(bed: &Bed, old: &Node, new: &Node, made: &str) -> Option<String>
 
 /// Writes to two tables in the opposite order of their creation, until it is stopped. Returns the longest wait.
 async fn transfer(node: Node, stop: Arc<AtomicBool>) -> Duration {
-    let (writer, mut longest) = (client(&node).await, Duration::ZERO);
+    let writer = client(&node).await;
+    let mut longest = Duration::ZERO;
     while !stop.load(Ordering::Relaxed) {
         let begun = Instant::now();
         writer.batch_execute("UPDATE indexed SET v = v - 1; SELECT pg_sleep(0.005); UPDATE plain SET v = v + 1").await.unwrap();
@@ -51,9 +53,11 @@ async fn transfer(node: Node, stop: Arc<AtomicBool>) -> Duration {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_source_takes_every_write_and_all_of_them_arrive() {
     let bed = Bed::new().await;
-    let (old, new) = (newest(&bed, "postgres", "old").await.unwrap(), newest(&bed, "postgres", "new").await.unwrap());
+    let old = newest(&bed, "postgres", "old").await.unwrap();
+    let new = newest(&bed, "postgres", "new").await.unwrap();
     let before = follow(&bed, &old, &new, TABLES).await;
-    let (from, migration) = (source(&old), bed.engine.abilities().migration.unwrap());
+    let from = source(&old);
+    let migration = bed.engine.abilities().migration.unwrap();
     let live = migration.live().unwrap();
     run(&old, UPDATE_ALL).await;
     let meanwhile = "ALTER TABLE loses_key DROP CONSTRAINT loses_key_pkey; INSERT INTO loses_key VALUES (1, 1);
@@ -100,17 +104,20 @@ async fn the_source_takes_every_write_and_all_of_them_arrive() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_log_does_not_carry_is_found() {
     let bed = Bed::new().await;
-    let (old, new) = (bed.primary("old").await, newest(&bed, "postgres", "new").await.unwrap());
+    let old = bed.primary("old").await;
+    let new = newest(&bed, "postgres", "new").await.unwrap();
     let made = r#"CREATE TABLE small (id int PRIMARY KEY, "json" int); INSERT INTO small VALUES (1, 1); CREATE UNLOGGED TABLE scratch (t text);
         CREATE TABLE large (id int PRIMARY KEY, t text) WITH (fillfactor = 10);
         INSERT INTO large SELECT n, repeat('x', 500) FROM generate_series(1, 2500) n"#;
     let before = follow(&bed, &old, &new, made).await;
-    let (from, migration) = (source(&old), bed.engine.abilities().migration.unwrap());
+    let from = source(&old);
+    let migration = bed.engine.abilities().migration.unwrap();
     let live = migration.live().unwrap();
     let verify = async || live.verify(&new, &from, NAME, &Progress::default()).await;
     run(&new, "UPDATE large SET t = 'y' WHERE id = 2000").await;
     let differs = verify().await.unwrap_err();
-    assert!(differs.kind == Kind::Integrity && differs.message.contains("public.large has other values"), "{differs:?}");
+    assert!(differs.kind == Kind::Integrity, "{differs:?}");
+    assert!(differs.message.contains("public.large has other values"), "{differs:?}");
     run(&new, "UPDATE large SET t = repeat('x', 500) WHERE id = 2000").await;
 
     // Too large to be compared again in a pause, and out of the publication for a moment.
@@ -123,7 +130,8 @@ async fn what_the_log_does_not_carry_is_found() {
     )
     .await;
     let refused = live.hand_over(&new, &from, NAME, &verified).await.unwrap_err();
-    assert!(refused.code == "pause_too_long" && refused.message.contains("public.large"), "{refused:?}");
+    assert!(refused.code == "pause_too_long", "{refused:?}");
+    assert!(refused.message.contains("public.large"), "{refused:?}");
 
     let verified = verify().await.unwrap().mark;
     run(&old, "CREATE FUNCTION late() RETURNS int LANGUAGE sql AS 'SELECT 1'").await;
@@ -135,10 +143,8 @@ async fn what_the_log_does_not_carry_is_found() {
     run(&old, r#"ALTER TABLE small ALTER "json" TYPE int USING "json" + 1; INSERT INTO scratch VALUES ('new')"#).await;
     let mark = live.hand_over(&new, &from, NAME, &verified).await.unwrap();
     let differs = migration.compare(&new, &from, &mark, true).await.unwrap_err();
-    assert!(
-        differs.kind == Kind::Integrity && differs.message.ends_with(": public.small has other values than at the source"),
-        "{differs:?}"
-    );
+    assert!(differs.kind == Kind::Integrity, "{differs:?}");
+    assert!(differs.message.ends_with(": public.small has other values than at the source"), "{differs:?}");
 
     migration.allow_writes(&new, &from, before.as_deref()).await.unwrap();
     run(&old, &format!("ALTER PUBLICATION {NAME} SET (publish = 'insert')")).await;
@@ -149,5 +155,6 @@ async fn what_the_log_does_not_carry_is_found() {
     nothing_is_left(&old, &new).await;
     run(&old, "INSERT INTO scratch SELECT repeat('x', 1000) FROM generate_series(1, 20000)").await;
     let survey = migration.check(&new, Some(&from)).await.unwrap();
-    assert!(!survey.is_live && format!("{survey:?}").contains("more than 16 MB: public.scratch"), "{survey:?}");
+    assert!(!survey.is_live, "{survey:?}");
+    assert!(format!("{survey:?}").contains("more than 16 MB: public.scratch"), "{survey:?}");
 }

@@ -50,9 +50,11 @@ fn a_wrong_example_is_refused() {
         refusal(&Example { place: String::new(), arguments, is_whole }).is_some()
     };
     for incomplete in ["cluster", "cluster show", "up --log-spool"] {
-        assert!(is_refused(incomplete, true) && !is_refused(incomplete, false), "{incomplete}");
+        assert!(is_refused(incomplete, true), "{incomplete}");
+        assert!(!is_refused(incomplete, false), "{incomplete}");
     }
     for wrong in ["cluster grow", "cluster show --everything", "cluster pooling shop sometimes", "up --log-spool much"] {
-        assert!(is_refused(wrong, true) && is_refused(wrong, false), "{wrong}");
+        assert!(is_refused(wrong, true), "{wrong}");
+        assert!(is_refused(wrong, false), "{wrong}");
     }
 }

@@ -199,7 +199,8 @@ mod tests {
             ConsoleSaid::refused(hostile),
         ] {
             let text = paper.of(&said);
-            assert!(!text.chars().any(|c| c != '\n' && c.is_control()) && !text.contains('\u{202e}'), "{text:?}");
+            assert!(!text.chars().any(|c| c != '\n' && c.is_control()), "{text:?}");
+            assert!(!text.contains('\u{202e}'), "{text:?}");
         }
         assert_eq!(paper.of(&ConsoleSaid::Text { text: "1\t\x1bada".into() }), "1\t\u{fffd}ada\n");
     }

@@ -71,7 +71,8 @@ fn redis_family() {
     let download = m.say(&["backup", "download", &id, "--file", file.to_str().unwrap()]);
     assert_eq!(download.code, 0, "{}", download.err);
     let check = said(Command::new(check_rdb(m.kv())).arg(&file).output().unwrap());
-    assert!(check.code == 0 && check.out.contains("50 keys read"), "{}", check.out);
+    assert!(check.code == 0, "{}", check.out);
+    assert!(check.out.contains("50 keys read"), "{}", check.out);
 }
 
 /// The judge that came with the server: an older one does not know a newer one's format.
@@ -113,7 +114,8 @@ fn restic_reads_what_mainstay_wrote() {
     assert!(files(&target).iter().any(|f| f.ends_with("backup_label")));
     // A person reads the same commands from `backup show`.
     let shown = said(m.command(&["backup", "show", backup["id"].as_str().unwrap()]).output().unwrap());
-    assert!(shown.out.contains("restic") && shown.out.contains(&snapshot[..8]), "{}", shown.out);
+    assert!(shown.out.contains("restic"), "{}", shown.out);
+    assert!(shown.out.contains(&snapshot[..8]), "{}", shown.out);
     assert!(std::fs::metadata(binary()).is_ok());
 }
 

@@ -15,15 +15,18 @@ fn clients_speak_tls_and_verify_the_endpoint() {
     m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
     let ca = m.dir.join("ca.pem");
     let pem = m.say(&["cluster", "ca-certificate"]);
-    assert!(pem.code == 0 && pem.out.starts_with("-----BEGIN CERTIFICATE-----"), "{} {}", pem.out, pem.err);
+    assert!(pem.code == 0, "{} {}", pem.out, pem.err);
+    assert!(pem.out.starts_with("-----BEGIN CERTIFICATE-----"), "{} {}", pem.out, pem.err);
     std::fs::write(&ca, &pem.out).unwrap();
 
     let shown = m.cli(&["cluster", "credentials", "books"]);
-    let (plain, tls) = (shown["url"].as_str().unwrap(), shown["tls_url"].as_str().expect("the endpoint offers TLS"));
+    let plain = shown["url"].as_str().unwrap();
+    let tls = shown["tls_url"].as_str().expect("the endpoint offers TLS");
     let verified = tls.replace("ca.pem", ca.to_str().unwrap());
     for url in [verified.as_str(), &format!("{plain}?sslmode=require")] {
         let said = psql(url, "\\conninfo");
-        assert!(said.code == 0 && said.out.contains("SSL connection"), "{url}: {} {}", said.out, said.err);
+        assert!(said.code == 0, "{url}: {} {}", said.out, said.err);
+        assert!(said.out.contains("SSL connection"), "{url}: {} {}", said.out, said.err);
     }
     for url in [plain, &format!("{plain}?sslmode=disable")] {
         assert_eq!(psql(url, "select 'served'").out.trim(), "served", "{url}");
@@ -32,7 +35,8 @@ fn clients_speak_tls_and_verify_the_endpoint() {
     let other = Mainstay::start();
     let stranger = tls.replace("ca.pem", other.data().join("tls/ca.pem").to_str().unwrap());
     let refused = psql(&stranger, "select 1");
-    assert!(refused.code != 0 && refused.err.contains("certificate verify failed"), "{}", refused.err);
+    assert!(refused.code != 0, "{}", refused.err);
+    assert!(refused.err.contains("certificate verify failed"), "{}", refused.err);
     // The client does not wait for the gateway to read its alert.
     let log = || std::fs::read_to_string(m.data().join("agent/gateway.log")).unwrap();
     until("the gateway logs the reason", || log().contains("does not trust the certificate"));

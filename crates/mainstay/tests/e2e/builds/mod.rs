@@ -33,7 +33,8 @@ fn words(line: &str) -> Vec<&str> {
 
 #[track_caller]
 fn refused(said: Said, code: i32, text: &str) {
-    assert!(said.code == code && said.err.contains(text), "{said:?}");
+    assert!(said.code == code, "{said:?}");
+    assert!(said.err.contains(text), "{said:?}");
 }
 
 /// The directories of builds, complete or not.
@@ -65,7 +66,8 @@ fn mirror() -> Mirror {
 #[test]
 fn a_missing_engine_is_offered_pinned_and_recovered() {
     let mut m = Mainstay::start();
-    let (kept, create) = (Kept::of(&m), "cluster create cache --engine valkey --version 9 --replicas 1");
+    let kept = Kept::of(&m);
+    let create = "cluster create cache --engine valkey --version 9 --replicas 1";
     refused(m.say(&words(create)), 2, "repeat this command with --yes");
     refused(m.say(&words(&format!("{create} --yes --no-install"))), 2, "mainstay engine install valkey@9.");
     refused(m.say(&words(&format!("{create} --yes --plan nothing"))), 2, "plan");
@@ -81,7 +83,9 @@ fn a_missing_engine_is_offered_pinned_and_recovered() {
 
     lose(&mut m);
     let planned = kept.recovered(&m.data(), &["--cluster", "cache", "--dry-run"]);
-    assert!(planned.code == 0 && planned.out.contains("Valkey 9.") && !m.data().exists(), "{planned:?}");
+    assert!(planned.code == 0, "{planned:?}");
+    assert!(planned.out.contains("Valkey 9."), "{planned:?}");
+    assert!(!m.data().exists(), "{planned:?}");
     refused(kept.recovered(&m.data(), &["--cluster", "cache"]), 4, "--yes");
     let back = kept.recovered(&m.data(), &["--cluster", "cache", "--yes"]);
     assert_eq!((back.code, &back.json()["build"]), (0, &cluster["build"]), "{back:?}");
@@ -157,7 +161,8 @@ fn postgres_keeps_its_build_until_it_is_upgraded() {
     refused(m.say(&words("cluster upgrade old --to 18 --yes")), 4, "backup create old");
     assert_eq!(directories(&m.data()).len(), 1);
     assert!(m.cli(&words("cluster upgrade shop --to 18 --yes"))["version"].as_str().unwrap().starts_with("18."));
-    assert!(m.psql("shop", missed).ends_with('0') && m.psql("shop", "select count(*) from t") == "54969");
+    assert!(m.psql("shop", missed).ends_with('0'));
+    assert!(m.psql("shop", "select count(*) from t") == "54969");
     m.cli(&words("cluster upgrade shop --with postgis --yes"));
     m.cli(&words("cluster extensions shop --create postgis"));
     assert_eq!(m.psql("shop", "select round(ST_X(ST_Transform(ST_Point(9, 50, 4326), 25832))), v from v"), "500000|[1,2]");
@@ -182,7 +187,8 @@ fn postgres_16_works_without_icu() {
     assert_eq!(m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--new", "copy"])["status"], "completed");
     assert_eq!(m.psql("copy", "select v, 'Z' < 'a', upper('ä') from v"), "[1,2]|t|Ä");
     let german = m.say(&words(&format!("{create} german --locale de")));
-    assert!(german.code != 0 && german.err.contains("has no ICU"), "{german:?}");
+    assert!(german.code != 0, "{german:?}");
+    assert!(german.err.contains("has no ICU"), "{german:?}");
 }
 
 #[test]
@@ -211,7 +217,8 @@ fn is_restored(parent: &Path, create: &str) -> Mainstay {
 }
 
 fn survives_restore(m: &Mainstay, cluster: &str) {
-    let (client, written) = (Client::of(m, cluster), BTreeSet::from([1, 2, 3]));
+    let client = Client::of(m, cluster);
+    let written = BTreeSet::from([1, 2, 3]);
     written.iter().for_each(|n| until("it takes a write", || client.write(*n)));
     let backup = m.cli(&["backup", "create", cluster]);
     m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--new", "copy"]);
@@ -241,8 +248,8 @@ fn rabbitmq_is_restored() {
 fn a_failed_download_installs_nothing() {
     let mirror = mirror();
     // The mirror answers as a proxy too. Nothing listens where the flag points to.
-    let (closed, proxy) =
-        (format!("http://127.0.0.1:{}", mainstay_testkit::reserve_port([127, 0, 0, 1])), format!("http_proxy={}", mirror.url));
+    let closed = format!("http://127.0.0.1:{}", mainstay_testkit::reserve_port([127, 0, 0, 1]));
+    let proxy = format!("http_proxy={}", mirror.url);
     let offline = Mainstay::start_with(&["--engine-mirror", &closed]);
     refused(offline.say(&words("cluster create cache --engine valkey --version 9 --yes")), 1, "engine bundle");
     assert_eq!(offline.cli(&["cluster", "list"]), serde_json::json!([]));
@@ -294,7 +301,8 @@ fn a_full_or_noexec_disk_is_named() {
     let m = Mainstay::start_in(&disk.path());
     refused(m.say(&words("engine install postgres --with postgis")), 1, "MiB are free");
     // An upload stops before it takes the last space from the databases.
-    let (filler, large) = (disk.path().join("filler"), tempfile::NamedTempFile::new().unwrap());
+    let filler = disk.path().join("filler");
+    let large = tempfile::NamedTempFile::new().unwrap();
     let all_but_some = (disk.free() - (50 << 20)).to_string();
     assert!(Command::new("fallocate").args(["-l", &all_but_some]).arg(&filler).status().unwrap().success());
     large.as_file().set_len(1 << 20).unwrap();

@@ -21,7 +21,8 @@ struct Server(Child);
 impl Server {
     /// With its first line.
     fn start(command: &mut Command) -> (Server, String) {
-        let (mut child, mut line) = (command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap(), String::new());
+        let mut child = command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut line = String::new();
         BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
         (Server(child), line.trim().into())
     }
@@ -43,7 +44,8 @@ fn follow_steps(m: &Mainstay, backup: &Value, dir: &Path, own: &str, without: &s
     let steps = m.cli(&["restore", "steps", backup["id"].as_str().unwrap()]);
     let wanted = steps["steps"].as_array().unwrap().iter().filter(|step| step["title"] != without);
     let script: Vec<_> = wanted.flat_map(|step| step["commands"].as_array().unwrap()).map(|command| command.as_str().unwrap()).collect();
-    let (cli, mut shell) = (m.command(&[]), Command::new("bash"));
+    let cli = m.command(&[]);
+    let mut shell = Command::new("bash");
     let script = format!("mainstay() {{ {:?} \"$@\"; }}; {own}\n{}", cli.get_program(), script.join("\n"));
     shell.envs(cli.get_envs().filter_map(|(name, value)| Some((name, value?)))).env("no_proxy", "*").env("CURL_HOME", dir);
     let done = said(shell.args(["-eo", "pipefail", "-c", &script]).current_dir(dir).output().unwrap());
@@ -54,7 +56,9 @@ fn follow_steps(m: &Mainstay, backup: &Value, dir: &Path, own: &str, without: &s
 fn rke2_is_backed_up_with_its_token_and_restored_on_an_empty_server() {
     let Some(etcd) = unpacked("etcd") else { return };
     let stub = stubbed("rke2", &["etcd", "etcdctl", "etcdutl"].map(|name| (name, etcd.join("usr/bin").join(name))));
-    let (data, bin, port) = (stub.path().join("data"), stub.path().join("opt/rke2/bin"), 9345);
+    let data = stub.path().join("data");
+    let bin = stub.path().join("opt/rke2/bin");
+    let port = 9345;
     std::fs::create_dir_all(stub.path().join("opt/rke2")).and_then(|()| std::fs::rename(stub.path().join("usr/bin"), &bin)).unwrap();
     let host = format!("127.250.{}.{}", std::process::id() / 250 % 250, std::process::id() % 250 + 1);
     let start = || {
@@ -68,15 +72,18 @@ fn rke2_is_backed_up_with_its_token_and_restored_on_an_empty_server() {
         said(Command::new(bin.join("etcdctl")).current_dir(&data).arg("--endpoints=unix://client:0").args(args).output().unwrap()).out
     };
     std::fs::create_dir(&data).unwrap();
-    let (server, m) = (start(), Mainstay::start_with(&["--engine-dir", stub.path().to_str().unwrap()]));
+    let server = start();
+    let m = Mainstay::start_with(&["--engine-dir", stub.path().to_str().unwrap()]);
     keys(&["put", "/registry/pods/web", "kept"]);
     assert!(m.say(&["cluster", "create", "kube", "--engine", "rke2"]).err.contains("cluster attach"));
-    let (dir, url) = (format!("data_dir={}", data.display()), format!("url=https://{host}:{port}"));
+    let dir = format!("data_dir={}", data.display());
+    let url = format!("url=https://{host}:{port}");
     assert_eq!(m.cli(&["cluster", "attach", "kube", "--engine", "rke2", "--set", &dir, "--set", &url])["status"], "running");
     m.cli(&["schedule", "pause", "kube"]);
     // One snapshot of the server's own, and one that an interrupted backup has left.
     let node = std::fs::read_dir(m.data().join("nodes")).unwrap().next().unwrap().unwrap().file_name();
-    let (snapshots, node) = (data.join("server/db/snapshots"), node.to_str().unwrap().replace('_', "-"));
+    let snapshots = data.join("server/db/snapshots");
+    let node = node.to_str().unwrap().replace('_', "-");
     std::fs::create_dir(&snapshots).unwrap();
     ["mainstay-by-hand-1", &format!("mainstay-{node}-0-1")].iter().for_each(|name| std::fs::write(snapshots.join(name), "").unwrap());
     let backup = m.cli(&["backup", "create", "kube"]);
@@ -99,7 +106,8 @@ fn rke2_is_backed_up_with_its_token_and_restored_on_an_empty_server() {
     let _server = start();
     assert!(keys(&["get", "/registry/pods/web"]).contains("kept"));
     m.cli(&["cluster", "delete", "kube", "--yes"]);
-    assert!(keys(&["get", "/registry/pods/web"]).contains("kept") && m.remnants().is_empty(), "{:?}", m.remnants());
+    assert!(keys(&["get", "/registry/pods/web"]).contains("kept"), "{:?}", m.remnants());
+    assert!(m.remnants().is_empty(), "{:?}", m.remnants());
 }
 
 /// The calls of one backup, in Camunda's order.
@@ -125,7 +133,8 @@ struct Camunda {
 
 impl Camunda {
     fn start() -> Option<Camunda> {
-        let (home, dir) = (unpacked("opensearch")?.join("usr/share/opensearch"), tempfile::tempdir().unwrap());
+        let home = unpacked("opensearch")?.join("usr/share/opensearch");
+        let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
         for name in ["search", "repository", "store", "bin"] {
@@ -157,7 +166,8 @@ impl Camunda {
         let address =
             || Some(std::fs::read_to_string(at("search/http.ports")).ok()?.lines().find(|line| line.starts_with("127."))?.to_string());
         until("OpenSearch listens", || address().is_some());
-        let (search, stub) = (format!("http://{}", address()?), project().join("tests/stubs/camunda").canonicalize().unwrap());
+        let search = format!("http://{}", address()?);
+        let stub = project().join("tests/stubs/camunda").canonicalize().unwrap();
         let repository = json!({ "type": "fs", "settings": { "location": at("repository") } }).to_string();
         until("it has the repository", || curl(&search, "PUT", "/_snapshot/camunda", &["--json", &repository]).is_some());
         std::os::unix::fs::symlink(&stub, at("bin/restore")).unwrap();
@@ -190,7 +200,8 @@ impl Camunda {
     }
 
     fn attach(&self, m: &Mainstay, more: &[&str]) -> crate::support::Said {
-        let (url, dir) = (&self.url, self.dir.path().display());
+        let url = &self.url;
+        let dir = self.dir.path().display();
         std::fs::write(self.dir.path().join("password"), "s3cret\n").unwrap();
         let all = format!(
             "cluster attach flows --engine camunda --set url={url}/ --set search_url={url}/search --set repository=camunda \
@@ -216,7 +227,8 @@ fn refuses_what_would_not_restore(m: &Mainstay, camunda: &Camunda) {
     {
         camunda.stub(json!({ "fail": fail }));
         let refused = m.say(&["backup", "create", "flows"]);
-        assert!(refused.err.contains(why) && camunda.stub(json!({ "fail": "" }))["paused"] == false, "{}", refused.err);
+        assert!(refused.err.contains(why), "{}", refused.err);
+        assert!(camunda.stub(json!({ "fail": "" }))["paused"] == false, "{}", refused.err);
     }
     camunda.stub(json!({ "fail": "resume" }));
     assert!(m.say(&["backup", "create", "flows"]).err.contains("resuming exporting"));
@@ -236,7 +248,8 @@ fn killed_at(m: &mut Mainstay, camunda: &Camunda, step: &str) {
     assert_eq!(camunda.stub(json!({ "hold": "", "calls": [] }))["paused"], step != "resume");
     m.up();
     until("the backup ends", || backups(m)[0]["status"] != "running");
-    let (after, backup) = (camunda.stub(json!({})), backups(m).swap_remove(0));
+    let after = camunda.stub(json!({}));
+    let backup = backups(m).swap_remove(0);
     // Nothing of the interrupted attempt counts: the completed backup has every step behind it.
     assert_eq!(after["calls"], json!([&["resume"], &STEPS[..]].concat()), "{step}");
     assert_eq!(
@@ -250,7 +263,8 @@ fn killed_at(m: &mut Mainstay, camunda: &Camunda, step: &str) {
 #[test]
 fn a_backup_of_camunda_is_whole_or_none_and_exporting_goes_on() {
     let Some(camunda) = Camunda::start() else { return };
-    let (mut m, dir) = (Mainstay::start(), camunda.dir.path());
+    let mut m = Mainstay::start();
+    let dir = camunda.dir.path();
     camunda.start_process("first");
     refuses_what_would_not_restore(&m, &camunda);
     for (name, region) in [("east", "a"), ("west", "b")] {
@@ -288,7 +302,9 @@ fn refuses_what_it_cannot_read(m: &Mainstay, camunda: &Camunda, s3_url: &str) ->
     let mut settings: Vec<String> = vec![];
     let mut refused = |why: &str, then: &[&str]| {
         let said = camunda.attach(m, &settings.iter().map(String::as_str).collect::<Vec<_>>());
-        assert!(said.code != 0 && said.err.contains(why) && !said.err.contains(SECRET_KEY), "{why}: {}", said.err);
+        assert!(said.code != 0, "{why}: {}", said.err);
+        assert!(said.err.contains(why), "{why}: {}", said.err);
+        assert!(!said.err.contains(SECRET_KEY), "{why}: {}", said.err);
         settings.extend(then.iter().flat_map(|setting| ["--set".to_string(), setting.to_string()]));
     };
     camunda.stub(json!({ "relational": true, "type": "gcs", "prefix": "acme-prod-" }));
@@ -321,7 +337,8 @@ fn camunda_is_backed_up_from_s3_and_restored_beside_another_installation() {
         return mainstay_testkit::missing("the AWS CLI is not installed");
     }
     let Some((moto, camunda)) = Moto::start().and_then(|moto| Some((moto, Camunda::start()?))) else { return };
-    let (m, dir) = (Mainstay::start(), camunda.dir.path());
+    let m = Mainstay::start();
+    let dir = camunda.dir.path();
     moto.bucket("camunda", false);
     moto.ask("PUT", "camunda/store/");
     let settings = refuses_what_it_cannot_read(&m, &camunda, &format!("http://{}", moto.address));
@@ -349,7 +366,8 @@ fn camunda_is_backed_up_from_s3_and_restored_beside_another_installation() {
     );
     assert!(attach(&["--set", "store_dir=s3://camunda/elsewhere"]).err.contains("does not have partition 1"));
     let shown = [m.cli(&["restore", "steps", backup["id"].as_str().unwrap()]), m.cli(&["cluster", "show", "flows"])].map(|v| v.to_string());
-    assert!(shown[0].contains("SPRING_PROFILES_ACTIVE=restore") && !shown.concat().contains(SECRET_KEY));
+    assert!(shown[0].contains("SPRING_PROFILES_ACTIVE=restore"));
+    assert!(!shown.concat().contains(SECRET_KEY));
 
     // A later backup takes the place of this one in the repository, and Zeebe's store is lost.
     camunda.export("acme-prod-", "acme-zeebe", "second");
@@ -366,5 +384,6 @@ fn camunda_is_backed_up_from_s3_and_restored_beside_another_installation() {
     follow_steps(&m, &backup, dir, own, "");
     assert_eq!(camunda.documents("acme-prod-*,acme-zeebe_*"), ["first"; 4]);
     assert_eq!(camunda.documents("acme-test-*,acme-zeebe-test_*").len(), 8);
-    assert!(std::fs::read_to_string(dir.join("state")).unwrap() == state && dir.join("repository/notes").exists());
+    assert!(std::fs::read_to_string(dir.join("state")).unwrap() == state);
+    assert!(dir.join("repository/notes").exists());
 }

@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 /// `shop` gets 1 and 2, loses them, and has them back in place and in a new cluster. Returns the backup.
 fn comes_back(m: &Mainstay) -> Value {
     let shop = Client::of(m, "shop");
-    assert!(shop.write(1) && shop.write(2));
+    assert!(shop.write(1));
+    assert!(shop.write(2));
     let backup = m.cli(&["backup", "create", "shop"]);
     shop.delete_all();
     assert!(shop.write(3));
@@ -41,7 +42,8 @@ fn promotes_without_loss(m: &Mainstay) {
 
 fn create(m: &Mainstay, engine: &str, more: &[&str]) {
     let said = m.say(&[&["cluster", "create", "shop", "--engine", engine], more].concat());
-    assert!(said.code == 0 && said.err.contains("is experimental"), "{}", said.err);
+    assert!(said.code == 0, "{}", said.err);
+    assert!(said.err.contains("is experimental"), "{}", said.err);
     m.cli(&["schedule", "pause", "shop"]);
 }
 
@@ -81,7 +83,8 @@ fn a_stub_of_dragonfly_is_backed_up_and_taken_over() {
 /// With a real KeyDB if there is one in `.deps/keydb`.
 #[test]
 fn keydb_is_promoted_and_moves_to_valkey() {
-    let (stub, real) = (stubbed("keydb-server", &[("keydb-check-rdb", "keydb-server".into())]), project().join(".deps/keydb"));
+    let stub = stubbed("keydb-server", &[("keydb-check-rdb", "keydb-server".into())]);
+    let real = project().join(".deps/keydb");
     let Ok(valkey) = project().join(".deps/valkey").canonicalize() else { return mainstay_testkit::missing("Valkey is not unpacked") };
     let keydb = real.canonicalize().unwrap_or(stub.path().into());
     let m = Mainstay::start_with(&["--engine-dir", keydb.to_str().unwrap(), "--engine-dir", valkey.to_str().unwrap()]);

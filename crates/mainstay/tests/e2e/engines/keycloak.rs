@@ -84,13 +84,17 @@ fn a_stub_is_upgraded_and_its_old_data_keeps_the_old_version() {
     let admin = Admin::of(&m, "login");
     let backup = restores_a_deleted_realm(&m, &admin);
     change(&m, &["cluster", "upgrade", "login", "--to", "26.0.2", "--yes"]);
-    assert!(admin.lets_ann_in("shop") && is_at("login", "26.0.2"));
+    assert!(admin.lets_ann_in("shop"));
+    assert!(is_at("login", "26.0.2"));
     let refused = m.say(&["restore", "plan", backup["id"].as_str().unwrap(), "--to", "login"]);
-    assert!(refused.code != 0 && refused.err.contains("26.0.1"), "{}", refused.err);
+    assert!(refused.code != 0, "{}", refused.err);
+    assert!(refused.err.contains("26.0.1"), "{}", refused.err);
     restore(&m, &backup, "--new", "copy");
-    assert!(Admin::of(&m, "copy").lets_ann_in("shop") && is_at("copy", "26.0.1"));
+    assert!(Admin::of(&m, "copy").lets_ann_in("shop"));
+    assert!(is_at("copy", "26.0.1"));
     change(&m, &["cluster", "upgrade", "login", "--undo", "--yes"]);
-    assert!(admin.lets_ann_in("shop") && is_at("login", "26.0.1"));
+    assert!(admin.lets_ann_in("shop"));
+    assert!(is_at("login", "26.0.1"));
 }
 
 #[test]
@@ -161,11 +165,13 @@ fn the_server_keeps_its_realms_on_three_hosts() {
 /// Returns the backup.
 fn restores_a_deleted_realm(m: &Mainstay, admin: &Admin) -> Value {
     admin.add_realm("shop");
-    let (keys, backup) = (admin.keys("shop"), m.cli(&["backup", "create", "login"]));
+    let keys = admin.keys("shop");
+    let backup = m.cli(&["backup", "create", "login"]);
     admin.change("DELETE", "/shop", "");
     assert!(!admin.lets_ann_in("shop"));
     restore(m, &backup, "--to", "login");
-    assert!(admin.lets_ann_in("shop") && admin.keys("shop") == keys);
+    assert!(admin.lets_ann_in("shop"));
+    assert!(admin.keys("shop") == keys);
     backup
 }
 
@@ -187,7 +193,8 @@ fn follows_the_primary_and_the_password(mut m: Mainstay) {
     assert_eq!(issuer, "https://login.example.com/realms/master");
     admin.add_realm("shop");
     change(&m, &["node", "promote", "login", "login-2", "--yes"]);
-    assert!(admin.lets_ann_in("shop") && servers(&m).len() == 1);
+    assert!(admin.lets_ann_in("shop"));
+    assert!(servers(&m).len() == 1);
 
     m.cli(&["cluster", "assertions", "login", "--add", "ann", "--query", "SELECT count(*) FROM user_entity", "--expect", "equals 2"]);
     let backup = m.cli(&["backup", "create", "login"]);
@@ -199,7 +206,9 @@ fn follows_the_primary_and_the_password(mut m: Mainstay) {
         || m.say(&["restore", "run", "--until", &moment.to_string(), "--from-cluster", "login", "--new", "copy", "--yes"]).code == 0;
     until("the archive has that moment", restored);
     let copy = Admin::of(&m, "copy");
-    assert!(copy.lets_ann_in("shop") && copy.lets_ann_in("later") && copy.token("master", "admin", &admin.login.password).is_none());
+    assert!(copy.lets_ann_in("shop"));
+    assert!(copy.lets_ann_in("later"));
+    assert!(copy.token("master", "admin", &admin.login.password).is_none());
     copy.bearer();
     change(&m, &["cluster", "delete", "copy", "--skip-final-backup", "--yes"]);
 

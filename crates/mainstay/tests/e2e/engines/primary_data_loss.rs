@@ -84,7 +84,8 @@ impl Shop {
 
     /// The first node crashes, and its files change before it is started again.
     fn crash(&self, damage: fn(&Path)) {
-        let (data, processes) = (self.first_data(), family(&self.m, &self.m.nodes("shop")[0]));
+        let data = self.first_data();
+        let processes = family(&self.m, &self.m.nodes("shop")[0]);
         signal(&processes, Signal::STOP);
         damage(&data);
         signal(&processes, Signal::KILL);
@@ -163,7 +164,8 @@ fn cut_at_a_crash(engine: &'static str) {
     let shop = Shop::create(engine, &[]).unwrap();
     shop.crash(cut_log);
     shop.replica_takes_over();
-    assert!(shop.alerts().contains("less data than its replica") && !shop.alerts().contains("No committed data was lost"));
+    assert!(shop.alerts().contains("less data than its replica"));
+    assert!(!shop.alerts().contains("No committed data was lost"));
 }
 
 fn at_a_boot(engine: &'static str, damage: fn(&Path)) {
@@ -202,7 +204,8 @@ fn damaged_while_stopped(engine: &'static str) {
     shop.m.cli(&["cluster", "stop", "shop", "--yes"]);
     cut_log(&shop.first_data());
     let start = shop.m.say(&["cluster", "start", "shop"]);
-    assert!(start.code != 0 && start.err.contains("held back"), "{start:?}");
+    assert!(start.code != 0, "{start:?}");
+    assert!(start.err.contains("held back"), "{start:?}");
     shop.replica_takes_over();
 }
 
@@ -244,7 +247,8 @@ fn a_stop_right_after_a_crash_keeps_the_replica() {
     shop.crash(cut_log);
     shop.m.cli(&["cluster", "stop", "shop", "--yes"]);
     let start = shop.m.say(&["cluster", "start", "shop"]);
-    assert!(start.code != 0 && start.err.contains("held back"), "{start:?}");
+    assert!(start.code != 0, "{start:?}");
+    assert!(start.err.contains("held back"), "{start:?}");
     until("the replica is promoted", || saw(shop.m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"])).code == 0);
     shop.serves_all_rows();
 }
@@ -255,12 +259,14 @@ fn without_failover_no_command_gives_the_replica_up() {
     shop.crash(cut_log);
     until("it is told", || shop.alerts().contains("held back") && shop.remedies().contains("node promote shop shop-2"));
     let resync = shop.m.say(&["cluster", "resync", "shop", "--yes"]);
-    assert!(resync.code == 4 && resync.err.contains("has writes that the primary lacks"), "{resync:?}");
+    assert!(resync.code == 4, "{resync:?}");
+    assert!(resync.err.contains("has writes that the primary lacks"), "{resync:?}");
     let removal = shop.m.cli(&["node", "remove", "shop", "shop-2", "--allow-data-loss", "--dry-run"]).to_string();
     assert!(removal.contains("shop-2 has the only copy of writes that the primary lacks"), "{removal}");
     shop.m.cli(&["cluster", "stop", "shop", "--yes"]);
     let start = shop.m.say(&["cluster", "start", "shop"]);
-    assert!(start.code != 0 && start.err.contains("held back"), "{start:?}");
+    assert!(start.code != 0, "{start:?}");
+    assert!(start.err.contains("held back"), "{start:?}");
     until("the replica is promoted", || saw(shop.m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"])).code == 0);
     shop.serves_all_rows();
     shop.m.cli(&["cluster", "resync", "shop", "--yes"]);

@@ -64,7 +64,8 @@ fn tells_of_a_failover(m: &Mainstay) {
 /// Redis 7.0 forgets the open slot at the failover, and Valkey remembers it.
 fn survives_a_failover_of_the_source(m: &Mainstay, engine: &str) {
     let (operation, _) = begin_move(m, engine);
-    let (source, mut successor) = (pid(m, &primary(m, 3)), session(m, &replica(m, 3)));
+    let source = pid(m, &primary(m, 3));
+    let mut successor = session(m, &replica(m, 3));
     kill_process(source, Signal::STOP).unwrap();
     assert!(size(&mut successor) > 0, "the move had ended");
     until("the replica takes over", || successor.call(&["GET", "{a}none"]).is_ok_and(|reply| !reply.starts_with("-MOVED")));
@@ -123,13 +124,15 @@ fn a_move_of_redis_survives_a_failover_of_its_source() {
 fn keys_leave_their_shard_no_faster_than_the_replica_of_the_target_gets_them() {
     let Some(m) = with("valkey") else { return };
     let (operation, target) = begin_move(&m, "valkey");
-    let (mut source, behind) = (session(&m, &primary(&m, 3)), pid(&m, &replica(&m, target)));
+    let mut source = session(&m, &primary(&m, 3));
+    let behind = pid(&m, &replica(&m, target));
     kill_process(behind, Signal::STOP).unwrap();
     let before = size(&mut source);
     sleep(Duration::from_secs(2));
     let after = size(&mut source);
     kill_process(behind, Signal::CONT).unwrap();
-    assert!(after > 0 && before - after <= 128, "{before} keys became {after}");
+    assert!(after > 0, "{before} keys became {after}");
+    assert!(before - after <= 128, "{before} keys became {after}");
     finish_move(&m, &operation);
 }
 
@@ -140,8 +143,10 @@ fn a_primary_without_its_log_does_not_empty_its_replica_and_only_people_force_a_
     let mut client = Follower::of(&m, NAME);
     client.fill(TAGS[0], 100);
     in_sync(&m, 1);
-    let (old, new) = (primary(&m, 1), replica(&m, 1));
-    let (data, process) = (m.data().join("nodes").join(node(&m, &old)["id"].as_str().unwrap()).join("data"), pid(&m, &old));
+    let old = primary(&m, 1);
+    let new = replica(&m, 1);
+    let data = m.data().join("nodes").join(node(&m, &old)["id"].as_str().unwrap()).join("data");
+    let process = pid(&m, &old);
     for file in crate::support::files(&data).iter().filter(|file| file.to_string_lossy().contains(".aof")) {
         std::fs::remove_file(file).unwrap();
     }
@@ -215,7 +220,8 @@ fn on_three_hosts_one_is_lost_and_the_primaries_are_spread_again() {
     written.iter().for_each(|(prefix, numbers)| Follower::of(m, NAME).has(prefix, numbers));
 
     change(m, &["host", "drain", "b", "--yes"]);
-    assert!(!placed(m, NAME).contains("@b") && b.node_directories() == 0, "{}", placed(m, NAME));
+    assert!(!placed(m, NAME).contains("@b"), "{}", placed(m, NAME));
+    assert!(b.node_directories() == 0, "{}", placed(m, NAME));
     written.iter().for_each(|(prefix, numbers)| Follower::of(m, NAME).has(prefix, numbers));
     assert_eq!(m.cli(&["backup", "test", backup["id"].as_str().unwrap()])["drill"]["ok"], true);
     restore(m, &backup, "--to", NAME);

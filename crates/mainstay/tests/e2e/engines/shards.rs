@@ -42,7 +42,9 @@ fn calls_function(m: &Mainstay, cluster: &str) {
 #[track_caller]
 fn is_balanced(m: &Mainstay, cluster: &str, count: u64) {
     let slots: Vec<u64> = shards(m, cluster).iter().map(|shard| shard["slot_count"].as_u64().unwrap()).collect();
-    assert!(slots.len() as u64 == count && slots.iter().sum::<u64>() == 16384 && slots.iter().all(|n| n.abs_diff(16384 / count) <= 1));
+    assert!(slots.len() as u64 == count);
+    assert!(slots.iter().sum::<u64>() == 16384);
+    assert!(slots.iter().all(|n| n.abs_diff(16384 / count) <= 1));
 }
 
 /// Kills Mainstay in each step, and three times while slots move.
@@ -148,7 +150,8 @@ fn a_backup_of_100000_keys_pauses_writes_briefly() {
 
 fn comes_back(m: &Mainstay, engine: &str) {
     create(m, engine, "3", "1");
-    let (filled, mut client) = (fill(m, 500), Follower::of(m, NAME));
+    let filled = fill(m, 500);
+    let mut client = Follower::of(m, NAME);
     load_function(m);
     client.call(&["SET", "größe", "1", "EX", "5000"]);
     m.cli(&["cluster", "assertions", NAME, "--add", "all", "--query", "DBSIZE", "--expect", "equals 501"]);
@@ -163,7 +166,8 @@ fn comes_back(m: &Mainstay, engine: &str) {
         change(m, &["restore", "run", id, "--new", name, "--shards", &count.to_string(), "--yes"]);
         let mut copy = Follower::of(m, name);
         copy.has("key", &filled);
-        assert!(copy.call(&["TTL", "größe"])[1..].parse::<u32>().unwrap() > 4000 && copy.call(&["GET", "later"]) == "$-1");
+        assert!(copy.call(&["TTL", "größe"])[1..].parse::<u32>().unwrap() > 4000);
+        assert!(copy.call(&["GET", "later"]) == "$-1");
         is_balanced(m, name, count);
         calls_function(m, name);
         change(m, &["cluster", "delete", name, "--skip-final-backup", "--yes"]);
@@ -203,8 +207,10 @@ fn redis_comes_back_in_any_number_of_shards() {
 
 #[test]
 fn another_installation_recovers_the_shards_from_the_storage_alone() {
-    let (m, other) = (Mainstay::start(), Mainstay::start());
-    let (storage, key) = (m.data().join("storages/local"), m.dir.join("recovery.key"));
+    let m = Mainstay::start();
+    let other = Mainstay::start();
+    let storage = m.data().join("storages/local");
+    let key = m.dir.join("recovery.key");
     m.cli(&["project", "recovery-key", "default", "--file", key.to_str().unwrap()]);
     create(&m, "redis", "3", "0");
     let filled = fill(&m, 100);
@@ -231,8 +237,10 @@ fn endpoints(m: &Mainstay) -> Vec<Credentials> {
 fn nodes_users_and_access_work_as_without_shards() {
     let Some(mut m) = with("valkey") else { return };
     create(&m, "valkey", "3", "1");
-    let (filled, load) = (fill(&m, 300), load(&m, REDIS_PY, "py", true));
-    let (old, new) = (primary(&m, 2), replica(&m, 2));
+    let filled = fill(&m, 300);
+    let load = load(&m, REDIS_PY, "py", true);
+    let old = primary(&m, 2);
+    let new = replica(&m, 2);
     change(&m, &["node", "promote", NAME, &new, "--yes"]);
     assert_eq!(primary(&m, 2), new);
     change(&m, &["cluster", "resync", NAME, "--node", &old, "--yes"]);
@@ -277,15 +285,19 @@ fn nodes_users_and_access_work_as_without_shards() {
 fn a_conversion_keeps_the_keys_although_the_log_has_emptied_another_database() {
     let Some(m) = with("valkey") else { return };
     m.cli(&["cluster", "create", NAME, "--engine", "valkey", "--replicas", "1"]);
-    let (filled, set) = (fill(&m, 300), ["cluster", "shards", NAME, "--set", "3", "--yes"]);
+    let filled = fill(&m, 300);
+    let set = ["cluster", "shards", NAME, "--set", "3", "--yes"];
     m.redis(NAME, &["-n", "1", "SET", "elsewhere", "1"]);
     let refused = m.say(&set);
-    assert!(refused.code != 0 && refused.err.contains("database"), "{refused:?}");
+    assert!(refused.code != 0, "{refused:?}");
+    assert!(refused.err.contains("database"), "{refused:?}");
     m.redis(NAME, &["-n", "1", "FLUSHDB"]);
     assert!(m.say(&set[..5]).err.contains("--yes"));
     let limit = |m: &Mainstay| m.cli(&["cluster", "settings", NAME])["settings"]["maxmemory"].clone();
-    let (whole, converted) = (limit(&m), m.say(&set));
-    assert!(converted.code == 0 && converted.err.contains("cluster client"), "{converted:?}");
+    let whole = limit(&m);
+    let converted = m.say(&set);
+    assert!(converted.code == 0, "{converted:?}");
+    assert!(converted.err.contains("cluster client"), "{converted:?}");
     assert_ne!(limit(&m), whole, "six nodes share the machine now");
     runs(&m, NAME, 6);
     is_balanced(&m, NAME, 3);

@@ -43,7 +43,8 @@ impl Person {
         command.args(["-qefc", &line, "/dev/null"]).env("TERM", "xterm");
         command.env("MAINSTAY_SERVER", &m.url).env("MAINSTAY_TOKEN", token.trim());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-        let (seen, mut out) = (Arc::new(Mutex::new(String::new())), child.stdout.take().unwrap());
+        let seen = Arc::new(Mutex::new(String::new()));
+        let mut out = child.stdout.take().unwrap();
         let into = seen.clone();
         std::thread::spawn(move || {
             let mut buffer = [0; 4096];
@@ -94,28 +95,36 @@ fn sql_for_scripts_and_by_hand() {
     assert_eq!(made.out, "CREATE TABLE\nINSERT 0 2\n a | b\n---+------\n 1 | ä\n 2 | NULL\n(2 rows)\n");
     let export = script(&m, &["shop"], "COPY (SELECT g, 'ä' FROM generate_series(1, 200000) g) TO STDOUT;\n");
     let rows: String = (1..=200_000).map(|n| format!("{n}\tä\n")).collect();
-    assert!(export.out == rows && export.err == "COPY 200000\n", "{} bytes, {}", export.out.len(), export.err);
+    assert!(export.out == rows, "{} bytes, {}", export.out.len(), export.err);
+    assert!(export.err == "COPY 200000\n", "{} bytes, {}", export.out.len(), export.err);
 
     let failed = script(&m, &["shop", "--output", "json"], "SELECT 1 AS one;\nSELECT 1/0;\nINSERT INTO t VALUES (3);\n");
     assert_eq!(failed.code, 1, "{}", failed.err);
     let all = answers(&failed);
-    assert!(all.len() == 2 && all[0]["rows"][0][0] == "1" && all[0]["columns"][0]["type"] == "int4", "{all:?}");
-    assert!(all[1]["error"]["code"] == "22012" && failed.err.contains("division by zero"), "{all:?} {}", failed.err);
+    assert!(all.len() == 2, "{all:?}");
+    assert!(all[0]["rows"][0][0] == "1", "{all:?}");
+    assert!(all[0]["columns"][0]["type"] == "int4", "{all:?}");
+    assert!(all[1]["error"]["code"] == "22012", "{all:?} {}", failed.err);
+    assert!(failed.err.contains("division by zero"), "{all:?} {}", failed.err);
     assert_eq!(m.psql("shop", "SELECT count(*) FROM t"), "2", "what comes after an error is not run");
 
     let open = script(&m, &["shop"], "BEGIN;\nINSERT INTO t VALUES (9);\n");
     assert_eq!((open.code, m.psql("shop", "SELECT count(*) FROM t").as_str()), (0, "2"), "an open transaction ends with the terminal");
     let unfinished = script(&m, &["shop"], "SELECT 'x");
-    assert!(unfinished.code == 2 && unfinished.err.contains("is incomplete"), "{} {}", unfinished.code, unfinished.err);
+    assert!(unfinished.code == 2, "{} {}", unfinished.code, unfinished.err);
+    assert!(unfinished.err.contains("is incomplete"), "{} {}", unfinished.code, unfinished.err);
     let replica = script(&m, &["shop", "--node", "shop-2"], "INSERT INTO t VALUES (4);");
-    assert!(replica.code == 1 && replica.err.contains("read-only transaction"), "{} {}", replica.code, replica.err);
+    assert!(replica.code == 1, "{} {}", replica.code, replica.err);
+    assert!(replica.err.contains("read-only transaction"), "{} {}", replica.code, replica.err);
     let refused = script(&m, &["shop"], "ALTER SYSTEM SET work_mem = '1GB';");
-    assert!(refused.code == 4 && refused.err.contains("mainstay cluster settings shop"), "{} {}", refused.code, refused.err);
+    assert!(refused.code == 4, "{} {}", refused.code, refused.err);
+    assert!(refused.err.contains("mainstay cluster settings shop"), "{} {}", refused.code, refused.err);
     assert_eq!(script(&m, &["nobody"], "").code, 3);
     assert_eq!(script(&m, &["shop", "--node", "shop-9"], "").code, 3);
     let token = m.cli(&["token", "create", "reader", "--role", "operator"])["token"].as_str().unwrap().to_string();
     let lacking = script(&m, &["shop", "--token", &token], "SELECT 1;");
-    assert!(lacking.code == 5 && lacking.err.contains("admin"), "{} {}", lacking.code, lacking.err);
+    assert!(lacking.code == 5, "{} {}", lacking.code, lacking.err);
+    assert!(lacking.err.contains("admin"), "{} {}", lacking.code, lacking.err);
 
     let mut ada = Person::connect(&m, "shop");
     ada.sees("read-write");
@@ -149,7 +158,9 @@ fn sql_for_scripts_and_by_hand() {
     m.up();
     let rows = m.cli(&["audit", "list", "--object", "shop"]);
     let text = rows.to_string();
-    assert!(text.contains("openTerminal") && text.contains("closeTerminal") && !text.contains("pg_sleep"), "{text}");
+    assert!(text.contains("openTerminal"), "{text}");
+    assert!(text.contains("closeTerminal"), "{text}");
+    assert!(!text.contains("pg_sleep"), "{text}");
 }
 
 #[test]
@@ -160,11 +171,13 @@ fn commands_for_scripts() {
     assert_eq!((made.code, made.out.as_str()), (0, "OK\n(integer) 2\n1) \"1\"\n2) \"2\"\n(nil)\n"), "{}", made.err);
     let json = script(&m, &["kv-one", "--output", "json"], "GET a\nLRANGE l 0 -1\nINCR a\nGET a\n");
     let all = answers(&json);
-    assert!(json.code == 1 && all.len() == 3, "{all:?}");
+    assert!(json.code == 1, "{all:?}");
+    assert!(all.len() == 3, "{all:?}");
     assert_eq!((&all[0]["value"], &all[1]["value"]), (&"b c".into(), &serde_json::json!(["1", "2"])));
     assert!(all[2]["error"]["message"].as_str().unwrap().contains("not an integer"), "{all:?}");
     let refused = script(&m, &["kv-one"], "CONFIG SET maxmemory 1\n");
-    assert!(refused.code == 4 && refused.err.contains("mainstay cluster settings kv-one"), "{} {}", refused.code, refused.err);
+    assert!(refused.code == 4, "{} {}", refused.code, refused.err);
+    assert!(refused.err.contains("mainstay cluster settings kv-one"), "{} {}", refused.code, refused.err);
     let mut ada = Person::connect(&m, "kv-one");
     ada.sees("kv-one-1> ");
     ada.types("BLPOP never 0\r");

@@ -84,7 +84,8 @@ fn three_nodes_of_etcd_keep_their_writes() {
 fn an_etcd_above_its_quota_has_an_alert_until_that_is_raised() {
     let Some(m) = with("etcd") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "etcd"]);
-    let (shop, value) = (Client::of(&m, "shop"), "x".repeat(120_000));
+    let shop = Client::of(&m, "shop");
+    let value = "x".repeat(120_000);
     (0..20).for_each(|n| assert!(etcdctl(&shop.login, "http", &["put", &format!("large/{n}"), &value]).is_some()));
     let set_quota = |quota: &str, is_full: bool| {
         change(&m, &["cluster", "settings", "shop", "--set", &format!("quota-backend-bytes={quota}"), "--yes"]);
@@ -149,8 +150,10 @@ fn comes_back(m: &Mainstay, backup: &serde_json::Value) {
 fn etcd_comes_back_to_one_node_and_to_three() {
     let Some(m) = with("etcd") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "etcd"]);
-    let (client, ca) = (Client::of(&m, "shop"), m.data().join("tls/ca.pem"));
-    assert!(client.write(1) && etcdctl(&client.login, "https", &["--cacert", ca.to_str().unwrap(), "put", "n/2", "2"]).is_some());
+    let client = Client::of(&m, "shop");
+    let ca = m.data().join("tls/ca.pem");
+    assert!(client.write(1));
+    assert!(etcdctl(&client.login, "https", &["--cacert", ca.to_str().unwrap(), "put", "n/2", "2"]).is_some());
     comes_back(&m, &m.cli(&["backup", "create", "shop"]));
 }
 
@@ -159,7 +162,8 @@ fn etcd_comes_back_to_one_node_and_to_three() {
 fn opensearch_comes_back_to_one_node_and_to_three() {
     let Some(m) = with("opensearch") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "opensearch"]);
-    assert!(Client::of(&m, "shop").write(1) && Client::of(&m, "shop").write(2));
+    assert!(Client::of(&m, "shop").write(1));
+    assert!(Client::of(&m, "shop").write(2));
     comes_back(&m, &m.cli(&["backup", "create", "shop"]));
 }
 
@@ -167,9 +171,11 @@ fn opensearch_comes_back_to_one_node_and_to_three() {
 fn opensearch_comes_back_with_what_people_keep_beside_documents() {
     let Some(m) = with("opensearch") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "opensearch"]);
-    let (shop, ca) = (Client::of(&m, "shop"), m.data().join("tls/ca.pem"));
+    let shop = Client::of(&m, "shop");
+    let ca = m.data().join("tls/ca.pem");
     let tls = m.cli(&["cluster", "credentials", "shop"])["tls_url"].as_str().unwrap().to_string();
-    assert!(shop.write(1) && curl(&tls, "PUT", "/numbers/_doc/2", &["--json", "{}", "--cacert", ca.to_str().unwrap()]).is_some());
+    assert!(shop.write(1));
+    assert!(curl(&tls, "PUT", "/numbers/_doc/2", &["--json", "{}", "--cacert", ca.to_str().unwrap()]).is_some());
     for (method, path, body) in [
         ("PUT", "/_index_template/logs", r#"{"index_patterns":["logs*"],"data_stream":{}}"#),
         ("POST", "/logs/_doc", r#"{"@timestamp":1}"#),
@@ -195,7 +201,8 @@ fn opensearch_comes_back_with_what_people_keep_beside_documents() {
 fn kafka_comes_back_to_one_node_and_to_three() {
     let Some(m) = with("kafka") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "kafka"]);
-    assert!(Client::of(&m, "shop").write(1) && Client::of(&m, "shop").write(2));
+    assert!(Client::of(&m, "shop").write(1));
+    assert!(Client::of(&m, "shop").write(2));
     m.cli(&["cluster", "assertions", "shop", "--add", "all", "--query", "offsets numbers", "--expect", "equals 2"]);
     comes_back(&m, &m.cli(&["backup", "create", "shop"]));
 }
@@ -206,7 +213,8 @@ fn kafka_comes_back_to_one_node_and_to_three() {
 fn kafka_comes_back_with_the_offsets_that_compaction_took() {
     let Some(m) = with("kafka") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "kafka"]);
-    let (shop, topic) = (Client::of(&m, "shop"), "declare users 1 cleanup.policy=compact segment.ms=1000 min.cleanable.dirty.ratio=0.01");
+    let shop = Client::of(&m, "shop");
+    let topic = "declare users 1 cleanup.policy=compact segment.ms=1000 min.cleanable.dirty.ratio=0.01";
     assert!(shop.kafka(&[topic, "publish users a", "publish users a", "commit lagging users 0"]).is_some());
     std::thread::sleep(std::time::Duration::from_secs(2));
     assert!(shop.kafka(&["publish users z"]).is_some());
@@ -220,7 +228,8 @@ fn kafka_comes_back_with_the_offsets_that_compaction_took() {
 fn kafka_comes_back_with_its_offsets_groups_and_transactions() {
     let Some(m) = with("kafka") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "kafka"]);
-    let (shop, ca) = (Client::of(&m, "shop"), m.data().join("tls/ca.pem"));
+    let shop = Client::of(&m, "shop");
+    let ca = m.data().join("tls/ca.pem");
     let tls = m.cli(&["cluster", "credentials", "shop"])["tls_url"].as_str().unwrap().to_string();
     assert!(m.cli(&["cluster", "credentials", "shop"])["note"].as_str().unwrap().contains("SCRAM-SHA-512"));
     let filled = [
@@ -250,11 +259,14 @@ fn kafka_comes_back_with_its_offsets_groups_and_transactions() {
 fn rabbitmq_comes_back_with_and_without_its_messages() {
     let Some(m) = with("rabbitmq") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "rabbitmq"]);
-    let (client, ca) = (Client::of(&m, "shop"), m.data().join("tls/ca.pem"));
+    let client = Client::of(&m, "shop");
+    let ca = m.data().join("tls/ca.pem");
     let tls = m.cli(&["cluster", "credentials", "shop"])["tls_url"].as_str().unwrap().to_string();
-    assert!(client.write(1) && amqp(&tls, Some(&ca), &["publish numbers 2", "declare events stream", "publish events a b c"]).is_some());
+    assert!(client.write(1));
+    assert!(amqp(&tls, Some(&ca), &["publish numbers 2", "declare events stream", "publish events a b c"]).is_some());
     let online = m.say(&["backup", "create", "shop"]);
-    assert!(online.err.contains("but no messages") && online.json()["contents"] == "definitions, no messages", "{}", online.err);
+    assert!(online.err.contains("but no messages"), "{}", online.err);
+    assert!(online.json()["contents"] == "definitions, no messages", "{}", online.err);
     assert!(m.cli(&["cluster", "show", "shop"])["recoverability"]["sentence"].as_str().unwrap().contains("(definitions, no messages)"));
     change(&m, &["cluster", "stop", "shop", "--yes"]);
     m.cli(&["cluster", "assertions", "shop", "--add", "kept", "--query", "messages numbers", "--expect", "equals 2"]);

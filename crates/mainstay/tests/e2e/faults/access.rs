@@ -22,13 +22,15 @@ fn an_address_off_the_list_reads_why_and_nothing_else_and_open_sessions_end() {
         stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         let mut told = String::new();
         stream.read_to_string(&mut told).unwrap();
-        assert!(told.starts_with("-ERR your address is not in the allow-list") && told.lines().count() == 1, "{told}");
+        assert!(told.starts_with("-ERR your address is not in the allow-list"), "{told}");
+        assert!(told.lines().count() == 1, "{told}");
     }
     // Clients of the loopback block come from 127.0.0.1 unless they choose otherwise.
     m.cli(&["cluster", "allow", "kv-one", "--set", "127.0.0.0/8", "--yes"]);
     assert_eq!(m.redis("kv-one", &["get", "a"]), "1");
     let bad = m.say(&["cluster", "allow", "kv-one", "--set", "10.0.0.1/8", "--yes"]);
-    assert!(bad.code == 2 && bad.err.contains("10.0.0.0/8"), "{} {}", bad.code, bad.err);
+    assert!(bad.code == 2, "{} {}", bad.code, bad.err);
+    assert!(bad.err.contains("10.0.0.0/8"), "{} {}", bad.code, bad.err);
     m.cli(&["cluster", "allow", "kv-one", "--clear", "--yes"]);
     assert_eq!(m.cli(&["cluster", "show", "kv-one"])["allow_list"], serde_json::json!([]));
 }
@@ -40,7 +42,8 @@ fn a_protected_cluster_is_neither_stopped_nor_deleted() {
     m.cli(&["cluster", "protect", "kv-one", "on"]);
     for verb in ["stop", "delete"] {
         let said = m.say(&["cluster", verb, "kv-one", "--yes"]);
-        assert!(said.code == 4 && said.err.contains("protect"), "{verb}: {} {}", said.code, said.err);
+        assert!(said.code == 4, "{verb}: {} {}", said.code, said.err);
+        assert!(said.err.contains("protect"), "{verb}: {} {}", said.code, said.err);
     }
     m.cli(&["cluster", "protect", "kv-one", "off"]);
     let deleted = m.say(&["cluster", "delete", "kv-one", "--yes"]);

@@ -72,7 +72,9 @@ fn the_service_waits_for_its_data_and_starts_anew_only_on_purpose() {
     m.spawn();
     until("it says that it waits", || saw(m.log()).contains("Mainstay waits for its data"));
     let told = status(&m, &marker);
-    assert!(told.code == 7 && told.err.contains("had an installation") && told.err.contains(&marker), "{told:?}");
+    assert!(told.code == 7, "{told:?}");
+    assert!(told.err.contains("had an installation"), "{told:?}");
+    assert!(told.err.contains(&marker), "{told:?}");
     // This fails unless the directory is still empty.
     std::fs::rename(&disk, m.data()).unwrap();
     until("the cluster has its data", || credentials.redis(&["get", "kept"]).out.trim() == "yes");
@@ -104,7 +106,8 @@ fn databases_start_without_the_address_of_the_dashboard() {
         m.spawn();
         until("the cluster answers", || credentials.redis(&["ping"]).out.trim() == "PONG");
         let told = status(&m, "");
-        assert!(told.code == 7 && told.err.contains(&format!("{ADDRESS} is on no interface")), "{told:?}");
+        assert!(told.code == 7, "{told:?}");
+        assert!(told.err.contains(&format!("{ADDRESS} is on no interface")), "{told:?}");
         assert!(runs(&format!("ip address add {ADDRESS}/32 dev lo")));
         until("Mainstay answers again", || status(&m, "").code == 0);
     });

@@ -43,7 +43,8 @@ fn a_server_that_does_not_reload_is_not_deleted_and_serves_on() {
     let sound = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, format!("{sound}no_such_setting = 'x\n")).unwrap();
     let refused = m.say(&["cluster", "delete", "pg-one", "--yes"]);
-    assert!(refused.code != 0 && refused.err.contains("did not apply its access rules"), "{}", refused.err);
+    assert!(refused.code != 0, "{}", refused.err);
+    assert!(refused.err.contains("did not apply its access rules"), "{}", refused.err);
     assert_eq!(m.psql("pg-one", "select 1"), "1");
     std::fs::write(&file, sound).unwrap();
     m.cli(&["cluster", "delete", "pg-one", "--yes"]);

@@ -99,7 +99,8 @@ fn key(m: &Mainstay) -> PathBuf {
 
 /// What `restic` finds in the storage `local`, every repository checked, Mainstay's own left out.
 fn published(m: &Mainstay) -> BTreeSet<String> {
-    let (mut all, key) = (BTreeSet::new(), key(m));
+    let mut all = BTreeSet::new();
+    let key = key(m);
     let is_own = |config: &PathBuf| config.to_string_lossy().contains("/cl_00ma1nstay");
     for config in files(&m.data().join("storages/local")).into_iter().filter(|f| f.ends_with("config") && !is_own(f)) {
         let restic = |args: &[&str]| {
@@ -107,7 +108,8 @@ fn published(m: &Mainstay) -> BTreeSet<String> {
             said(c.arg("-r").arg(config.parent().unwrap()).args(["--no-cache", "--password-file"]).arg(&key).args(args).output().unwrap())
         };
         let check = restic(&["check"]);
-        assert!(check.code == 0 && check.out.contains("no errors were found"), "{} {}", check.out, check.err);
+        assert!(check.code == 0, "{} {}", check.out, check.err);
+        assert!(check.out.contains("no errors were found"), "{} {}", check.out, check.err);
         let snapshots = restic(&["snapshots", "--json"]).json();
         for snapshot in snapshots.as_array().unwrap() {
             let tag = |name: &str| snapshot["tags"].as_array().unwrap().iter().find_map(|t| t.as_str()?.strip_prefix(name));
@@ -202,7 +204,8 @@ fn of_backups_copies_and_deletions() {
         let id = m.cli(&["backup", "create", "shop", "--storage", "local"])["id"].as_str().unwrap().to_string();
         let o = killed(&mut m, &["backup", "copy", &id, "--storage", "cloud"], &moment);
         assert_eq!(o["status"], "succeeded", "{o}");
-        assert!(good(&m, "cloud").contains(&id) && good(&m, "local").contains(&id));
+        assert!(good(&m, "cloud").contains(&id));
+        assert!(good(&m, "local").contains(&id));
     }
     for moment in moments(&m, &["backup", "delete", &first], &[("mark", 0), ("remove", 20)]) {
         let id = m.cli(&["backup", "create", "shop", "--storage", "local", "--storage", "cloud"])["id"].as_str().unwrap().to_string();
@@ -269,7 +272,8 @@ fn of_recoveries_and_group_backups() {
     let mut m = Mainstay::start();
     fill(&m, "shop", "memo");
     m.cli(&["group", "create", "store", "shop", "memo"]);
-    let (sum, key) = (m.psql("shop", SUM), key(&m));
+    let sum = m.psql("shop", SUM);
+    let key = key(&m);
     let group = ["group", "backup", "store"];
     for moment in moments(&m, &group, &[("parts", 40), ("parts", 400), ("parts", 900)]) {
         let o = killed(&mut m, &group, &moment);
@@ -295,7 +299,8 @@ fn of_recoveries_and_group_backups() {
         .iter()
         .enumerate()
     {
-        let (name, verb) = (format!("back-{n}"), recover(&format!("back-{n}")));
+        let name = format!("back-{n}");
+        let verb = recover(&format!("back-{n}"));
         let o = killed(&mut m, &verb.iter().map(String::as_str).collect::<Vec<_>>(), moment);
         match o["status"].as_str().unwrap() {
             "succeeded" => assert_eq!(m.psql(&name, SUM), lost, "{o}"),

@@ -88,12 +88,14 @@ fn plans_say_what_they_come_to() {
     assert!(removed["connections_cut"].is_u64(), "{removed}");
     let (one, all) = (numbers(&["cluster", "resync", "pg-one", "--node", "pg-one-2"]), numbers(&["cluster", "resync", "pg-one"]));
     let bytes = |n: &serde_json::Value| n["bytes_to_copy"].as_u64().unwrap();
-    assert!(bytes(&one) > 1_000_000 && bytes(&all) > bytes(&one), "{one} {all}");
+    assert!(bytes(&one) > 1_000_000, "{one} {all}");
+    assert!(bytes(&all) > bytes(&one), "{one} {all}");
     is(&numbers(&["cluster", "allow", "pg-one", "--set", "10.0.0.0/8"]), "connections_cut", 3);
     is(&numbers(&["cluster", "allow", "pg-one", "--set", "127.0.0.0/8"]), "connections_cut", 0);
     // What a person reads.
     let said = crate::support::said(m.command(&["node", "promote", "pg-one", "pg-one-2", "--dry-run"]).output().unwrap());
-    assert!(said.out.contains("connections cut: 3") && said.out.contains("replicas left: 2"), "{}", said.out);
+    assert!(said.out.contains("connections cut: 3"), "{}", said.out);
+    assert!(said.out.contains("replicas left: 2"), "{}", said.out);
     // None of it was done, and what cannot be asked is not known rather than none.
     for session in &mut open {
         assert_eq!(session.ask("select 2").as_deref(), Some("2"));
@@ -140,7 +142,8 @@ fn fenced_until_resynced(m: &mut Mainstay, cluster: &str, old: &str) {
 
 fn given_up(m: &Mainstay, cluster: &str, node: &str) {
     let refused = m.say(&["node", "promote", cluster, node, "--yes"]);
-    assert!(refused.code == 4 && refused.err.contains("--allow-data-loss"), "{} {}", refused.code, refused.err);
+    assert!(refused.code == 4, "{} {}", refused.code, refused.err);
+    assert!(refused.err.contains("--allow-data-loss"), "{} {}", refused.code, refused.err);
     let forced = ["node", "promote", cluster, node, "--allow-data-loss"];
     let plan = m.cli(&[&forced[..], &["--dry-run"]].concat());
     assert_eq!(plan["kind"], "force_promote", "{plan}");
@@ -149,7 +152,9 @@ fn given_up(m: &Mainstay, cluster: &str, node: &str) {
     let without_a_yes = m.say(&forced);
     assert_eq!(without_a_yes.code, 2, "{}", without_a_yes.err);
     let done = m.say(&[&forced[..], &["--yes"]].concat());
-    assert!(done.code == 0 && done.err.contains("lost:") && done.err.contains("fenced"), "{} {}", done.code, done.err);
+    assert!(done.code == 0, "{} {}", done.code, done.err);
+    assert!(done.err.contains("lost:"), "{} {}", done.code, done.err);
+    assert!(done.err.contains("fenced"), "{} {}", done.code, done.err);
     let audit = m.cli(&["audit", "list", "--action", "promoteNode"]);
     assert!(audit.to_string().contains("allow_data_loss"), "{audit}");
 }
@@ -167,7 +172,8 @@ fn a_postgres_that_hangs_is_given_up_only_when_that_is_said() {
     // Woken up, nothing of it is there to answer anybody.
     signal(&old, rustix::process::Signal::CONT);
     load.more(50);
-    let (acked, present) = (load.end(), sql_present(&m));
+    let acked = load.end();
+    let present = sql_present(&m);
     // What was acknowledged by the new primary is there; what is lost is the old one's tail.
     let lost: Vec<u64> = acked.iter().copied().filter(|n| !present.contains(n)).collect();
     let kept_before = acked.iter().filter(|n| present.contains(n) && lost.first().is_some_and(|first| *n > first)).count();

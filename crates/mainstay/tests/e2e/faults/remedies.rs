@@ -88,7 +88,9 @@ impl Run {
 
     /// A write that is acknowledged gets a second to reach asynchronous replicas.
     fn write(&mut self, n: u64) -> bool {
-        let (client, is_postgres, (tell, told)) = (Client::of(&self.fleet.m, "shop"), self.engine == "postgres", mpsc::channel());
+        let client = Client::of(&self.fleet.m, "shop");
+        let is_postgres = self.engine == "postgres";
+        let (tell, told) = mpsc::channel();
         let sql = format!("create table if not exists numbers (n int); insert into numbers values ({n})");
         std::thread::spawn(move || tell.send(if is_postgres { client.login.psql(&sql).code == 0 } else { client.write(n) }));
         let is_written = told.recv_timeout(Duration::from_secs(5)).unwrap_or(false);
@@ -108,14 +110,16 @@ impl Run {
 
     /// Takes the first remedy that it has not tried, until the cluster is healthy.
     fn repair(&mut self) {
-        let (mut tried, begun) = (Vec::<Value>::new(), Instant::now());
+        let mut tried = Vec::<Value>::new();
+        let begun = Instant::now();
         loop {
             let repair = self.fleet.m.cli(&["cluster", "repair", "shop"]);
             let offered = repair["remedies"].as_array().unwrap();
             if offered.is_empty() {
                 return assert_eq!(repair["status"], "running");
             }
-            assert!(tried.len() <= MAX_REMEDIES && begun.elapsed() < TIMEOUT, "the remedies do not end: {repair:#}");
+            assert!(tried.len() <= MAX_REMEDIES, "the remedies do not end: {repair:#}");
+            assert!(begun.elapsed() < TIMEOUT, "the remedies do not end: {repair:#}");
             let is_lost = |host: &Value| self.pair.iter().any(|(failure, name)| *failure == Failure::LoseHost && host == name);
             let is_declined = |remedy: &Value| remedy["action"] == "manual" && (remedy["target"].is_null() || is_lost(&remedy["target"]));
             let is_tried =

@@ -59,7 +59,9 @@ fn the_gateway_stays_until_it_is_replaced_by_the_command() {
     let shop = m.credentials("shop");
     let mut open = shop.session();
     assert_eq!(open.ask("select 1").as_deref(), Some("1"));
-    let (load, knocker, former) = (sql_load(shop.clone()), Knocker::start(shop), gateway_upgrade::pids(&m));
+    let load = sql_load(shop.clone());
+    let knocker = Knocker::start(shop);
+    let former = gateway_upgrade::pids(&m);
 
     m.kill();
     m.program = binary().into();

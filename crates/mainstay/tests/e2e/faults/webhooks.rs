@@ -56,8 +56,10 @@ impl Receiver {
     pub fn at(address: &'static str, port: u16, hangs: bool) -> Receiver {
         let listener = TcpListener::bind((address, port)).unwrap();
         let port = listener.local_addr().unwrap().port();
-        let (got, stop) = (Arc::new(Mutex::new(vec![])), Arc::new(AtomicBool::new(false)));
-        let (kept, stopped) = (got.clone(), stop.clone());
+        let got = Arc::new(Mutex::new(vec![]));
+        let stop = Arc::new(AtomicBool::new(false));
+        let kept = got.clone();
+        let stopped = stop.clone();
         let thread = std::thread::spawn(move || {
             let mut held = vec![];
             for stream in listener.incoming().flatten() {
@@ -104,7 +106,8 @@ impl Drop for Receiver {
 
 fn answer(mut stream: TcpStream) -> Option<Request> {
     stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
-    let (mut bytes, mut chunk) = (vec![], [0; 4096]);
+    let mut bytes = vec![];
+    let mut chunk = [0; 4096];
     loop {
         if let Some(end) = bytes.windows(4).position(|w| w == b"\r\n\r\n") {
             let request = Request { head: String::from_utf8_lossy(&bytes[..end]).into_owned(), body: bytes[end + 4..].to_vec() };
@@ -132,20 +135,24 @@ fn people_are_told() {
 
     let receiver = Receiver::start(0, false);
     let hanging = Receiver::start(0, true);
-    let (secret, own) = (m.dir.join("hook.secret"), m.url.clone());
+    let secret = m.dir.join("hook.secret");
+    let own = m.url.clone();
     std::fs::write(&secret, format!("{SECRET}\n")).unwrap();
     let secret = secret.to_str().unwrap();
     let added =
         m.cli(&["notifier", "add", "ops", "--kind", "webhook", "--url", &receiver.url(), "--secret-file", secret, "--events", "all"]);
-    assert!(added["target"] == format!("http://127.0.0.1:{}/…", receiver.port) && added["events"][0] == "all", "{added}");
+    assert!(added["target"] == format!("http://127.0.0.1:{}/…", receiver.port), "{added}");
+    assert!(added["events"][0] == "all", "{added}");
     let drawn = m.cli(&["notifier", "add", "deaf", "--kind", "webhook", "--url", &hanging.url(), "--events", "backup_succeeded"]);
     assert!(drawn["secret"].as_str().is_some_and(|s| s.len() >= 32), "{drawn}");
     let url_file = m.dir.join("own.url");
     std::fs::write(&url_file, format!("{own}\n")).unwrap();
     let said = m.say(&["notifier", "add", "own", "--kind", "slack", "--url-file", url_file.to_str().unwrap()]);
-    assert!(said.code == 2 && said.err.contains("Mainstay itself listens on this address"), "{said:?}");
+    assert!(said.code == 2, "{said:?}");
+    assert!(said.err.contains("Mainstay itself listens on this address"), "{said:?}");
     let said = m.say(&["notifier", "add", "own", "--kind", "webhook", "--url", &own]);
-    assert!(said.code == 2 && said.err.contains("Mainstay itself listens on this address"), "{} {}", said.code, said.err);
+    assert!(said.code == 2, "{} {}", said.code, said.err);
+    assert!(said.err.contains("Mainstay itself listens on this address"), "{} {}", said.code, said.err);
 
     // A receiver that hangs delays no backup and no other receiver.
     let begun = Instant::now();
@@ -168,7 +175,8 @@ fn people_are_told() {
     drop(receiver);
     m.cli(&["backup", "create", "shop"]);
     let tested = m.say(&["notifier", "test", "ops"]);
-    assert!(tested.code == 1 && tested.json()["ok"] == false, "{} {}", tested.code, tested.err);
+    assert!(tested.code == 1, "{} {}", tested.code, tested.err);
+    assert!(tested.json()["ok"] == false, "{} {}", tested.code, tested.err);
     m.kill();
     let receiver = Receiver::start(port, false);
     m.up();
@@ -177,6 +185,7 @@ fn people_are_told() {
 
     m.cli(&["notifier", "remove", "deaf"]);
     let log = m.log();
-    assert!(!log.contains(SECRET) && !log.contains("/hooks/1"), "what is secret was logged");
+    assert!(!log.contains(SECRET), "what is secret was logged");
+    assert!(!log.contains("/hooks/1"), "what is secret was logged");
     assert_eq!(m.cli(&["alert", "list", "shop"]), serde_json::json!([]));
 }

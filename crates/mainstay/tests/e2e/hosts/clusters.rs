@@ -71,7 +71,8 @@ fn everything_works_away_from_the_first_host() {
 
     m.psql("shop", "create table big as select n, md5(n::text) from generate_series(1, 50000) n");
     let last_read = || std::fs::read(c.data.join("agent/last-backup.json")).unwrap();
-    let (before, backup) = (last_read(), m.cli(&["backup", "create", "shop"]));
+    let before = last_read();
+    let backup = m.cli(&["backup", "create", "shop"]);
     assert_ne!(last_read(), before, "it was not read from the replica");
     m.psql("shop", "drop table big");
     let copied = m.cli(&["restore", "extract", id(&backup), "--table", "big", "--to", "shop", "--yes"]);
@@ -80,10 +81,8 @@ fn everything_works_away_from_the_first_host() {
     assert!(m.cli(&["node", "logs", "shop", "shop-2"]).to_string().contains("ready to accept"));
     m.cli(&["db-user", "create", "shop", "analyst", "--access", "read-only"]);
     let activity = m.cli(&["cluster", "activity", "shop"]);
-    assert!(
-        activity["top_queries"].to_string().contains("count(*) from big") && activity["largest"].to_string().contains("big"),
-        "{activity}"
-    );
+    assert!(activity["top_queries"].to_string().contains("count(*) from big"), "{activity}");
+    assert!(activity["largest"].to_string().contains("big"), "{activity}");
     assert!(m.say(&["node", "logs", "shop", "shop-2", "--all"]).out.contains("ready to accept"));
     assert!(m.cli(&["cluster", "browse", "shop", "big"])["next_cursor"].is_string());
     assert!(m.cli(&["node", "metrics", "shop", "shop-2"])["data_bytes"].as_u64().unwrap() > 1 << 20);
@@ -108,9 +107,11 @@ fn a_backup_and_its_restore_cross_the_link_compressed() {
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--host", "b"]);
     m.psql("shop", "create table big as select n, md5(n::text), repeat(' ', 80) from generate_series(1, 400000) n");
     let digest = || m.psql("shop", "select md5(string_agg(big::text, '' order by n)) from big");
-    let (rows, before) = (digest(), b.link_bytes());
+    let rows = digest();
+    let before = b.link_bytes();
     let backup = m.cli(&["backup", "create", "shop"]);
-    let (stored, sent) = (backup["copies"][0]["added_bytes"].as_u64().unwrap(), b.link_bytes() - before);
+    let stored = backup["copies"][0]["added_bytes"].as_u64().unwrap();
+    let sent = b.link_bytes() - before;
     assert!((stored / 2..stored * 13 / 10).contains(&sent), "{sent} bytes on the link for {stored} stored");
 
     m.psql("shop", "truncate big");
@@ -127,9 +128,11 @@ fn a_host_is_drained_under_load_and_removed() {
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres", "--replicas", "1", "--host", "b,c"]);
     m.cli(&["cluster", "create", "memo", "--engine", m.kv(), "--host", "b"]);
     m.psql("pg-one", "create table w(n bigint primary key)");
-    let (sql, kv) = (sql_load(m.credentials("pg-one")), redis_load(m.credentials("memo")));
+    let sql = sql_load(m.credentials("pg-one"));
+    let kv = redis_load(m.credentials("memo"));
     let refused = m.say(&["host", "remove", "b", "--gone", "--yes"]);
-    assert!(refused.code == 4 && refused.err.contains("host drain b"), "{}", refused.err);
+    assert!(refused.code == 4, "{}", refused.err);
+    assert!(refused.err.contains("host drain b"), "{}", refused.err);
 
     let begun = m.cli(&["host", "drain", "b", "--no-wait"]);
     for pause in [200, 900] {
@@ -144,7 +147,8 @@ fn a_host_is_drained_under_load_and_removed() {
         assert_eq!(end["status"], "succeeded", "{end}");
     }
     [&sql, &kv].iter().for_each(|load| load.more(50));
-    let (sql, kv) = (sql.end(), kv.end());
+    let sql = sql.end();
+    let kv = kv.end();
     none_lost(&sql, &sql_present(m));
     none_lost(&kv, &m.redis("memo", &["keys", "w:*"]).lines().filter_map(|l| l.strip_prefix("w:")?.parse().ok()).collect());
     assert_eq!((placed(m, "pg-one"), b.node_directories()), ("pg-one-2@c pg-one-3@a*".into(), 0));
@@ -182,7 +186,8 @@ fn hosts_are_cut_off_and_lost() {
     let began = std::time::Instant::now();
     until("the alert", || m.cli(&["alert", "list"]).to_string().contains("host_unreachable"));
     assert!((13..25).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
-    assert!(m.nodes("pg-one")[0]["status"] == "unknown" && b.shown(m)["status"] == "unreachable");
+    assert!(m.nodes("pg-one")[0]["status"] == "unknown");
+    assert!(b.shown(m)["status"] == "unreachable");
     assert_eq!(m.say(&["node", "promote", "pg-one", "pg-one-2", "--yes"]).code, 4);
     m.cli(&["node", "promote", "pg-one", "pg-one-2", "--allow-data-loss", "--yes"]);
     assert_eq!(m.psql("pg-one", "insert into w values (3); select count(*) from w"), "3");

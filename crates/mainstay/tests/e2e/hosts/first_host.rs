@@ -48,14 +48,16 @@ fn query(opened: &Said, sql: &str) -> String {
 fn its_loss_is_told_and_a_recovery_restarts_no_database() {
     let periods = ["--task-period=heartbeat=1s", "--task-period=first_host_backups=1s"];
     let Some(mut fleet) = open_with(binary(), &[], &periods, None) else { return };
-    let (alerts, heartbeats) = (Receiver::at(FIRST, 0, false), Receiver::at(FIRST, 0, false));
+    let alerts = Receiver::at(FIRST, 0, false);
+    let heartbeats = Receiver::at(FIRST, 0, false);
     fleet.m.cli(&["notifier", "add", "ops", "--kind", "webhook", "--url", &alerts.url(), "--events", "all"]);
     fleet.m.cli(&["notifier", "add", "ping", "--kind", "webhook", "--url", &heartbeats.url(), "--events", "heartbeat"]);
     for cluster in ["postgres", "second"] {
         fleet.m.cli(&["cluster", "create", cluster, "--engine", "postgres", "--replicas", "2"]);
         is_ready(&fleet.m, cluster, 2);
     }
-    assert!(placed(&fleet.m, "postgres").contains("@a*") && placed(&fleet.m, "second").contains("@b*"), "primaries are spread");
+    assert!(placed(&fleet.m, "postgres").contains("@a*"), "primaries are spread");
+    assert!(placed(&fleet.m, "second").contains("@b*"), "primaries are spread");
     let checked = Checked::start(&fleet, "postgres", false);
     let Fleet { m, b, c, .. } = &mut fleet;
     m.cli(&["backup", "create", "second"]);
@@ -71,13 +73,16 @@ fn its_loss_is_told_and_a_recovery_restarts_no_database() {
     checked.see_takeover("the first host is lost", || lose(m));
     until("another host tells of it", || alerts.count("has not heard from Mainstay") > 0);
     let status = said(b.mainstay().arg("status").output().unwrap());
-    assert!(status.code == 0 && status.out.contains("has been silent") && status.out.contains("took over from postgres-1"), "{status:?}");
+    assert!(status.code == 0, "{status:?}");
+    assert!(status.out.contains("has been silent"), "{status:?}");
+    assert!(status.out.contains("took over from postgres-1"), "{status:?}");
     // The second host that watches has had its turn.
     std::thread::sleep(std::time::Duration::from_secs(13));
     assert_eq!(alerts.count("has not heard from Mainstay"), 1);
 
     let back = kept.recovered(&m.data(), &["--control-plane"]);
-    assert!(back.code == 0 && back.err.contains("are taken back"), "{back:?}");
+    assert!(back.code == 0, "{back:?}");
+    assert!(back.err.contains("are taken back"), "{back:?}");
     m.up();
     let primary = checked.primary();
     until("etcd runs anew", || saw(m.cli(&["coordination", "show"]))["sentence"] == "etcd runs on three hosts");
@@ -104,7 +109,8 @@ fn nodes_that_run_without_a_known_cluster_are_an_alert() {
     }
     m.up();
     let sentence = until("it is told", || alert(&m, "unknown_nodes"));
-    assert!(sentence.contains("memo-1") && sentence.contains("recover --control-plane"), "{sentence}");
+    assert!(sentence.contains("memo-1"), "{sentence}");
+    assert!(sentence.contains("recover --control-plane"), "{sentence}");
 }
 
 #[test]
@@ -122,7 +128,8 @@ fn a_replica_that_became_writable_is_not_resynced() {
     query(&opened, "create table only_here as select 1 n");
 
     let refused = m.say(&["cluster", "resync", "shop", "--yes"]);
-    assert!(refused.code != 0 && refused.err.contains("agent open-node shop-2"), "{refused:?}");
+    assert!(refused.code != 0, "{refused:?}");
+    assert!(refused.err.contains("agent open-node shop-2"), "{refused:?}");
     assert_eq!(query(&opened, "select n from only_here"), "1");
     assert_eq!(m.say(&["node", "remove", "shop", "shop-2", "--yes"]).code, 4);
     m.cli(&["node", "remove", "shop", "shop-2", "--allow-data-loss", "--yes"]);

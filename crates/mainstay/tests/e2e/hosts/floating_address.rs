@@ -62,8 +62,10 @@ fn a_floating_address_follows_the_healthy_hosts() {
     let flags = ["--endpoint-name", NAME, "--floating-address", FLOATING];
     let Some(mut fleet) = open_with(binary(), &["postgres", "valkey"], &flags, None) else { return };
     let Fleet { m, b, c, .. } = &mut fleet;
-    let (login, kv) = (m.cli(&["cluster", "credentials", "postgres"]), m.cli(&["cluster", "credentials", "valkey"]));
-    assert!(kv["url"].as_str().unwrap().contains(&format!("@{NAME}:")) && kv["all_hosts_url"].is_null(), "{kv}");
+    let login = m.cli(&["cluster", "credentials", "postgres"]);
+    let kv = m.cli(&["cluster", "credentials", "valkey"]);
+    assert!(kv["url"].as_str().unwrap().contains(&format!("@{NAME}:")), "{kv}");
+    assert!(kv["all_hosts_url"].is_null(), "{kv}");
     assert_eq!(kv["addresses"].as_array().unwrap().len(), 3);
     assert_eq!(m.cli(&["cluster", "show", "postgres"])["endpoints"]["read_write"]["host"], NAME);
     let psql = |url: &str, at: Option<&str>, sql: &str| {
@@ -71,8 +73,10 @@ fn a_floating_address_follows_the_healthy_hosts() {
         command.args([url, "-Atqc", sql]).current_dir(m.data().join("tls")).env("PGCONNECT_TIMEOUT", "3");
         saw(said(command.envs(at.map(|address| ("PGHOSTADDR", address))).stdin(Stdio::null()).output().unwrap()))
     };
-    let (tls_url, all_hosts_url) = (login["tls_url"].as_str().unwrap(), login["all_hosts_url"].as_str().unwrap());
-    assert!(tls_url.contains("verify-full") && tls_url.contains(NAME), "{tls_url}");
+    let tls_url = login["tls_url"].as_str().unwrap();
+    let all_hosts_url = login["all_hosts_url"].as_str().unwrap();
+    assert!(tls_url.contains("verify-full"), "{tls_url}");
+    assert!(tls_url.contains(NAME), "{tls_url}");
     for n in 1..=3 {
         until("the host is healthy", || saw(health(n)) == "ok\n200");
         until("its certificate has the name", || psql(tls_url, Some(&format!("10.77.0.{n}")), "select 1").code == 0);

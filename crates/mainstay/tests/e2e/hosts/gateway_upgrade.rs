@@ -67,7 +67,8 @@ fn sessions_outlast_an_upgrade_and_follow_a_promotion() {
     let shop = m.credentials("shop");
     let mut open = shop.session();
     assert_eq!(open.ask("select 1").as_deref(), Some("1"));
-    let (load, knocker) = (sql_load(shop.clone()), Knocker::start(shop));
+    let load = sql_load(shop.clone());
+    let knocker = Knocker::start(shop);
     load.more(5);
 
     let former = upgrade(&mut m, "next");
@@ -82,7 +83,8 @@ fn sessions_outlast_an_upgrade_and_follow_a_promotion() {
     let acknowledged = load.end();
     let stored = m.psql("shop", "select n from w");
     let stored: Vec<i64> = stored.lines().map(|n| n.parse().unwrap()).collect();
-    assert!(stored.contains(&-1) && acknowledged.iter().all(|n| stored.contains(&n.cast_signed())));
+    assert!(stored.contains(&-1));
+    assert!(acknowledged.iter().all(|n| stored.contains(&n.cast_signed())));
 
     drop(open);
     until("the former gateway ends", || !pids(&m).contains(&former.as_raw_pid()));

@@ -16,7 +16,8 @@ fn etcd_runs(m: &Mainstay) {
 
 /// Whether etcd on the first host accepts the certificate of this one.
 fn reaches_etcd(machine: &Machine) -> bool {
-    let (etcdctl, identity) = (unpacked_dir("etcd").unwrap().join("usr/bin/etcdctl"), machine.data.join("agent/identity"));
+    let etcdctl = unpacked_dir("etcd").unwrap().join("usr/bin/etcdctl");
+    let identity = machine.data.join("agent/identity");
     let mut command = machine.command(etcdctl.to_str().unwrap());
     command.args([&format!("--endpoints=https://{FIRST}:8422"), "--command-timeout=3s", "get", "/mainstay", "--prefix", "--keys-only"]);
     for (flag, file) in [("--cert", "chain.pem"), ("--key", "key.pem"), ("--cacert", "ca.pem")] {
@@ -28,11 +29,14 @@ fn reaches_etcd(machine: &Machine) -> bool {
 #[test]
 fn hosts_are_replaced_alive_or_dead_and_lose_their_access() {
     let Some(fleet) = open(&["postgres"], None) else { return };
-    let (mut d, e, spare) = (fleet.add("d", 4), fleet.add("e", 5), fleet.add("spare", 6));
+    let mut d = fleet.add("d", 4);
+    let e = fleet.add("e", 5);
+    let spare = fleet.add("spare", 6);
     let Fleet { m, b, c, .. } = &fleet;
     m.psql("postgres", "create table w(n bigint primary key)");
     is_ready(m, "postgres", 2);
-    let (load, primary) = (sql_load(m.credentials("postgres")), b.pids("bin/postgres"));
+    let load = sql_load(m.credentials("postgres"));
+    let primary = b.pids("bin/postgres");
 
     assert_eq!(m.say(&["coordination", "set", "--lease", "2s"]).code, 2);
     assert_eq!(m.cli(&["coordination", "set", "--lease", "12.5s"])["lease_seconds"], 12.5);
@@ -118,9 +122,11 @@ fn hosts_are_upgraded_one_at_a_time_from_the_released_version() {
     m.up();
     works(m, "postgres-1");
     let old = b.shown(m);
-    assert!(old["protocol"] == 1 && old["status_reason"].as_str().unwrap().contains("older version"), "{old}");
+    assert!(old["protocol"] == 1, "{old}");
+    assert!(old["status_reason"].as_str().unwrap().contains("older version"), "{old}");
     let refused = m.say(&["coordination", "set", "--lease", "10s"]);
-    assert!(refused.code == 4 && refused.err.contains("host b runs an older version"), "{refused:?}");
+    assert!(refused.code == 4, "{refused:?}");
+    assert!(refused.err.contains("host b runs an older version"), "{refused:?}");
     works(m, "postgres-3");
     upgrade(b, m);
 

@@ -62,14 +62,17 @@ fn a_host_comes_and_goes(kind: &'static str) {
     let has_key = || c.control("authorized_keys", json!({ "address": host["address"] }))["lines"].as_array().unwrap().contains(&key);
     assert!(has_key());
     let removed = c.say("host remove db2 --yes");
-    assert!(removed.err.contains(&cost) && removed.json()["ssh_key_left"].is_null() && !has_key(), "{removed:?}");
+    assert!(removed.err.contains(&cost), "{removed:?}");
+    assert!(removed.json()["ssh_key_left"].is_null(), "{removed:?}");
+    assert!(!has_key(), "{removed:?}");
     assert_eq!(c.cli("provider machines")[0]["status"], "no_host");
     c.control("faults", json!({ "pending_events": 2 }));
     c.cli("provider destroy-machine db2 --yes");
     c.has(0);
     nothing_is_left(&c);
     c.cli("provider remove cloud --yes");
-    assert!(!c.m.log().contains(c.fact("token")) && !c.cli("audit list").to_string().contains(c.fact("token")));
+    assert!(!c.m.log().contains(c.fact("token")));
+    assert!(!c.cli("audit list").to_string().contains(c.fact("token")));
     if !c.is_described() {
         mainstay_testkit::skipped("the requests were not checked against the provider's description; see tests/cloud/description.py");
     }
@@ -82,7 +85,8 @@ fn check_order_details(c: &Cloud, kind: &str) {
         assert_eq!((&machine["is_encrypted"], &machine["cpu_credits"]), (&json!(true), &json!("standard")));
     } else {
         let keys = machine["root_keys"].as_array().unwrap();
-        assert!(keys.len() == 1 && keys[0] != c.cli("host ssh-key")["public_key"], "{machine}");
+        assert!(keys.len() == 1, "{machine}");
+        assert!(keys[0] != c.cli("host ssh-key")["public_key"], "{machine}");
     }
     let plan = c.cli(&format!("host add db3 {} --dry-run", c.order()));
     let (field, text) = match kind {
@@ -156,7 +160,8 @@ fn refusals_leave_no_machine(kind: &'static str) {
 /// Kills Mainstay once in each step that it sees running, and returns those steps and the end.
 fn kill_in_each_step(c: &mut Cloud, operation: &Value) -> (Vec<String>, Value) {
     let url = format!("{}/api/v1/operations/{}", c.m.url, operation["id"].as_str().unwrap());
-    let (token, mut killed) = (std::fs::read_to_string(c.m.data().join("admin.token")).unwrap(), vec![]);
+    let token = std::fs::read_to_string(c.m.data().join("admin.token")).unwrap();
+    let mut killed = vec![];
     let began = std::time::Instant::now();
     loop {
         let now = http(&url, token.trim(), None).unwrap();
@@ -206,7 +211,8 @@ fn kills_and_lost_replies_leave_the_exact_number(kind: &'static str) {
     c.control("faults", json!({ "never_boots": true, "drop_reply": { "destroy": 1 } }));
     let operation = begin(&c, "undone");
     let (steps, end) = kill_in_each_step(&mut c, &operation);
-    assert!(end["status"] == "failed" && steps.contains(&"undoing create".into()), "{steps:?} {end}");
+    assert!(end["status"] == "failed", "{steps:?} {end}");
+    assert!(steps.contains(&"undoing create".into()), "{steps:?} {end}");
     c.has(3);
 
     for (left, name, faults) in [(2, "killed", json!({})), (1, "unanswered", json!({ "drop_reply": { "destroy": 1 } }))] {
@@ -239,7 +245,8 @@ fn a_full_security_group_still_closes_removed_addresses() {
 
     c.cli("cluster allow shop --set 198.51.100.3,198.51.100.4 --yes");
     let alert = until("it is told", || c.cli("alert list").as_array().unwrap().iter().find(|a| a["kind"] == "firewall_outdated").cloned());
-    assert!(alert["sentence"].as_str().unwrap().contains("Service Quotas") && !is_open(2), "{alert}");
+    assert!(alert["sentence"].as_str().unwrap().contains("Service Quotas"), "{alert}");
+    assert!(!is_open(2), "{alert}");
     c.has(1);
 }
 
@@ -257,7 +264,8 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     c.m.psql("shop", "create table t as select generate_series(1, 100) i");
     c.cli(&format!("node add shop {}", c.order()));
     c.has(3);
-    assert!(c.state()["placement_groups"].as_array().unwrap().len() == 1 && c.running().iter().all(|m| m["placement"].is_string()));
+    assert!(c.state()["placement_groups"].as_array().unwrap().len() == 1);
+    assert!(c.running().iter().all(|m| m["placement"].is_string()));
     until("it survives a host", || survives(&c.m, "shop"));
 
     let address = c.running()[0]["address"].as_str().unwrap().to_string();
@@ -267,7 +275,8 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     assert!(!is_open(), "an empty allow-list opens nothing");
     assert!(c.cli("cluster show shop")["warnings"].to_string().contains("firewall lets no client in"));
     let allowed = c.say(&format!("cluster allow shop --set {FIRST} --yes"));
-    assert!(allowed.code == 0 && !allowed.err.contains("your own IP address"), "{allowed:?}");
+    assert!(allowed.code == 0, "{allowed:?}");
+    assert!(!allowed.err.contains("your own IP address"), "{allowed:?}");
     until("the firewall is open", is_open);
     assert_eq!(login.psql("select count(*) from t").out.trim(), "100");
 
@@ -285,12 +294,15 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     c.m.psql("blog", "create table t as select 1 i");
     let plan = c.cli("cluster delete blog --destroy --dry-run");
     let line = plan["summary"][1].as_str().unwrap();
-    assert!(line.contains(&own) && line.contains("per month") && plan["warnings"].to_string().contains(&shared), "{plan}");
+    assert!(line.contains(&own), "{plan}");
+    assert!(line.contains("per month"), "{plan}");
+    assert!(plan["warnings"].to_string().contains(&shared), "{plan}");
     c.cli("cluster protect blog on");
     refused(c.say("cluster delete blog --destroy --yes"), &["protect"]);
     c.cli("cluster protect blog off --yes");
     let deleted = c.say("cluster delete blog --destroy --yes");
-    assert!(deleted.code == 0 && deleted.err.contains(&format!("still paid for: machine {shared} stays")), "{deleted:?}");
+    assert!(deleted.code == 0, "{deleted:?}");
+    assert!(deleted.err.contains(&format!("still paid for: machine {shared} stays")), "{deleted:?}");
     c.has(1);
     c.cli("cluster delete wiki --destroy --skip-final-backup --yes");
     c.has(0);
@@ -298,5 +310,6 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     c.cli("cluster undelete blog");
     assert_eq!(c.m.psql("blog", "select count(*) from t"), "1");
     let log = c.m.log();
-    assert!(!log.contains("ERROR") && !log.contains("was removed"), "{log}");
+    assert!(!log.contains("ERROR"), "{log}");
+    assert!(!log.contains("was removed"), "{log}");
 }

@@ -53,7 +53,8 @@ impl Bank {
             // Its own timer's signal.
             let _ = kill_process(Pid::from_child(&child), Signal::ALARM);
             let said = said(child.wait_with_output().unwrap());
-            assert!(said.code == 0 && said.out.contains("failed transactions: 0 "), "{} {}", said.out, said.err);
+            assert!(said.code == 0, "{} {}", said.out, said.err);
+            assert!(said.out.contains("failed transactions: 0 "), "{} {}", said.out, said.err);
             done += said.out.lines().find_map(|line| line.split_once("actually processed: ")?.1.parse::<u64>().ok()).unwrap();
         }
         let sums = "select count(*), sum(delta) = (select sum(abalance) from pgbench_accounts) from pgbench_history";
@@ -190,7 +191,8 @@ async fn postgres_sessions_are_the_same_or_closed() {
 
 /// With the key that the client has from its first server.
 fn is_cancelled(m: &Mainstay, mut session: Session) {
-    let (client, sleeping) = (session.pid(), "select count(*) from pg_stat_activity where wait_event = 'PgSleep'");
+    let client = session.pid();
+    let sleeping = "select count(*) from pg_stat_activity where wait_event = 'PgSleep'";
     let asked = std::thread::spawn(move || session.ask("select pg_sleep(3600)"));
     until("it sleeps", || m.psql("shop", sleeping) == "1");
     kill_process(client, Signal::INT).unwrap();
@@ -200,7 +202,8 @@ fn is_cancelled(m: &Mainstay, mut session: Session) {
 
 /// Counts up with a script in transactions, on one connection with a database of its own. Returns how many failed.
 pub fn counter(c: &Credentials) -> (Load, Arc<AtomicU64>) {
-    let (mut session, failed) = (Resp::connect(c).unwrap(), Arc::<AtomicU64>::default());
+    let mut session = Resp::connect(c).unwrap();
+    let failed = Arc::<AtomicU64>::default();
     assert_eq!(session.call(&["SELECT", "3"]).unwrap(), "+OK");
     let count = failed.clone();
     let sha = session.call(&["SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])"]).and_then(|_| session.line()).unwrap();
@@ -218,13 +221,16 @@ fn redis_sessions_keep_their_state() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "memo", "--engine", m.kv(), "--replicas", "1"]);
     let c = m.credentials("memo");
-    let (silent, mut subscriber, mut worker) = (Resp::unknown(&c).unwrap(), Resp::connect(&c).unwrap(), Resp::connect(&c).unwrap());
+    let silent = Resp::unknown(&c).unwrap();
+    let mut subscriber = Resp::connect(&c).unwrap();
+    let mut worker = Resp::connect(&c).unwrap();
     assert_eq!(subscriber.call(&["SUBSCRIBE", "news"]).unwrap(), "*3");
     let popped = std::thread::spawn(move || worker.call(&["BLPOP", "jobs", "0"]).ok());
     until("the worker waits", || m.redis("memo", &["info", "clients"]).contains("blocked_clients:1"));
     m.redis("memo", &["eval", "for n = 1, 1000 do redis.call('set', 'k' .. n, 1); redis.call('sadd', 'set', 'm' .. n) end", "0"]);
     let page = |command: &[&str]| m.redis("memo", command).lines().map(String::from).collect::<Vec<_>>();
-    let (keys, members) = (page(&["scan", "0"]), page(&["sscan", "set", "0"]));
+    let keys = page(&["scan", "0"]);
+    let members = page(&["sscan", "set", "0"]);
     let (load, failed) = counter(&c);
     assert_eq!(promote(&m, "memo", "memo-2"), "2 kept, 2 closed (blocking commands: 1, subscriptions: 1)");
     for old in [&["scan", &keys[0]][..], &["sscan", "set", &members[0]]] {
@@ -244,7 +250,8 @@ fn redis_sessions_keep_their_state() {
     let pipeline =
         Load::start(move |_| std::io::Write::write_all(&mut input, b"INCR piped\r\n*2\r\n$4\r\nINCR\r\n$5\r\npiped\r\n").is_ok());
     promote_around(&m, "memo");
-    let (sent, counted) = (2 * pipeline.end().len(), load.end().len());
+    let sent = 2 * pipeline.end().len();
+    let counted = load.end().len();
     let piped = said(pipelining.wait_with_output().unwrap());
     assert!(piped.out.contains(&format!("errors: 0, replies: {sent}")), "{} {}", piped.out, piped.err);
     assert_eq!((failed.load(Ordering::Relaxed), counted > 100, m.redis("memo", &["get", "piped"])), (0, true, sent.to_string()));

@@ -37,8 +37,10 @@ fn run_on(host: &Value, script: &str) -> String {
 fn what_cannot_become_a_host_is_refused_and_stays_as_it_is() {
     let Some(c) = Cloud::start("hetzner", false, &["--host-address", FIRST]) else { return };
     let key = usual_key(&c);
-    let (stranger, other) = (c.control("host", json!({})), c.control("host", json!({ "authorized_key": key })));
-    let (address, fingerprint) = (other["address"].as_str().unwrap(), other["fingerprint"].as_str().unwrap());
+    let stranger = c.control("host", json!({}));
+    let other = c.control("host", json!({ "authorized_key": key }));
+    let address = other["address"].as_str().unwrap();
+    let fingerprint = other["fingerprint"].as_str().unwrap();
     refused(c.say(&format!("host add db2 --ssh root@{address} --yes")), &[&format!("--fingerprint {fingerprint}")]);
     refused(
         c.say(&format!("host add db2 --ssh {address} --fingerprint {}", stranger["fingerprint"].as_str().unwrap())),
@@ -90,13 +92,16 @@ fn a_removed_host_refuses_the_key() {
     assert_eq!(shown(), before);
 
     assert!(c.cli("host remove b --yes")["ssh_key_left"].is_null());
-    assert!(shown() != before && shown() == before.replace(&format!("restrict {own}\n"), ""), "{}", shown());
+    assert!(shown() != before, "{}", shown());
+    assert!(shown() == before.replace(&format!("restrict {own}\n"), ""), "{}", shown());
     fs::remove_file(c.m.dir.join(".ssh/id_ed25519")).unwrap();
     refused(c.say(&format!("host add again {}", login("ada", &b))), &["does not accept Mainstay's key"]);
 
     c.control("power", json!({ "address": d["address"], "on": false }));
     let removed = c.say("host remove d --yes");
-    assert!(removed.code == 0 && removed.err.contains("may still accept") && removed.err.contains(&own), "{removed:?}");
+    assert!(removed.code == 0, "{removed:?}");
+    assert!(removed.err.contains("may still accept"), "{removed:?}");
+    assert!(removed.err.contains(&own), "{removed:?}");
     assert_eq!(c.cli("host list").as_array().unwrap().len(), 1);
 }
 
@@ -107,7 +112,8 @@ fn hosts_behind_nat_fail_over() {
     fs::write(&password, "it's secret\n").unwrap();
     let b = c.control("host", json!({ "nat": true, "user": "ada", "sudo": true, "password": "it's secret" }));
     let added = c.cli(&format!("host add b {} --password-file {}", login("ada", &b), password.display()));
-    assert!(added["address"] == b["address"] && added["listen_address"].as_str().unwrap().starts_with("10.99."), "{added}");
+    assert!(added["address"] == b["address"], "{added}");
+    assert!(added["listen_address"].as_str().unwrap().starts_with("10.99."), "{added}");
     refused(c.say(&format!("host add again {}", login("ada", &b))), &["already the host b"]);
     c.cli(&format!("host add c {}", login("root", &c.control("host", json!({ "nat": true, "authorized_key": usual_key(&c) })))));
     let first = c.cli("host list")[0]["name"].as_str().unwrap().to_string();

@@ -55,11 +55,14 @@ fn a_standby_takes_over_with_backups_and_operations() {
     checked.load.note_fault("the first host loses power");
     m.cut_power();
     until("c leads", || hosts(&on(c, &["host", "list"])) == "a unreachable, b ready, c* ready");
-    assert!(on(c, &["audit", "list"]).to_string().contains("host c is now the first host") && on(b, &["host", "list"]).is_null());
+    assert!(on(c, &["audit", "list"]).to_string().contains("host c is now the first host"));
+    assert!(on(b, &["host", "list"]).is_null());
     assert_eq!(on(c, &["backup", "create", "postgres", "--storage", "vault"])["status"], "completed");
-    assert!(on(c, &["backup", "create", "postgres", "--storage", "local"]).is_null() && !c.data.join("storages/local").exists());
+    assert!(on(c, &["backup", "create", "postgres", "--storage", "local"]).is_null());
+    assert!(!c.data.join("storages/local").exists());
     let restored = on(c, &["restore", "run", before["id"].as_str().unwrap(), "--new", "again"]);
-    assert!(!restored.is_null() && on(c, &["cluster", "show", "again"])["status"] == "running");
+    assert!(!restored.is_null());
+    assert!(on(c, &["cluster", "show", "again"])["status"] == "running");
 
     m.spawn();
     until("a is an agent", || hosts(&on(c, &["host", "list"])) == "a ready, b ready, c* ready");
@@ -78,10 +81,12 @@ fn a_standby_takes_over_with_backups_and_operations() {
 
 fn is_recovered_from_its_own_backup(m: &Mainstay, vault: &std::path::Path) {
     m.cli(&["backup", "control-plane", "--now"]);
-    let (key, dir) = (m.dir.join("control-plane.kit"), m.dir.join("recovered"));
+    let key = m.dir.join("control-plane.kit");
+    let dir = m.dir.join("recovered");
     m.cli(&["backup", "control-plane", "--save-kit", key.to_str().unwrap()]);
     let mut recover = std::process::Command::new(crate::support::binary());
     recover.args(["recover", "--control-plane", "--yes", "--from"]).arg(vault).arg("--key").arg(&key).arg("--data-dir").arg(&dir);
     let said = said(recover.output().unwrap());
-    assert!(said.code == 0 && dir.join("mainstay.db").exists(), "{} {}", said.out, said.err);
+    assert!(said.code == 0, "{} {}", said.out, said.err);
+    assert!(dir.join("mainstay.db").exists(), "{} {}", said.out, said.err);
 }

@@ -28,9 +28,11 @@ pub fn survives(m: &Mainstay, cluster: &str) -> bool {
 
 /// A new client tries every second, as one may wait long for a host that is gone. Returns the first number that is acknowledged.
 fn next_write(client: &Client, first: u64) -> (u64, Duration) {
-    let ((acknowledge, acknowledged), begun) = (mpsc::channel(), Instant::now());
+    let (acknowledge, acknowledged) = mpsc::channel();
+    let begun = Instant::now();
     let attempt = |n| {
-        let (client, acknowledge) = (client.clone(), acknowledge.clone());
+        let client = client.clone();
+        let acknowledge = acknowledge.clone();
         // Kafka's client would first ask the controller for the topic, which a producer does not.
         let write =
             move || if client.kind == Kind::Log { client.kafka(&[&format!("publish numbers {n}")]).is_some() } else { client.write(n) };
@@ -49,7 +51,8 @@ fn load(client: &Client, first: u64) -> Load {
 
 /// Whether a client on `c` gets a write acknowledged through that host's endpoint.
 fn writes_on_c(namespace: &str, client: &Client, n: u64) -> bool {
-    let (namespace, (tell, told)) = (File::open(namespace).unwrap(), mpsc::channel());
+    let namespace = File::open(namespace).unwrap();
+    let (tell, told) = mpsc::channel();
     let client = Client { login: Credentials { host: "10.77.0.3".into(), ..client.login.clone() }, ..client.clone() };
     std::thread::spawn(move || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
@@ -65,7 +68,8 @@ fn keeps_its_writes(engine: &str, election: u64) {
     let Fleet { m, b, c, .. } = &mut fleet;
     let is_whole = |m: &Mainstay| (runs(m, "shop", 3), until("it would survive", || survives(m, "shop")));
     m.cli(&["cluster", "create", "shop", "--engine", engine, "--mode", "cluster", "--hosts", "b,c,c"]);
-    let (client, mut written) = (Client::of(m, "shop"), BTreeSet::from([0]));
+    let client = Client::of(m, "shop");
+    let mut written = BTreeSet::from([0]);
     // So that no write gets by without the lost node.
     assert!(client.kind != Kind::Search || client.http("PUT", "/numbers", r#"{"settings":{"number_of_replicas":2}}"#).is_some());
     until("it serves", || client.write(0));
@@ -75,7 +79,8 @@ fn keeps_its_writes(engine: &str, election: u64) {
     is_whole(m);
     assert!(client.kind != Kind::Broker || client.amqp(&["declare events stream", "publish events first"]).is_some());
     assert!(client.kind != Kind::Broker || m.say(&["node", "move", "shop", "shop-1", "--host", "a", "--dry-run"]).err.contains("events"));
-    assert!(writes_on_c(&of_c, &client, 1) && written.insert(1));
+    assert!(writes_on_c(&of_c, &client, 1));
+    assert!(written.insert(1));
 
     let writer = load(&client, 1000);
     b.plug(false);
@@ -140,8 +145,11 @@ fn a_cluster_on_one_host_is_spread_and_a_host_is_drained() {
     let Some(fleet) = fleet_with(&["etcd"]) else { return };
     let m = &fleet.m;
     m.cli(&["cluster", "create", "shop", "--engine", "etcd", "--replicas", "2", "--host", "b"]);
-    let (client, shown) = (Client::of(m, "shop"), m.cli(&["cluster", "show", "shop"]));
-    assert!(shown["mode"] == "multi-primary" && shown["mode_label"] == "cluster" && shown["survives_host_loss"] == false, "{shown}");
+    let client = Client::of(m, "shop");
+    let shown = m.cli(&["cluster", "show", "shop"]);
+    assert!(shown["mode"] == "multi-primary", "{shown}");
+    assert!(shown["mode_label"] == "cluster", "{shown}");
+    assert!(shown["survives_host_loss"] == false, "{shown}");
     let writer = load(&client, 0);
     change(m, &["node", "move", "shop", "shop-2", "--yes"]);
     change(m, &["node", "move", "shop", "shop-3", "--yes"]);

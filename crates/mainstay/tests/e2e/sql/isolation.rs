@@ -103,9 +103,13 @@ fn each_cluster_has_a_user_that_reads_nothing_of_others() {
         m.cli(&["cluster", "create", name, "--engine", "postgres"]);
         roots(&m, name)[0].join("data/PG_VERSION")
     });
-    let (uid, name) = (owner(&shop), user_name(owner(&shop)));
-    assert!(name.starts_with("mainstay-") && can_read(uid, &shop), "{name}");
-    assert!(!can_read(uid, &blog) && !can_read(owner(&blog), &shop) && !can_read(uid, &m.data().join("key")));
+    let uid = owner(&shop);
+    let name = user_name(owner(&shop));
+    assert!(name.starts_with("mainstay-"), "{name}");
+    assert!(can_read(uid, &shop), "{name}");
+    assert!(!can_read(uid, &blog));
+    assert!(!can_read(owner(&blog), &shop));
+    assert!(!can_read(uid, &m.data().join("key")));
     m.cli(&["cluster", "delete", "shop", "--yes"]);
     assert_ne!(user_name(uid), name, "the user goes with its cluster");
 }
@@ -127,7 +131,8 @@ fn a_cluster_of_the_shared_user_changes_over_when_it_is_restarted() {
     assert_eq!(users(), ["postgres", "postgres"]);
 
     m.cli(&["cluster", "restart", "shop", "--yes"]);
-    assert!(users()[0].starts_with("mainstay-") && users()[0] == users()[1], "{:?}", users());
+    assert!(users()[0].starts_with("mainstay-"), "{:?}", users());
+    assert!(users()[0] == users()[1], "{:?}", users());
     m.psql("shop", "insert into t values (2)");
     let now = jiff::Timestamp::now().to_string();
     until("the archive goes on", || m.say(&["restore", "run", "--from-cluster", "shop", "--until", &now, "--new", "copy"]).code == 0);
@@ -142,7 +147,9 @@ fn no_cluster_gets_a_shared_user_because_useradd_fails() {
     let broken = r#"mount --bind /bin/false /usr/sbin/useradd && exec "$0" "$@""#;
     let mut m = Mainstay::start_through(&["unshare", "--mount", "sh", "-c", broken], binary(), &[]);
     let refused = m.say(&["cluster", "create", "shop", "--engine", "postgres"]);
-    assert!(refused.code != 0 && refused.err.contains("useradd") && refused.err.contains("--engine-user"), "{refused:?}");
+    assert!(refused.code != 0, "{refused:?}");
+    assert!(refused.err.contains("useradd"), "{refused:?}");
+    assert!(refused.err.contains("--engine-user"), "{refused:?}");
 
     m.kill();
     m.flags.push("--engine-user=postgres".into());
@@ -153,7 +160,8 @@ fn no_cluster_gets_a_shared_user_because_useradd_fails() {
     m.up();
     let started = m.psql("blog", "select pg_postmaster_start_time()");
     let refused = m.say(&["cluster", "restart", "blog", "--yes"]);
-    assert!(refused.code != 0 && refused.err.contains("useradd"), "{refused:?}");
+    assert!(refused.code != 0, "{refused:?}");
+    assert!(refused.err.contains("useradd"), "{refused:?}");
     assert_eq!(m.psql("blog", "select pg_postmaster_start_time()"), started, "the node was not stopped");
 }
 
@@ -177,7 +185,8 @@ fn without_root_an_engine_reads_neither_keys_nor_other_nodes() {
 
     // What a superuser of the database can do: have the server run a command of their choice.
     let files = [own.join("data/PG_VERSION"), other.join("data/PG_VERSION"), m.data().join("key"), m.data().join("admin.token")];
-    let (list, report) = (files.map(|file| file.display().to_string()).join(" "), own.join("report"));
+    let list = files.map(|file| file.display().to_string()).join(" ");
+    let report = own.join("report");
     let command = format!("for f in {list}; do cat $f >/dev/null && echo read || echo refused; done >{}; true", report.display());
     let settings = own.join("data/postgresql.auto.conf");
     let written = std::fs::read_to_string(&settings).unwrap();

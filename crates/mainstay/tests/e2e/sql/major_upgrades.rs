@@ -62,7 +62,8 @@ fn to_another_major_version_and_back() {
     m.cli(&["cluster", "upgrade", "shop", "--undo", "--yes"]);
     has(&m, "15", "2000");
     let refused = m.say(&["restore", "extract", &backup_of(&m, "17"), "--table", "customers", "--as", "newer", "--to", "shop", "--yes"]);
-    assert!(refused.code == 2 && refused.err.contains("cannot read"), "{refused:?}");
+    assert!(refused.code == 2, "{refused:?}");
+    assert!(refused.err.contains("cannot read"), "{refused:?}");
     m.cli(&["cluster", "upgrade", "shop", "--undo", "--yes"]);
     has(&m, "17", "2001");
 }
@@ -124,12 +125,14 @@ fn what_worked_before_an_upgrade_works_after_it_or_is_named() {
     let plan = m.cli(&[&upgrade[..], &["--dry-run"]].concat());
     assert!(plan["warnings"].to_string().contains("role deputy is a member of shop"), "{plan}");
     let failed = m.say(&upgrade);
-    assert!(failed.err.contains("function unaccent(text) does not exist") && failed.err.contains("plain_names"), "{}", failed.err);
+    assert!(failed.err.contains("function unaccent(text) does not exist"), "{}", failed.err);
+    assert!(failed.err.contains("plain_names"), "{}", failed.err);
 
     m.psql("shop", "alter function plain set search_path = public");
     m.cli(&["backup", "create", "shop"]);
     let upgraded = m.say(&upgrade);
-    assert!(upgraded.code == 0 && upgraded.err.contains("cannot refresh the materialized view public.totals"), "{}", upgraded.err);
+    assert!(upgraded.code == 0, "{}", upgraded.err);
+    assert!(upgraded.err.contains("cannot refresh the materialized view public.totals"), "{}", upgraded.err);
     assert_eq!(m.psql("shop", "select pg_has_role('readers', 'usage'), pg_has_role('analyst', 'usage')"), "t|f");
     m.psql("shop", "alter role analyst password 'y' nologin; revoke mainstay_read_all_data, pg_write_all_data, readers from analyst");
     assert_eq!(m.psql("shop", "select count(*) from pg_auth_members where member = 'analyst'::regrole"), "0");
@@ -140,6 +143,7 @@ fn what_worked_before_an_upgrade_works_after_it_or_is_named() {
         m.cli(&["backup", "list", "shop"])[0]["proof"] == "drilled"
     });
     let refreshed = m.cli(&["cluster", "refresh", "staging", "--yes"]);
-    assert!(refreshed["version"].as_str().unwrap().starts_with("17") && refreshed["status"] == "running", "{refreshed}");
+    assert!(refreshed["version"].as_str().unwrap().starts_with("17"), "{refreshed}");
+    assert!(refreshed["status"] == "running", "{refreshed}");
     assert!(m.psql("staging", "show server_version").starts_with("17"));
 }

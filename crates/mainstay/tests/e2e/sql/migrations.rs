@@ -25,18 +25,21 @@ fn a_database_moves_with_every_acknowledged_row() {
     std::thread::sleep(std::time::Duration::from_millis(500));
     let done = m.cli(&[&["migration", "start", "new", "--yes"][..], &access].concat());
     let acked = load.end();
-    assert!(!acked.is_empty() && done["to_allow_writes"].as_str().unwrap().contains("RESET"), "{done}");
+    assert!(!acked.is_empty(), "{done}");
+    assert!(done["to_allow_writes"].as_str().unwrap().contains("RESET"), "{done}");
     let there = m.psql("new", "SELECT n FROM w");
     let there: std::collections::BTreeSet<u64> = there.lines().map(|n| n.parse().unwrap()).collect();
     let lost: Vec<_> = acked.iter().filter(|n| !there.contains(n)).collect();
     assert!(lost.is_empty(), "lost {lost:?}");
     assert_eq!(m.psql("new", "INSERT INTO t (a) VALUES ('next') RETURNING id"), "101");
     let refused = old.psql("INSERT INTO t (a) VALUES ('late')");
-    assert!(refused.code != 0 && refused.err.contains("read-only"), "{}", refused.err);
+    assert!(refused.code != 0, "{}", refused.err);
+    assert!(refused.err.contains("read-only"), "{}", refused.err);
 
     // The cluster has data now, and keeps it.
     let again = m.say(&[&["migration", "start", "new", "--yes"][..], &access].concat());
-    assert!(again.code == 1 && m.psql("new", "SELECT count(*) FROM t") == "101", "{}", again.err);
+    assert!(again.code == 1, "{}", again.err);
+    assert!(m.psql("new", "SELECT count(*) FROM t") == "101", "{}", again.err);
     assert!(!m.log().contains(&old.password), "a password in the log");
 }
 
@@ -74,7 +77,8 @@ fn keys_move_under_a_writer_although_mainstay_is_killed() {
     let old = Credentials { user: "default".into(), password: "old".into(), database: String::new(), host: "127.0.0.1".into(), port };
     m.cli(&["cluster", "create", "new", "--engine", m.kv(), "--replicas", "1"]);
     let load = redis_load(old.clone());
-    let (from, password) = (format!("redis://127.0.0.1:{port}"), m.dir.join("pw"));
+    let from = format!("redis://127.0.0.1:{port}");
+    let password = m.dir.join("pw");
     std::fs::write(&password, "old\n").unwrap();
     let access = ["--from", &from, "--password-file", password.to_str().unwrap(), "--tls", "off"];
     let begun = m.cli(&[&["migration", "start", "new", "--yes", "--no-wait"][..], &access].concat());

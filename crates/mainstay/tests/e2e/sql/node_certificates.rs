@@ -73,6 +73,7 @@ fn refused_as_api(m: &Mainstay, address: &str, ca: &Path) {
         }
     });
     let refused = said(m.command(&["cluster", "list"]).env("MAINSTAY_SERVER", url).env("MAINSTAY_SERVER_CA", ca).output().unwrap());
-    assert!(refused.code != 0 && refused.err.contains("belongs to a database node"), "{}", refused.err);
+    assert!(refused.code != 0, "{}", refused.err);
+    assert!(refused.err.contains("belongs to a database node"), "{}", refused.err);
     assert!(requests.try_recv().is_err(), "it was sent a request");
 }

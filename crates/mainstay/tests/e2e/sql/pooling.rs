@@ -25,7 +25,8 @@ fn clients_share_connections_through_a_promotion() {
     assert!(m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"])["pooling"].is_null());
     assert!(m.say(&["cluster", "pooling", "shop", "on", "--size", "0"]).err.contains("between 1 and"));
     let shown = m.cli(&["cluster", "pooling", "shop", "on", "--size", "2"])["pooling"].clone();
-    assert!(shown["mode"] == "transaction" && shown["problem"].is_null(), "{shown}");
+    assert!(shown["mode"] == "transaction", "{shown}");
+    assert!(shown["problem"].is_null(), "{shown}");
     let pooled = || Credentials { port: shown["endpoint"]["port"].as_u64().unwrap() as u16, ..m.credentials("shop") };
     let works = |c: &Credentials| c.psql("select 1").code == 0;
 
@@ -51,7 +52,8 @@ fn clients_share_connections_through_a_promotion() {
     m.psql("shop", "create role \"app \"\"one\" login password 'secret'");
     let other = Credentials { user: "app \"one".into(), password: "secret".into(), ..pooled() };
     until("it knows the users", || works(&other) && works(&pooled()));
-    assert!(!works(&old) && !works(&Credentials { user: "mainstay".into(), ..pooled() }));
+    assert!(!works(&old));
+    assert!(!works(&Credentials { user: "mainstay".into(), ..pooled() }));
     kill_process(Pid::from_raw(poolers(&m)[0]).unwrap(), Signal::KILL).unwrap();
     until("it is started again", || works(&other));
 

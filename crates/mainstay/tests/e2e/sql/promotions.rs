@@ -26,7 +26,8 @@ pub fn promote_around(m: &Mainstay, cluster: &str) -> String {
 }
 
 pub fn promote_with(m: &Mainstay, cluster: &str, before_each: impl Fn()) -> String {
-    let (count, nodes) = (if soaks() { 100 } else { 3 }, m.nodes(cluster).len());
+    let count = if soaks() { 100 } else { 3 };
+    let nodes = m.nodes(cluster).len();
     let mut node = String::new();
     for n in 1..=count {
         node = format!("{cluster}-{}", n % nodes + 1);
@@ -90,7 +91,8 @@ struct Database {
 impl Database {
     fn command(&self) -> Command {
         let Some(client) = &self.client else { return self.login.psql_command() };
-        let (c, mut command) = (&self.login, Command::new(client));
+        let c = &self.login;
+        let mut command = Command::new(client);
         command.args(["--no-defaults", "--unbuffered", "--batch", "--skip-column-names", "--connect-timeout=12"]);
         command.args([format!("--host={}", c.host), format!("--port={}", c.port), format!("--user={}", c.user)]);
         command.args([format!("--password={}", c.password), c.database.clone()]);
@@ -106,7 +108,8 @@ impl Database {
 
     /// When a new client first gets an answer. One begins four times a second, as each may wait for a host that is lost.
     fn first_answer(&self) -> std::time::Instant {
-        let (flag, mut clients) = (if self.client.is_some() { "-e" } else { "-c" }, vec![]);
+        let flag = if self.client.is_some() { "-e" } else { "-c" };
+        let mut clients = vec![];
         let began = std::time::Instant::now();
         while !clients.iter_mut().any(|client: &mut std::process::Child| client.try_wait().unwrap().is_some_and(|end| end.success())) {
             assert!(began.elapsed() < crate::support::durability::TAKES_AT_MOST, "no replica takes over");
@@ -135,7 +138,8 @@ impl Database {
     }
 
     fn canary(&self) -> Canary {
-        let (database, mut session) = (self.clone(), None);
+        let database = self.clone();
+        let mut session = None;
         // MySQL replays some hundred transactions a second, and a hundred promotions take many minutes.
         Canary::every(Duration::from_millis(if soaks() { 40 } else { 5 }), move |n| {
             let s = session.get_or_insert_with(|| Session::of(database.command()));
@@ -221,7 +225,8 @@ fn moments_come_back(m: &Mainstay, of: &dyn Fn(&str) -> Database, written: &[(u6
     exactly(&of("shop-after").rows(), written, after);
     let more = if soaks() { 20 } else { 0 };
     for n in 0..more {
-        let (name, moment) = (format!("shop-at-{n}"), whole_second(before + (after - before) / more * n));
+        let name = format!("shop-at-{n}");
+        let moment = whole_second(before + (after - before) / more * n);
         m.cli(&["restore", "run", "--from-cluster", "shop", "--until", &text(moment), "--new", &name]);
         exactly(&of(&name).rows(), written, moment);
         m.cli(&["cluster", "delete", &name, "--skip-final-backup", "--yes"]);

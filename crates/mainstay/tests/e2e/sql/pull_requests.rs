@@ -17,7 +17,8 @@ fn run(m: &Mainstay, token: &str, line: &str, code: i32) -> Said {
     let words: Vec<&str> = line.split(' ').chain(["--output", "json"]).collect();
     let answer = said(m.command(&words).env("MAINSTAY_TOKEN", token).output().unwrap());
     assert_eq!(answer.code, code, "{line}: {answer:?}");
-    assert!(!format!("{answer:?}").contains("ada@") && !format!("{answer:?}").contains("payroll"), "{line}: {answer:?}");
+    assert!(!format!("{answer:?}").contains("ada@"), "{line}: {answer:?}");
+    assert!(!format!("{answer:?}").contains("payroll"), "{line}: {answer:?}");
     answer
 }
 
@@ -27,7 +28,8 @@ fn assert_isolated(m: &Mainstay) {
     for user in [&copy.user, &source.user] {
         let at_source = Credentials { user: user.clone(), password: copy.password.clone(), ..m.credentials("shop") };
         let at_copy = Credentials { user: user.clone(), password: source.password.clone(), ..m.credentials("shop-pr-1") };
-        assert!(at_source.psql("select 1").code != 0 && at_copy.psql("select 1").code != 0, "{user}");
+        assert!(at_source.psql("select 1").code != 0, "{user}");
+        assert!(at_copy.psql("select 1").code != 0, "{user}");
     }
     assert_eq!(m.psql("shop-pr-1", "select count(*) from pg_database where datname = 'payroll'"), "0");
     assert_ne!(copy.psql("select pg_read_binary_file(pg_relation_filepath('people'))").code, 0, "old row versions stay out of reach");

@@ -79,7 +79,8 @@ fn switch_with_open_sessions(m: &Mainstay, client: fn(&Credentials, bool) -> Com
     assert_eq!(sessions(m), [format!("{CLIENT} false"), format!("{CLIENT} true")]);
 
     let unconfirmed = m.say(&["cluster", "tls", "shop", "require"]);
-    assert!(unconfirmed.code == 2 && unconfirmed.err.contains(&format!("{CLIENT} has 1 open connection without TLS")), "{unconfirmed:?}");
+    assert!(unconfirmed.code == 2, "{unconfirmed:?}");
+    assert!(unconfirmed.err.contains(&format!("{CLIENT} has 1 open connection without TLS")), "{unconfirmed:?}");
     assert_eq!(m.cli(&["cluster", "tls", "shop", "require", "--dry-run"])["numbers"]["connections_cut"], 1);
     assert_eq!(plain.ask("select 2").as_deref(), Some("2"), "nothing was changed yet");
     assert_eq!(m.cli(&["cluster", "tls", "shop", "require", "--yes"])["enforced"], true);
@@ -139,7 +140,8 @@ fn mariadb_speaks_tls_itself() {
     let login = m.credentials("shop");
     for endpoint in [&shop["endpoints"]["read_write"], &shop["endpoints"]["read_only"]] {
         let refused = run(mariadb(&at(endpoint, &login), false), ["-e", "select 1"]);
-        assert!(refused.err.contains("3159") && refused.err.contains(REFUSAL), "{endpoint}: {refused:?}");
+        assert!(refused.err.contains("3159"), "{endpoint}: {refused:?}");
+        assert!(refused.err.contains(REFUSAL), "{endpoint}: {refused:?}");
         assert_eq!(run(mariadb(&at(endpoint, &login), true), ["-e", "select 1"]).out.trim(), "1", "{endpoint}");
     }
     assert_eq!(refusals(&m), ["read_only", "read_write"]);

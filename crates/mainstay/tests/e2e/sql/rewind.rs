@@ -143,7 +143,8 @@ fn assert_equal_nodes(m: &Mainstay, bin: &Path) {
     m.cli(&["cluster", "stop", "shop", "--yes"]);
     let [rebuilt, other] = [0, 1].map(|node| Server::start(bin, root(m, node).join("data")));
     let dump = rebuilt.dump();
-    assert!(dump == other.dump() && dump.contains("after the rewind"), "the dumps differ");
+    assert!(dump == other.dump(), "the dumps differ");
+    assert!(dump.contains("after the rewind"), "the dumps differ");
     assert!(!dump.contains("pg_read_binary_file"), "the primary still allows rewinds");
     rebuilt.output("pg_amcheck", &["--all", "--install-missing", "--heapallindexed"]);
 }
@@ -260,7 +261,8 @@ fn postgres_gets_a_full_copy_after_an_interrupted_rewind() {
     m.kill();
     m.up();
     let result = last_rebuild(&m);
-    assert!(result["reason"].as_str().is_some_and(|reason| reason.contains("interrupted")) && !is_rewinding(), "{result}");
+    assert!(result["reason"].as_str().is_some_and(|reason| reason.contains("interrupted")), "{result}");
+    assert!(!is_rewinding(), "{result}");
     assert_equal_nodes(&m, Path::new(DEBIAN_BIN));
 }
 
@@ -322,7 +324,8 @@ impl Pair {
         let result = resync(&self.m, method);
         let dump = self.dump();
         self.m.cli(&["node", "promote", "shop", "shop-1", "--yes"]);
-        assert!(self.dump() == dump && dump.contains("after"), "the dumps differ");
+        assert!(self.dump() == dump, "the dumps differ");
+        assert!(dump.contains("after"), "the dumps differ");
         result
     }
 }

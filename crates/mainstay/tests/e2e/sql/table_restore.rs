@@ -127,7 +127,8 @@ fn a_point_in_time_after_files_have_changed_their_tables() {
     let moment = archived_moment(&m);
     m.psql("shop", "drop table orders");
     let done = extract(&m, &["--until", &moment, "--table", "orders"]);
-    assert!(done["restored"]["method"] == "partial" && done["rows"] == 50, "{done}");
+    assert!(done["restored"]["method"] == "partial", "{done}");
+    assert!(done["rows"] == 50, "{done}");
     assert_eq!(repetitions(&m), 1, "only the WAL tells of the partition");
     m.cli(&["restore", "run", "--until", &moment, "--from-cluster", "shop", "--new", "whole"]);
     // Recovery advances the sequence, which was not dropped with the table.
@@ -145,7 +146,8 @@ fn databases_that_the_wal_copies_have_their_rows() {
     for (strategy, method) in [("wal_log", "partial"), ("file_copy", "full")] {
         m.psql("shop", &format!("create database {strategy} template shop strategy {strategy}"));
         let done = extract(&m, &["--until", &archived_moment(&m), "--database", strategy, "--table", "ballast", "--as", "copied"]);
-        assert!(done["restored"]["method"] == method && done["rows"] == 3000, "{done}");
+        assert!(done["restored"]["method"] == method, "{done}");
+        assert!(done["rows"] == 3000, "{done}");
         assert_eq!(done["restored"].to_string().contains("FILE_COPY"), method == "full", "{done}");
     }
 }
@@ -184,7 +186,8 @@ fn tables_that_need_other_tables() {
     assert_partial(&partition, &backup);
     assert_eq!(partition["rows"], 49);
     let odd = extract(&m, &[id(&backup), "--table", "odd", "--as", "odd_before"]);
-    assert!(odd["restored"]["reason"].as_str().is_some_and(|reason| reason.contains("could not open file")) && odd["rows"] == 1, "{odd}");
+    assert!(odd["restored"]["reason"].as_str().is_some_and(|reason| reason.contains("could not open file")), "{odd}");
+    assert!(odd["rows"] == 1, "{odd}");
     let mistyped = m.say(&["restore", "extract", id(&backup), "--table", "ordres", "--to", "shop", "--yes"]);
     assert!(mistyped.err.contains("did you mean public.orders"), "{mistyped:?}");
 }

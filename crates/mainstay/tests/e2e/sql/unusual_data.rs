@@ -61,7 +61,8 @@ impl World {
     /// A server that the cluster `new` follows.
     fn followed(&mut self) -> Server {
         let server = Server::start(self.engine, &self.home, &self.m.dir.join("source"));
-        let (old, password) = (&server.database, self.m.dir.join("password"));
+        let old = &server.database;
+        let password = self.m.dir.join("password");
         old.run(&self.sql.beginning());
         self.create("new");
         std::fs::write(&password, &old.login.password).unwrap();
@@ -102,7 +103,9 @@ fn assert_same(expected: &[String], copy: &Database) {
 
 fn restore(mut w: World) {
     let shop = w.untidy();
-    let (expected, floats, backup) = (shop.content(), shop.floats(), w.back_up());
+    let expected = shop.content();
+    let floats = shop.floats();
+    let backup = w.back_up();
     shop.run(&w.sql.changes());
     w.m.cli(&["restore", "run", &backup, "--new", "copy"]);
     let copy = w.database("copy", None);
@@ -119,7 +122,8 @@ fn a_backup_its_restore_and_the_undo_name_memory_tables() {
         assert_eq!(w.m.cli(&["backup", "show", &backup])["left_out"], format!("rows of MEMORY tables: {}.carts", shop.login.database));
         shop.run("CREATE TABLE later (n int) ENGINE = MEMORY");
         let restored = w.m.say(&["restore", "run", &backup, "--to", "shop", "--yes"]);
-        assert!(restored.code == 0 && restored.err.contains("MEMORY tables are empty afterwards"), "{restored:?}");
+        assert!(restored.code == 0, "{restored:?}");
+        assert!(restored.err.contains("MEMORY tables are empty afterwards"), "{restored:?}");
         assert_eq!(shop.run("SELECT count(*) FROM carts").trim(), "0");
         let plan = w.m.cli(&["restore", "undo", restored.json()["id"].as_str().unwrap(), "--dry-run"]);
         assert!(plan["warnings"][0].as_str().is_some_and(|warning| warning.contains(".later")), "{plan}");
@@ -133,7 +137,8 @@ fn point_in_time(mut w: World) {
     shop.run(&w.sql.changes());
     // Some logs note no more than the second.
     let moment = (jiff::Timestamp::now().as_second() + 1) * 1_000_000;
-    let (expected, floats) = (shop.content(), shop.floats());
+    let expected = shop.content();
+    let floats = shop.floats();
     until("that second is over", || jiff::Timestamp::now().as_microsecond() > moment + 1_000_000);
     shop.run(&w.sql.changes());
     reaches(&w.m, "shop", moment);
@@ -145,7 +150,8 @@ fn point_in_time(mut w: World) {
 
 fn live_migration(mut w: World) {
     let server = w.followed();
-    let (old, is_postgres) = (&server.database, w.engine == Engine::Postgres);
+    let old = &server.database;
+    let is_postgres = w.engine == Engine::Postgres;
     // PostgreSQL's log has no DDL.
     old.run(&if is_postgres { w.sql.writes() } else { w.sql.changes() });
     w.m.cli(&["migration", "cutover", "new", "--yes"]);
@@ -162,7 +168,8 @@ fn refused_cutover(mut w: World) {
         _ => "SET sql_log_bin = 0; UPDATE witness SET value = 'Value' WHERE id = 1",
     });
     let refused = w.m.say(&["migration", "cutover", "new", "--yes"]);
-    assert!(refused.code != 0 && refused.err.contains("witness"), "{refused:?}");
+    assert!(refused.code != 0, "{refused:?}");
+    assert!(refused.err.contains("witness"), "{refused:?}");
     server.database.run(&w.sql.writes());
 }
 
@@ -180,7 +187,8 @@ fn dump_import(mut w: World) {
     let shop = w.untidy();
     let forms: &[&[&str]] = if w.engine == Engine::Postgres { &[&[], &["--format=custom"], &["--inserts"]] } else { &[&[]] };
     for (n, flags) in forms.iter().enumerate() {
-        let (cluster, file) = (format!("copy{n}"), w.m.dir.join("dump"));
+        let cluster = format!("copy{n}");
+        let file = w.m.dir.join("dump");
         std::fs::write(&file, shop.dump(flags)).unwrap();
         let copy = w.create(&cluster);
         w.m.cli(&["migration", "start", &cluster, "--file", file.to_str().unwrap(), "--yes"]);
@@ -198,7 +206,9 @@ fn dump_import(mut w: World) {
 
 fn extract(mut w: World) {
     let shop = w.untidy();
-    let (expected, backup, table) = (shop.content(), w.back_up(), w.sql.table_of_all_types());
+    let expected = shop.content();
+    let backup = w.back_up();
+    let table = w.sql.table_of_all_types();
     shop.run(&format!("DROP TABLE {table}"));
     let done = w.m.cli(&["restore", "extract", &backup, "--table", table, "--to", "shop", "--yes"]);
     assert_eq!(done["restored"]["method"] == "partial", w.engine == Engine::Postgres, "{done}");

@@ -273,7 +273,8 @@ impl<'a> Run<'a> {
         report(&format!("first {:?}: {first}\nlast {0:?}: {last}", self.interval));
         // With few uploads, one more or less on a busy machine would decide.
         let growth = if soaks() { last.requests as f64 / first.requests as f64 } else { last.per_upload() / first.per_upload() };
-        assert!(first.uploads > 0 && last.uploads > 0, "nothing was uploaded");
+        assert!(first.uploads > 0, "nothing was uploaded");
+        assert!(last.uploads > 0, "nothing was uploaded");
         faults.extend((growth > MAX_GROWTH).then(|| format!("the requests grew by a factor of {growth:.2}")));
         let costly = [first, last].into_iter().filter(|count| count.per_upload() > MAX_REQUESTS_PER_UPLOAD);
         faults.extend(costly.map(|count| format!("too many requests: {count}")));

@@ -34,6 +34,7 @@ fn wrong_flags_are_refused() {
         let mut m = Mainstay::start();
         m.kill();
         let refused = said(Command::new(binary()).args(["up", "--listen=127.0.0.1:0", flag, "--data-dir"]).arg(m.data()).output().unwrap());
-        assert!(refused.code == 2 && refused.err.contains(why), "{flag}: {refused:?}");
+        assert!(refused.code == 2, "{flag}: {refused:?}");
+        assert!(refused.err.contains(why), "{flag}: {refused:?}");
     }
 }

@@ -44,7 +44,8 @@ fn a_storage_that_breaks_in_the_middle_costs_one_copy_and_gets_it_later() {
 
     // The place is gone as soon as the first new pack lies in it; most of the data is still to come.
     fill(&m, "shop", "a");
-    let (before, aside) = (packs(&second), m.dir.join("aside"));
+    let before = packs(&second);
+    let aside = m.dir.join("aside");
     let mut making = m.command(&EVERYWHERE);
     let mut making =
         making.args(["--output", "json"]).stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped()).spawn().unwrap();
@@ -91,7 +92,8 @@ fn is_missed_until_it_is_back(m: &Mainstay, second: &Path, aside: &Path, backup:
     std::fs::rename(second, aside).unwrap();
     for verb in [&["backup", "create", "shop", "--storage", "second"][..], &["storage", "check", "second"]] {
         let said = m.say(verb);
-        assert!(said.code != 0 && (said.err + &said.out).contains("Mount its disk again"), "{verb:?}");
+        assert!(said.code != 0, "{verb:?}");
+        assert!((said.err + &said.out).contains("Mount its disk again"), "{verb:?}");
     }
     m.say(&["backup", "verify", backup]);
     assert_eq!(copy(&m.cli(&["backup", "show", backup]), "second")["status"], "completed");
@@ -100,7 +102,8 @@ fn is_missed_until_it_is_back(m: &Mainstay, second: &Path, aside: &Path, backup:
     assert_eq!(m.cli(&["backup", "create", "shop", "--storage", "second"])["status"], "completed");
     m.cli(&["backup", "verify", backup]);
     let twice = m.say(&["storage", "add", "other", "--kind", "local", "--path", second.to_str().unwrap()]);
-    assert!(twice.code == 4 && twice.err.contains("storage second already uses this location"), "{} {}", twice.code, twice.err);
+    assert!(twice.code == 4, "{} {}", twice.code, twice.err);
+    assert!(twice.err.contains("storage second already uses this location"), "{} {}", twice.code, twice.err);
 }
 
 #[test]
@@ -147,6 +150,7 @@ fn an_append_only_vault_keeps_what_is_given_up() {
     assert_eq!(left.iter().map(|b| &b["id"]).collect::<Vec<_>>(), [&made[1]["id"]]);
     let rows = m.cli(&["storage", "check", "vault"])["rows"].as_array().unwrap().clone();
     let said = rows.iter().find(|r| r["name"] == "left_behind").unwrap();
-    assert!(said["detail"].as_str().unwrap().contains("1 snapshot") && said["detail"].as_str().unwrap().contains("append-only"), "{said}");
+    assert!(said["detail"].as_str().unwrap().contains("1 snapshot"), "{said}");
+    assert!(said["detail"].as_str().unwrap().contains("append-only"), "{said}");
     m.cli(&["backup", "verify", made[1]["id"].as_str().unwrap()]);
 }

@@ -113,7 +113,8 @@ fn the_present_data_is_masked_without_reflinks_and_without_a_backup() {
     let plan = m.cli(&["cluster", "refresh", "masked", "--dry-run"]);
     assert!(plan["steps"].as_array().unwrap().iter().all(|step| step["name"] != "safety_backup"), "{plan}");
     let refreshed = m.say(&["cluster", "refresh", "masked", "--yes"]);
-    assert!(refreshed.code == 0 && refreshed.err.contains("public.carts"), "{refreshed:?}");
+    assert!(refreshed.code == 0, "{refreshed:?}");
+    assert!(refreshed.err.contains("public.carts"), "{refreshed:?}");
     assert_eq!([m.psql("masked", HOT), m.psql("shop", HOT)], ["A,B", "a,b"]);
 }
 
@@ -131,7 +132,8 @@ fn damage_without_a_sound_backup_gives_no_copy() {
 
     damage(&live, PAGE - 50, b"damage");
     let said = m.say(&["cluster", "copy", "shop", "--new", "never", "--latest"]);
-    assert!(said.code != 0 && format!("{said:?}").contains("table shop.public.cold"), "{said:?}");
+    assert!(said.code != 0, "{said:?}");
+    assert!(format!("{said:?}").contains("table shop.public.cold"), "{said:?}");
     damage(&kept, PAGE, &[0; PAGE as usize]);
     let said = m.say(&["cluster", "copy", "shop", "--new", "never"]);
     assert_eq!(said.code, 8, "{said:?}");
@@ -159,7 +161,8 @@ fn copy_and_refresh(engine: &str) -> Option<u64> {
     let shared = shared_bytes(&m, "copy shop --new other --latest");
     let copy = Client::of(&m, "other");
     assert_eq!(copy.numbers(), Some([1].into()));
-    assert!(shop.write(2) && copy.write(3));
+    assert!(shop.write(2));
+    assert!(copy.write(3));
     m.cli(&["cluster", "refresh", "other", "--yes"]);
     assert_eq!([shop.numbers(), copy.numbers()], [Some([1, 2].into()), Some([1, 2].into())]);
     Some(shared)

@@ -61,9 +61,12 @@ fn no_key_of_an_owner_opens_mainstays_own_backups() {
 
     for key in [&kept.key, &added, &kit] {
         let refused = recover(&kept, key, &m.dir.join("taken"));
-        assert!(refused.code == 3 && refused.err.contains("--save-kit") && refused.err.contains("--cluster"), "{refused:?}");
+        assert!(refused.code == 3, "{refused:?}");
+        assert!(refused.err.contains("--save-kit"), "{refused:?}");
+        assert!(refused.err.contains("--cluster"), "{refused:?}");
     }
-    assert!(!restic_opens(&kept, &key_in(&kit)) && !restic_opens(&kept, &std::fs::read_to_string(&added).unwrap()));
+    assert!(!restic_opens(&kept, &key_in(&kit)));
+    assert!(!restic_opens(&kept, &std::fs::read_to_string(&added).unwrap()));
     assert!(restic_opens(&kept, &key_in(&save_kit(&m, "control-plane.kit", &[]))));
 }
 
@@ -97,9 +100,11 @@ fn the_newest_kit_recovers_and_an_alert_asks_for_it() {
     lose(&mut m);
 
     let refused = recover(&kept, &old, &m.data());
-    assert!(refused.code == 3 && refused.err.contains("newest kit"), "{refused:?}");
+    assert!(refused.code == 3, "{refused:?}");
+    assert!(refused.err.contains("newest kit"), "{refused:?}");
     let back = recover(&kept, &new, &m.data());
-    assert!(back.code == 0 && !back.err.contains("forged"), "{back:?}");
+    assert!(back.code == 0, "{back:?}");
+    assert!(!back.err.contains("forged"), "{back:?}");
     m.up();
     assert_eq!(m.cli(&["project", "show", "lab"])["name"], "lab");
     assert!(!m.say(&["backup", "control-plane"]).err.contains("--save-kit"), "the key that has recovered it counts as saved");
@@ -124,7 +129,8 @@ fn an_earlier_key_recovers_only_what_its_release_stored() {
     for (key, is_earlier) in [(&kit, false), (&kept.key, true)] {
         lose(&mut m);
         let back = recover(&kept, key, &m.data());
-        assert!(back.code == 0 && back.err.contains("also has backups of a newer version") == is_earlier, "{back:?}");
+        assert!(back.code == 0, "{back:?}");
+        assert!(back.err.contains("also has backups of a newer version") == is_earlier, "{back:?}");
         m.up();
         assert_eq!(m.say(&["project", "show", "later"]).code != 0, is_earlier);
     }

@@ -33,7 +33,8 @@ fn damaged_bytes_fail_the_backup_and_its_restore() {
         &["backup", "download", &id, "--file", &file],
     ] {
         let refused = m.say(verb);
-        assert!(refused.code == 8 && refused.err.contains("cannot be restored"), "{verb:?}: {refused:?}");
+        assert!(refused.code == 8, "{verb:?}: {refused:?}");
+        assert!(refused.err.contains("cannot be restored"), "{verb:?}: {refused:?}");
     }
     assert_eq!(m.say(&["cluster", "show", "pg-two"]).code, 3, "nothing is left of the new cluster");
     assert_eq!(m.psql("pg-one", "select count(*) from t"), "20000");
@@ -56,7 +57,8 @@ fn neither_a_damaged_page_nor_a_damaged_pack_reaches_the_live_data() {
         // Mainstay makes a backup by itself after it has found damage.
         let restore = || Some(m.say(&["restore", "run", id, "--to", "pg-one", "--yes"])).filter(|said| !said.err.contains("is locked by"));
         let said = mainstay_testkit::until("the restore begins", restore);
-        assert!(said.code != 0 && said.err.contains(why), "{}", said.err);
+        assert!(said.code != 0, "{}", said.err);
+        assert!(said.err.contains(why), "{}", said.err);
         assert_eq!(m.psql("pg-one", "select count(*), pg_postmaster_start_time() from live"), format!("{rows}|{started}"));
     };
     let good = backup();
@@ -75,7 +77,8 @@ fn neither_a_damaged_page_nor_a_damaged_pack_reaches_the_live_data() {
     let failed = m.cli(&["restore", "list"])[0].clone();
     let safety = failed["safety_backup"].as_str().unwrap_or_else(|| panic!("{failed}"));
     let undo = m.say(&["restore", "undo", failed["id"].as_str().unwrap(), "--yes"]);
-    assert!(undo.code != 0 && undo.err.contains(&format!("it failed; backup {safety}")), "{}", undo.err);
+    assert!(undo.code != 0, "{}", undo.err);
+    assert!(undo.err.contains(&format!("it failed; backup {safety}")), "{}", undo.err);
 }
 
 #[test]
@@ -94,14 +97,19 @@ fn damage_in_one_storage_blocks_neither_the_other_copy_nor_the_next_backup() {
     }
     assert_eq!(m.say(&["restore", "run", &id, "--new", "copy", "--storage", "second"]).code, 8);
     let refused = m.say(&["restore", "run", &id, "--new", "copy"]);
-    assert!(refused.code == 8 && refused.err.contains("--storage"), "{refused:?}");
+    assert!(refused.code == 8, "{refused:?}");
+    assert!(refused.err.contains("--storage"), "{refused:?}");
     let shown = crate::support::said(m.command(&["backup", "show", &id]).output().unwrap());
-    assert!(shown.out.contains("failed at") && !shown.out.contains("failed in"), "{shown:?}");
+    assert!(shown.out.contains("failed at"), "{shown:?}");
+    assert!(!shown.out.contains("failed in"), "{shown:?}");
     m.cli(&["restore", "run", &id, "--new", "copy", "--storage", "local"]);
     let shown = m.cli(&["backup", "show", &id]);
     let copy_in = |storage: &str| shown["copies"].as_array().unwrap().iter().find(|copy| copy["storage"] == storage).unwrap();
-    assert!(shown["status"] == "partial" && shown["proof"] == "verified" && shown["drill"].is_null(), "{shown}");
-    assert!(copy_in("local")["status"] == "completed" && copy_in("second")["status"] == "failed", "{shown}");
+    assert!(shown["status"] == "partial", "{shown}");
+    assert!(shown["proof"] == "verified", "{shown}");
+    assert!(shown["drill"].is_null(), "{shown}");
+    assert!(copy_in("local")["status"] == "completed", "{shown}");
+    assert!(copy_in("second")["status"] == "failed", "{shown}");
     assert!(copy_in("second")["error"].as_str().unwrap().contains("damaged"), "{shown}");
     assert_eq!(m.say(&["restore", "plan", &id, "--new", "other", "--storage", "second"]).code, 8);
     assert_eq!(m.psql("copy", "select count(*) from t"), "800000");
@@ -110,7 +118,8 @@ fn damage_in_one_storage_blocks_neither_the_other_copy_nor_the_next_backup() {
 }
 
 fn flip(path: &Path, at: u64) {
-    let (file, mut byte) = (std::fs::File::options().read(true).write(true).open(path).unwrap(), [0]);
+    let file = std::fs::File::options().read(true).write(true).open(path).unwrap();
+    let mut byte = [0];
     file.read_exact_at(&mut byte, at).unwrap();
     file.write_all_at(&[byte[0] ^ 0xff], at).unwrap();
 }

@@ -40,7 +40,8 @@ fn back_up(fleet: &Fleet, storages: &str) -> Value {
     let sent = fleet.b.link_bytes() - before;
     let stored = added_bytes(&backup);
     println!("{storages}: {sent} bytes on the link for {stored} stored");
-    assert!(backup["status"] == "completed" && (stored / 2..stored * 13 / 10).contains(&sent), "{backup}");
+    assert!(backup["status"] == "completed", "{backup}");
+    assert!((stored / 2..stored * 13 / 10).contains(&sent), "{backup}");
     backup
 }
 
@@ -127,7 +128,8 @@ fn a_damaged_live_file_is_noticed_and_spoils_no_stored_chunk() {
     m.psql("shop", "delete from big where n = 1");
     let next = m.say(&["backup", "create", "shop"]).json();
     let refused = m.say(&["restore", "run", id(&next), "--new", "bad"]);
-    assert!(refused.code != 0 && refused.err.contains("damaged pages"), "{refused:?}");
+    assert!(refused.code != 0, "{refused:?}");
+    assert!(refused.err.contains("damaged pages"), "{refused:?}");
     m.cli(&["restore", "run", id(&first), "--new", "copy"]);
     assert!(dump(m, "copy") == rows);
 }

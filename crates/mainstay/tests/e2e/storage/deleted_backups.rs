@@ -64,15 +64,18 @@ fn the_rows_come_back_on_an_empty_machine() {
     archived_moment(&m);
     m.cli(&["backup", "control-plane", "--save-kit", m.dir.join("control-plane.kit").to_str().unwrap()]);
     m.cli(&words("backup control-plane --now"));
-    let (moment, latest) = (archived_moment(&m), m.psql("shop", ROWS));
-    assert!(is_calm(&m) && bucket.versions().len() > bucket.keys().len(), "Mainstay's own deletions raise no alarm");
+    let moment = archived_moment(&m);
+    let latest = m.psql("shop", ROWS);
+    assert!(is_calm(&m), "Mainstay's own deletions raise no alarm");
+    assert!(bucket.versions().len() > bucket.keys().len(), "Mainstay's own deletions raise no alarm");
     lose(&mut m);
     assert!(!recover(&m, "").err.contains("--as-of"));
 
     bucket.keys().iter().for_each(|key| bucket.delete(key));
     let versions = bucket.versions();
     let nothing = recover(&m, "--cluster shop");
-    assert!(nothing.code != 0 && bucket.keys().is_empty(), "{}", nothing.err);
+    assert!(nothing.code != 0, "{}", nothing.err);
+    assert!(bucket.keys().is_empty(), "{}", nothing.err);
     let time = suggested(&nothing.err);
     assert_eq!(recover(&m, &format!("--as-of {time}")).json().as_array().unwrap().len(), 2, "the cluster and Mainstay itself");
 
@@ -86,7 +89,8 @@ fn the_rows_come_back_on_an_empty_machine() {
 
     lose(&mut m);
     let back = recover(&m, &format!("--control-plane --as-of {time}"));
-    assert!(back.code == 0 && back.json()["lost_copies"] == 0, "{} {}", back.out, back.err);
+    assert!(back.code == 0, "{} {}", back.out, back.err);
+    assert!(back.json()["lost_copies"] == 0, "{} {}", back.out, back.err);
     m.up();
     m.cli(&["restore", "run", "--until", &moment, "--from-cluster", "shop", "--new", "again"]);
     assert_eq!(m.psql("again", ROWS), latest);
@@ -108,7 +112,8 @@ fn overwritten_objects_come_back_with_temporary_credentials() {
     // Those that are not overwritten are deleted.
     bucket.keys().iter().for_each(|key| if key.contains("/index/") { bucket.delete(key) } else { bucket.overwrite(key) });
     let alarm = m.say(&words("storage check vault"));
-    assert!(alarm.code == 1 && alarm.err.contains("overwritten"), "{}", alarm.err);
+    assert!(alarm.code == 1, "{}", alarm.err);
+    assert!(alarm.err.contains("overwritten"), "{}", alarm.err);
     let time = suggested(&alarm.err);
     let new = bucket.temporary_flags();
     assert_eq!(m.cli(&with("storage set vault", &new[new.len() - 6..]))["last_check"]["ok"], false, "a new key does not end the alarm");
@@ -121,13 +126,15 @@ fn overwritten_objects_come_back_with_temporary_credentials() {
     m.cli(&["restore", "run", &backup, "--new", "again", "--storage", "vault"]);
     assert_eq!(m.psql("again", ROWS), rows);
     let token = std::fs::read_to_string(flags.last().unwrap()).unwrap();
-    assert!(!m.log().contains(&token) && !m.cli(&words("audit list")).to_string().contains(&token));
+    assert!(!m.log().contains(&token));
+    assert!(!m.cli(&words("audit list")).to_string().contains(&token));
 
     let sent = |m: &Mainstay| m.cli(&words("storage show vault"))["traffic"]["sent_bytes"].as_u64().unwrap();
     let before = sent(&m);
     m.kill();
     m.up();
-    assert!(before > 1_000_000 && sent(&m) >= before, "the traffic survives a restart");
+    assert!(before > 1_000_000, "the traffic survives a restart");
+    assert!(sent(&m) >= before, "the traffic survives a restart");
     assert!(is_calm(&m));
 }
 
@@ -136,12 +143,14 @@ fn overwritten_objects_come_back_with_temporary_credentials() {
 fn the_rows_come_back_from_locked_versions_alone() {
     let Some(bucket) = Minio::start() else { return };
     let (mut m, _) = shop(&bucket.flags());
-    let (rows, key) = (m.psql("shop", ROWS), m.dir.join("recovery.key"));
+    let rows = m.psql("shop", ROWS);
+    let key = m.dir.join("recovery.key");
     m.cli(&["project", "recovery-key", "default", "--file", key.to_str().unwrap()]);
     let locked = bucket.keys().into_iter().find(|key| key.contains("/index/")).unwrap();
     lose(&mut m);
     let rebuilt = said(bucket.restic(&locked).args(["rebuild-index", "--read-all-packs", "--password-file"]).arg(key).output().unwrap());
-    assert!(rebuilt.code == 0 && !bucket.keys().contains(&locked), "{rebuilt:?}");
+    assert!(rebuilt.code == 0, "{rebuilt:?}");
+    assert!(!bucket.keys().contains(&locked), "{rebuilt:?}");
     std::thread::sleep(std::time::Duration::from_secs(2));
     bucket.destroy();
 

@@ -100,12 +100,14 @@ fn undo(m: &Mainstay, restored: &Value) -> Value {
 /// A segment of WAL has 16 MiB, and is always fetched.
 fn assert_small(restored: &Value, pointer: &str) {
     let bytes = |name: &str| restored.pointer(&format!("{pointer}/{name}")).and_then(Value::as_u64).unwrap_or_else(|| panic!("{restored}"));
-    assert!(bytes("fetched_bytes") < 24 << 20 && bytes("kept_bytes") > COLD_ROWS * 8192, "{restored}");
+    assert!(bytes("fetched_bytes") < 24 << 20, "{restored}");
+    assert!(bytes("kept_bytes") > COLD_ROWS * 8192, "{restored}");
 }
 
 fn refused(m: &Mainstay, backup: &Value, flags: &[&str], words: &str) {
     let said = m.say(&[&["restore", "run", id(backup), "--to", "shop", "--yes"], flags].concat());
-    assert!(said.code != 0 && said.err.contains(words), "{said:?}");
+    assert!(said.code != 0, "{said:?}");
+    assert!(said.err.contains(words), "{said:?}");
 }
 
 fn with_reflinks(kind: &str, flags: &[&str]) {
@@ -150,7 +152,9 @@ fn an_undo_has_every_acknowledged_write() {
     assert!(!after.contains("later"));
     let newer = m.psql("shop", "select n from w where n >= 0");
     let plan = m.cli(&["restore", "undo", restored["restore"].as_str().unwrap(), "--dry-run"]).to_string();
-    assert!(plan.contains("unlogged tables") && !plan.contains("MEMORY") && !plan.contains("all changes to"), "{plan}");
+    assert!(plan.contains("unlogged tables"), "{plan}");
+    assert!(!plan.contains("MEMORY"), "{plan}");
+    assert!(!plan.contains("all changes to"), "{plan}");
     assert_eq!(undo(&m, &restored)["status"], "undone");
     assert_eq!(m.cli(&["restore", "list"])[0]["undoes"], restored["restore"]);
     assert_eq!(m.cli(&["restore", "plan", "latest", "--to", "shop"])["action"], "in_place");

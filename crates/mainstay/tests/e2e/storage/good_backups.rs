@@ -40,8 +40,11 @@ fn at_a_terminal(command: &Command, typed: &str) -> String {
         .env_remove("MAINSTAY_TOKEN")
         .env("SHELL", "/bin/sh");
     let mut child = terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("script is installed (util-linux)");
-    let (mut keyboard, mut screen) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
-    let (mut shown, mut some, mut answered) = (Vec::new(), [0u8; 4096], false);
+    let mut keyboard = child.stdin.take().unwrap();
+    let mut screen = child.stdout.take().unwrap();
+    let mut shown = Vec::new();
+    let mut some = [0u8; 4096];
+    let mut answered = false;
     loop {
         let n = screen.read(&mut some).unwrap_or(0);
         shown.extend_from_slice(&some[..n]);
@@ -53,7 +56,8 @@ fn at_a_terminal(command: &Command, typed: &str) -> String {
             answered = true;
         }
     }
-    assert!(child.wait().unwrap().success() && answered, "{}", String::from_utf8_lossy(&shown));
+    assert!(child.wait().unwrap().success(), "{}", String::from_utf8_lossy(&shown));
+    assert!(answered, "{}", String::from_utf8_lossy(&shown));
     String::from_utf8_lossy(&shown).into_owned()
 }
 
@@ -92,7 +96,8 @@ fn after_a_restore_in_place_and_a_lost_machine_the_good_rows_are_there() {
     assert_eq!(back.code, 0, "{}", back.err);
     // At a terminal the second of the two is chosen.
     let screen = at_a_terminal(&right_after.recover(&m.data(), &["--cluster", "books", "--as", "books-then"]), "2\r");
-    assert!(screen.contains(&safety) && screen.contains("books-then"), "{screen}");
+    assert!(screen.contains(&safety), "{screen}");
+    assert!(screen.contains("books-then"), "{screen}");
     m.up();
     assert_eq!(m.psql("books-again", VALUES), "good|5001");
     assert_eq!(m.psql("books-then", VALUES), "good|5000");
@@ -126,8 +131,10 @@ fn a_passed_restore_test_is_known_to_whoever_has_only_storage_and_key() {
 
     // Whether the engine is here is looked at before anything is read or begun.
     let missing = elsewhere.recovered(&m.data(), &["--cluster", "books"]);
-    assert!(missing.code == 4 && missing.err.contains("99 is not installed on this host"), "{} {}", missing.code, missing.err);
-    assert!(!m.data().exists() && m.processes().is_empty());
+    assert!(missing.code == 4, "{} {}", missing.code, missing.err);
+    assert!(missing.err.contains("99 is not installed on this host"), "{} {}", missing.code, missing.err);
+    assert!(!m.data().exists());
+    assert!(m.processes().is_empty());
     let back = kept.recovered(&m.data(), &["--cluster", "books"]);
     assert_eq!(back.code, 0, "{}", back.err);
     m.up();
@@ -178,7 +185,8 @@ fn a_restore_test_passes_whatever_settings_the_owner_keeps() {
     // What cannot be evaluated changes nothing about the backup, and is told.
     m.cli(&["cluster", "assertions", "books", "--set", "rows", "--query", "select no_such_function()", "--expect", "not empty"]);
     let open: Said = m.say(&["backup", "drill", &backup]);
-    assert!(open.code == 1 && open.err.contains("was not checked: no damage was found"), "{} {}", open.code, open.err);
+    assert!(open.code == 1, "{} {}", open.code, open.err);
+    assert!(open.err.contains("was not checked: no damage was found"), "{} {}", open.code, open.err);
     let shown = m.cli(&["backup", "show", &backup]);
     assert_eq!((&shown["status"], &shown["proof"]), (&"completed".into(), &"drilled".into()), "{shown}");
     let history = m.cli(&["backup", "drills", "books"]);

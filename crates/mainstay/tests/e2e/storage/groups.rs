@@ -13,9 +13,11 @@ impl Bank {
     pub fn open(m: &Mainstay) -> Bank {
         m.psql("shop", "create table bank(taken bigint, given bigint); insert into bank values (0, 0)");
         m.redis("cache", &["mset", "taken", "0", "given", "0"]);
-        let (sql, kv) = (m.credentials("shop"), m.credentials("cache"));
+        let sql = m.credentials("shop");
+        let kv = m.credentials("cache");
         let tellers = [true, false].map(|from_shop| {
-            let (mut sql, mut kv) = (sql.session(), Resp::connect(&kv).unwrap());
+            let mut sql = sql.session();
+            let mut kv = Resp::connect(&kv).unwrap();
             Load::start(move |_| {
                 let mut shop = |column: &str| {
                     let step = sql.ask(&format!("update bank set {column} = {column} + 1 returning {column}"));
@@ -119,7 +121,8 @@ fn new_clusters_come_together_or_not_at_all() {
         std::fs::write(&pack, bytes).unwrap();
     }
     let refused = m.say(&["group", "restore", &id, "--new-suffix", "-new"]);
-    assert!(refused.code != 0 && refused.err.contains("cache"), "{} {}", refused.code, refused.err);
+    assert!(refused.code != 0, "{} {}", refused.code, refused.err);
+    assert!(refused.err.contains("cache"), "{} {}", refused.code, refused.err);
     for name in ["shop-new", "cache-new"] {
         assert_eq!(m.say(&["cluster", "show", name]).code, 3, "{name} is left over");
     }

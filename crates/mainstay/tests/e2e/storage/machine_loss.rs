@@ -74,13 +74,16 @@ fn two_commands_bring_back_the_newest_data() {
     wait_for_wal(&m, "shop");
     m.psql("shop", "create table t as select generate_series(1, 100) n");
     wait_for_wal(&m, "shop");
-    let (shop, cache) = (m.credentials("shop"), m.credentials("cache"));
+    let shop = m.credentials("shop");
+    let cache = m.credentials("cache");
     let backup = m.cli(&["backup", "list", "shop"])[0]["id"].as_str().unwrap().to_string();
     assert!(m.cli(&["restore", "plan", &backup, "--to", "shop"])["warnings"].to_string().contains("newer data is available"));
     lose(&mut m);
 
     let asked = recover(&m, &[]);
-    assert!(asked.code == 2 && asked.err.contains("--yes") && !m.data().join("mainstay.db").exists(), "{asked:?}");
+    assert!(asked.code == 2, "{asked:?}");
+    assert!(asked.err.contains("--yes"), "{asked:?}");
+    assert!(!m.data().join("mainstay.db").exists(), "{asked:?}");
     let back = recover(&m, &["--yes"]);
     assert_eq!(back.code, 0, "{back:?}");
     m.up();

@@ -27,7 +27,8 @@ fn a_backup_is_locked_until_it_expires() {
     assert!(shown["keep_reason"].as_str().unwrap().contains("locked until"), "{shown}");
     assert_eq!((&shown["copies"][0]["lock_error"], shown["method"].as_str()), (&Value::Null, Some("Manual external (S3)")), "{shown}");
     let refused = m.say(&["backup", "delete", id, "--yes"]);
-    assert!(refused.code == 4 && refused.err.contains("locked until"), "{} {}", refused.code, refused.err);
+    assert!(refused.code == 4, "{} {}", refused.code, refused.err);
+    assert!(refused.err.contains("locked until"), "{} {}", refused.code, refused.err);
     m.cli(&["backup", "verify", id]);
     m.cli(&["backup", "delete", kept["id"].as_str().unwrap(), "--yes"]);
 }

@@ -89,7 +89,8 @@ impl Day {
         m.cli(&["cluster", "assertions", "pg-one", "--add", "rows", "--query", "select count(*) from t", "--expect", "at least 1"]);
         m.cli(&["cluster", "pitr", "on", "pg-one", "--keep-days", "3"].into_iter().chain(storages.iter().copied()).collect::<Vec<_>>());
         m.cli(&["backup", "create", "kv-one", "--description", "before it all went"].into_iter().chain(storages).collect::<Vec<_>>());
-        let (key, kit) = (m.dir.join("recovery.key"), m.dir.join("recovery.kit"));
+        let key = m.dir.join("recovery.key");
+        let kit = m.dir.join("recovery.kit");
         let control_plane_kit = m.dir.join("control-plane.kit");
         Day { m, far, key, kit, control_plane_kit, token }
     }
@@ -105,7 +106,9 @@ impl Day {
         let all = self.m.cli(&["backup", "control-plane", "--now"]);
         for place in &self.far {
             let far = all.as_array().unwrap().iter().find(|s| s["storage"] == place.name).unwrap_or_else(|| panic!("{all}"));
-            assert!(far["last_at"].is_string() && far["error"].is_null() && far["late"] == false, "{far}");
+            assert!(far["last_at"].is_string(), "{far}");
+            assert!(far["error"].is_null(), "{far}");
+            assert!(far["late"] == false, "{far}");
         }
     }
 
@@ -136,7 +139,8 @@ fn the_kit_is_for_its_owner(day: &Day) {
     assert!(kit["by_hand"].as_array().unwrap().len() >= 2);
     let acts = day.m.cli(&["audit", "list"]);
     assert!(acts.as_array().unwrap().iter().any(|a| a["action"] == "exportRecoveryKit" && a["result"] == "done"));
-    assert!(!acts.to_string().contains(kit["key"].as_str().unwrap()) && !day.m.log().contains(kit["key"].as_str().unwrap()));
+    assert!(!acts.to_string().contains(kit["key"].as_str().unwrap()));
+    assert!(!day.m.log().contains(kit["key"].as_str().unwrap()));
     let again = day.m.say(&["project", "recovery-key", "default", "--file", day.kit.to_str().unwrap(), "--with-storages"]);
     assert_eq!(again.code, 4, "no file is overwritten: {}", again.err);
     let robot = day
@@ -165,7 +169,8 @@ fn back_from(day: &mut Day, at: usize, before: &BTreeMap<&'static str, Vec<Value
     assert_eq!(found.code, 0, "{}", found.err);
     let found = found.json();
     let opens = |name: &str| found.as_array().unwrap().iter().any(|f| f["cluster"].as_str().unwrap_or("-") == name && f["opens"] == true);
-    assert!(["kv-one", "pg-one"].into_iter().all(opens) && !opens("control-plane"), "{found}");
+    assert!(["kv-one", "pg-one"].into_iter().all(opens), "{found}");
+    assert!(!opens("control-plane"), "{found}");
     // The last one by the kit, which knows them all.
     let is_last = at + 1 == day.far.len();
     let back = if is_last { day.recover_by_kit(&["--control-plane"]) } else { day.recover(place, &["--control-plane"]) };
@@ -173,10 +178,13 @@ fn back_from(day: &mut Day, at: usize, before: &BTreeMap<&'static str, Vec<Value
     let said = back.json();
     assert!(["kv-one", "pg-one"].iter().all(|name| said["clusters"].as_array().unwrap().contains(&json!(name))), "{said}");
     if is_last {
-        assert!(said["lost_copies"] == 0 && said["log_parts"].as_u64().unwrap() >= 1 && said["unseen"] == json!([]), "{said}");
+        assert!(said["lost_copies"] == 0, "{said}");
+        assert!(said["log_parts"].as_u64().unwrap() >= 1, "{said}");
+        assert!(said["unseen"] == json!([]), "{said}");
     }
     day.m.up();
-    let (m, name) = (&day.m, day.far[at].name);
+    let m = &day.m;
+    let name = day.far[at].name;
     until("what is lost is said", || m.cli(&["cluster", "show", "pg-one"])["status"] == "unreachable");
     let after = memory(m);
     for (what, rows) in before {
@@ -219,7 +227,8 @@ fn so_does_borg() {
 
 fn each_far_storage_alone_brings_everything_back(with_borg: bool) {
     let m = Mainstay::start();
-    let (bucket, host) = (Bucket::start(&m.dir), SshHost::start());
+    let bucket = Bucket::start(&m.dir);
+    let host = SshHost::start();
     let far = [
         bucket.as_ref().map(|b| Far { name: "bucket", flags: b.flags() }),
         host.as_ref().map(|h| Far { name: "attic", flags: h.sftp_flags() }),

@@ -84,7 +84,8 @@ fn a_bucket_and_a_host_break_and_nothing_is_lost() {
     bucket.shut();
     let [shop, memo] = both(&m);
     for said in [&shop, &memo] {
-        assert!(said.code == 1 && said.err.contains("cloud"), "{} {}", said.code, said.err);
+        assert!(said.code == 1, "{} {}", said.code, said.err);
+        assert!(said.err.contains("cloud"), "{} {}", said.code, said.err);
         assert_eq!(copies(&said.json()), [("cloud", "failed"), ("local", "completed"), ("vault", "completed")].into(), "{}", said.out);
         assert_eq!(said.json()["status"], "partial");
     }
@@ -93,7 +94,8 @@ fn a_bucket_and_a_host_break_and_nothing_is_lost() {
 
     // By hand for one, by itself for the other.
     bucket.reopen();
-    let (shop, memo) = (shop.json()["id"].as_str().unwrap().to_string(), memo.json()["id"].as_str().unwrap().to_string());
+    let shop = shop.json()["id"].as_str().unwrap().to_string();
+    let memo = memo.json()["id"].as_str().unwrap().to_string();
     let copied = m.cli(&["backup", "copy", &shop, "--storage", "cloud"]);
     assert_eq!((&copied["status"], &copied["error"]), (&"completed".into(), &Value::Null), "{copied}");
     until("the other is completed by itself", || m.cli(&["backup", "show", &memo])["status"] == "completed");
@@ -130,7 +132,8 @@ fn a_person_gets_it_back(m: &Mainstay, host: &SshHost, backup: &str) {
     for storage in ["local", "cloud", "vault"] {
         let dir = m.dir.join(format!("by-hand-from-{storage}"));
         let fill = |line: String| {
-            let (key, dir) = (key.to_str().unwrap(), dir.to_str().unwrap());
+            let key = key.to_str().unwrap();
+            let dir = dir.to_str().unwrap();
             line.replace("RECOVERY-KEY-FILE", key).replace("DIR", dir).replace("SSH_KEY_FILE", &host.identity("borg"))
         };
         let commands: Vec<String> = printed(m, backup, storage).into_iter().map(fill).collect();
@@ -140,7 +143,8 @@ fn a_person_gets_it_back(m: &Mainstay, host: &SshHost, backup: &str) {
         assert!(commands.iter().any(|c| c.contains(checked)), "{commands:?}");
         trees.push(tree(&dir));
     }
-    assert!(trees[0].keys().any(|p| p.ends_with("PG_VERSION")) && trees[0].len() > 500, "{} files", trees[0].len());
+    assert!(trees[0].keys().any(|p| p.ends_with("PG_VERSION")), "{} files", trees[0].len());
+    assert!(trees[0].len() > 500, "{} files", trees[0].len());
     for other in &trees[1..] {
         assert!(other == &trees[0], "the copies do not hold the same");
     }

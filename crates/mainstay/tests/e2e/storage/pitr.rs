@@ -222,7 +222,8 @@ fn a_storage_that_is_away_for_a_while_leaves_no_gap() {
     std::thread::sleep(Duration::from_secs(2));
     let before = canary.moment();
     reaches(&m, "shop", before);
-    let (place, gone) = (m.data().join("storages/local"), m.data().join("storages/away"));
+    let place = m.data().join("storages/local");
+    let gone = m.data().join("storages/away");
     std::fs::rename(&place, &gone).unwrap();
     std::fs::write(&place, "not a directory").unwrap();
     until("it says that the storage is unwell", || window(&m, "shop")["storages"][0]["trouble"].is_string());
@@ -247,7 +248,8 @@ fn a_storage_that_is_away_for_too_long_leaves_a_gap() {
     std::thread::sleep(Duration::from_secs(2));
     let before = canary.moment();
     reaches(&m, "shop", before);
-    let (place, gone) = (m.data().join("storages/local"), m.data().join("storages/away"));
+    let place = m.data().join("storages/local");
+    let gone = m.data().join("storages/away");
     std::fs::rename(&place, &gone).unwrap();
     std::fs::write(&place, "not a directory").unwrap();
     until("it says that the storage is unwell", || window(&m, "shop")["storages"][0]["trouble"].is_string());

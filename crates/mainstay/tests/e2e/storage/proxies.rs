@@ -33,7 +33,8 @@ fn requests_go_to_the_proxy_and_its_password_stays_secret() {
         ),
     ] {
         let said = m.say(&command.split(' ').collect::<Vec<_>>());
-        assert!(said.code != 0 && !said.err.contains("hunter2"), "{}", said.err);
+        assert!(said.code != 0, "{}", said.err);
+        assert!(!said.err.contains("hunter2"), "{}", said.err);
         let is_tunnel = |head: String| head.starts_with(&format!("CONNECT {host}.invalid:443")) && head.contains("dXNlcjpodW50ZXIy");
         assert!(requests.try_iter().any(is_tunnel), "{command}: {}", said.err);
     }

@@ -50,7 +50,9 @@ impl Kept {
 pub fn copied(m: &Mainstay) {
     let all = m.cli(&["backup", "control-plane", "--now"]);
     let second = all.as_array().unwrap().iter().find(|s| s["storage"] == "second").unwrap_or_else(|| panic!("{all}"));
-    assert!(second["last_at"].is_string() && second["error"].is_null() && second["late"] == false, "{second}");
+    assert!(second["last_at"].is_string(), "{second}");
+    assert!(second["error"].is_null(), "{second}");
+    assert!(second["late"] == false, "{second}");
 }
 
 /// Two clusters with data, and a backup of each in the storage that will be left.
@@ -77,17 +79,17 @@ fn everything_from_a_storage_and_a_key() {
     lose(&mut m);
 
     let planned = kept.recovered(&m.data(), &["--control-plane", "--dry-run"]);
-    assert!(planned.code == 0 && !m.data().exists(), "{planned:?}");
+    assert!(planned.code == 0, "{planned:?}");
+    assert!(!m.data().exists(), "{planned:?}");
     let found = kept.recovered(&m.data(), &[]);
     assert_eq!(found.code, 0, "{}", found.err);
     let found = found.json();
     let held = |holds: &str| found.as_array().unwrap().iter().filter(|f| f["holds"] == holds).count();
     assert_eq!((held("cluster"), held("control_plane")), (2, 1), "{found}");
     let shop = found.as_array().unwrap().iter().find(|f| f["cluster"] == "pg-one").unwrap();
-    assert!(
-        shop["opens"] == true && shop["engine"] == "postgres" && shop["backups"][0]["data_bytes"].as_u64().unwrap() > 1_000_000,
-        "{shop}"
-    );
+    assert!(shop["opens"] == true, "{shop}");
+    assert!(shop["engine"] == "postgres", "{shop}");
+    assert!(shop["backups"][0]["data_bytes"].as_u64().unwrap() > 1_000_000, "{shop}");
 
     // Killed in the middle it has done nothing, and can be done again.
     let mut half = kept.recover(&m.data(), &["--control-plane"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
@@ -100,7 +102,8 @@ fn everything_from_a_storage_and_a_key() {
         assert_eq!(back.json()["clusters"], serde_json::json!(["kv-one", "pg-one"]));
     }
     let again = kept.recovered(&m.data(), &["--control-plane"]);
-    assert!(again.code == 4 && again.err.contains("not overwritten"), "{}", again.err);
+    assert!(again.code == 4, "{}", again.err);
+    assert!(again.err.contains("not overwritten"), "{}", again.err);
 
     m.up();
     until("what is lost is said", || m.cli(&["cluster", "show", "pg-one"])["status"] == "unreachable");
@@ -136,10 +139,12 @@ fn nothing_is_recovered_beside_databases_of_a_deleted_directory() {
     let data = m.data();
     let alone = |args: &[&str]| said(Command::new(binary()).args(args).arg("--data-dir").arg(&data).stdin(Stdio::null()).output().unwrap());
     let status = alone(&["status"]);
-    assert!(status.code != 0 && status.err.contains("mainstay recover"), "{}", status.err);
+    assert!(status.code != 0, "{}", status.err);
+    assert!(status.err.contains("mainstay recover"), "{}", status.err);
     for refused in [kept.recovered(&data, &["--control-plane"]), alone(&["up", "--listen", "127.0.0.1:0"])] {
         let wanted = ["-server (process ", "mainstay down --engines --data-dir"];
-        assert!(refused.code == 4 && wanted.iter().all(|part| refused.err.contains(part)), "{}", refused.err);
+        assert!(refused.code == 4, "{}", refused.err);
+        assert!(wanted.iter().all(|part| refused.err.contains(part)), "{}", refused.err);
     }
     assert_eq!(kv.redis(&["set", "late", "1"]).out.trim(), "OK", "nobody has ended it");
     assert_eq!(alone(&["down", "--engines"]).code, 0);
@@ -170,7 +175,8 @@ fn keys_come_and_go() {
     let kept = Kept::of(&m);
     m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
     m.cli(&["backup", "create", "kv-one", "--storage", "second"]);
-    let (safe, first) = (m.dir.join("safe.key"), m.dir.join("first.key"));
+    let safe = m.dir.join("safe.key");
+    let first = m.dir.join("first.key");
     let opens = |key: &Path| {
         let found = m.cli(&["recover", "--from", kept.storage.to_str().unwrap(), "--key", key.to_str().unwrap()]);
         let clusters: Vec<bool> =
@@ -179,11 +185,14 @@ fn keys_come_and_go() {
     };
     m.cli(&["project", "recovery-key", "default", "--add", "safe", "--file", safe.to_str().unwrap()]);
     m.cli(&["project", "recovery-key", "default", "--rotate", "--file", first.to_str().unwrap()]);
-    assert!(opens(&safe) && opens(&first) && !opens(&kept.key));
+    assert!(opens(&safe));
+    assert!(opens(&first));
+    assert!(!opens(&kept.key));
     let keys = m.cli(&["project", "recovery-key", "default", "--list"]);
     assert_eq!((&keys["in_place"], keys["items"].as_array().unwrap().len()), (&true.into(), 2), "{keys}");
     m.cli(&["project", "recovery-key", "default", "--remove", "safe"]);
-    assert!(!opens(&safe) && opens(&first));
+    assert!(!opens(&safe));
+    assert!(opens(&first));
     assert_ne!(m.say(&["project", "recovery-key", "default", "--remove", "default"]).code, 0);
 }
 
@@ -250,7 +259,8 @@ fn a_moment_of_a_cluster_that_nobody_remembers() {
     assert_eq!(m.psql("pg-again", "select count(*) from t"), "2", "the WAL is replayed to its end");
     let verb = ["restore", "run", &base, "--until", &moment, "--new", "pg-then"];
     let unproven = m.say(&verb);
-    assert!(unproven.code != 0 && unproven.err.contains("cannot be used"), "{}", unproven.err);
+    assert!(unproven.code != 0, "{}", unproven.err);
+    assert!(unproven.err.contains("cannot be used"), "{}", unproven.err);
     m.cli(&["backup", "verify", &base]);
     m.cli(&verb);
     assert_eq!(m.psql("pg-then", "select string_agg(i::text, ',') from t"), "1");
@@ -303,7 +313,8 @@ fn killed_before_anything_that_counts_a_recovery_is_none_or_whole() {
 
 #[test]
 fn a_kit_recovers_from_the_default_storage_of_another_data_directory() {
-    let (old, new) = (Mainstay::start(), Mainstay::start());
+    let old = Mainstay::start();
+    let new = Mainstay::start();
     old.cli(&["cluster", "create", "kv-one", "--engine", old.kv()]);
     old.redis("kv-one", &["set", "a", "kept"]);
     old.cli(&["backup", "create", "kv-one"]);

@@ -54,16 +54,20 @@ fn damage_outlasts_a_restart_and_a_recovery() {
     let mut m = Mainstay::start();
     let kept = Kept::of(&m);
     let sum = with_cold_table(&m);
-    let (first, second) = (back_up(&m, "second"), back_up(&m, "second"));
+    let first = back_up(&m, "second");
+    let second = back_up(&m, "second");
     flip(&stored(&m, &kept.storage, "data")[0]);
     let download = |backup: &str| m.say(&["backup", "download", backup, "--file", m.dir.join("out").to_str().unwrap()]);
     let broken = download(&first);
-    assert!(broken.code != 0 && broken.err.contains("backup verify"), "{broken:?}");
+    assert!(broken.code != 0, "{broken:?}");
+    assert!(broken.err.contains("backup verify"), "{broken:?}");
     until("all backups that use the pack have failed", || [&first, &second].iter().all(|backup| status(&m, backup) == "failed"));
-    assert!(!is_healthy(&m) && download(&second).code == 8);
+    assert!(!is_healthy(&m));
+    assert!(download(&second).code == 8);
     let listed = kept.recovered(&m.dir.join("empty"), &[]).json();
     let backups = listed.as_array().unwrap().iter().find(|found| found["holds"] == "cluster").unwrap()["backups"].as_array().unwrap();
-    assert!(backups.len() == 2 && backups.iter().all(|backup| backup["error"].is_string()), "{listed}");
+    assert!(backups.len() == 2, "{listed}");
+    assert!(backups.iter().all(|backup| backup["error"].is_string()), "{listed}");
 
     m.kill();
     m.up();
@@ -83,7 +87,8 @@ fn a_repair_takes_data_from_another_storage_and_lists_what_is_lost() {
     let sum = with_cold_table(&m);
     let twice = back_up(&m, "local,second");
     let shared = stored(&m, &kept.storage, "data").remove(0);
-    let (index, record) = (stored(&m, &kept.storage, "index").remove(0), stored(&m, &kept.storage, "snapshots").remove(0));
+    let index = stored(&m, &kept.storage, "index").remove(0);
+    let record = stored(&m, &kept.storage, "snapshots").remove(0);
     let sharing = back_up(&m, "second");
     let older = stored(&m, &kept.storage, "data");
     m.psql("shop", "create table gone as select md5(g::text) from generate_series(200000, 300000) g");
@@ -92,7 +97,9 @@ fn a_repair_takes_data_from_another_storage_and_lists_what_is_lost() {
     [&shared, &index, &record, &own].into_iter().for_each(|file| flip(file));
 
     let repair = m.say(&["storage", "repair", "second"]);
-    assert!(repair.code == 8 && repair.err.contains(&alone) && !repair.err.contains(&twice), "{repair:?}");
+    assert!(repair.code == 8, "{repair:?}");
+    assert!(repair.err.contains(&alone), "{repair:?}");
+    assert!(!repair.err.contains(&twice), "{repair:?}");
     assert_eq!([&twice, &sharing, &alone].map(|backup| status(&m, backup)), ["completed", "completed", "failed"]);
     m.cli(&["restore", "run", &sharing, "--new", "copy"]);
     assert_eq!(m.psql("copy", SUM), sum);
@@ -116,7 +123,8 @@ fn a_damaged_part_of_the_archive_is_taken_from_another_storage() {
     m.cli(&["cluster", "pitr", "on", "shop", "--storage", "local,second"]);
     let older = stored(&m, &kept.storage, "data");
     m.psql("shop", "insert into t select g, md5(g::text) from generate_series(200000, 300000) g");
-    let (sum, moment) = (m.psql("shop", SUM), jiff::Timestamp::now().as_microsecond());
+    let sum = m.psql("shop", SUM);
+    let moment = jiff::Timestamp::now().as_microsecond();
     reaches(&m, "shop", moment + 2_000_000);
     let is_in_both = |place: &serde_json::Value| {
         place["to"].as_str().and_then(|to| to.parse().ok()) > text(moment + 2_000_000).parse::<jiff::Timestamp>().ok()
@@ -159,9 +167,11 @@ fn without_any_good_key_file_no_backup_counts() {
     assert_eq!(m.say(&["backup", "verify", &backups[0]]).code, 8);
     until("both copies have failed", || backups.iter().all(|backup| status(&m, backup) == "partial"));
     let repair = m.say(&["storage", "repair", "second"]);
-    assert!(repair.code == 8 && repair.err.contains("move the repository away"), "{repair:?}");
+    assert!(repair.code == 8, "{repair:?}");
+    assert!(repair.err.contains("move the repository away"), "{repair:?}");
     fs::rename(repository, repository.with_file_name("moved")).unwrap();
     fs::create_dir(repository).unwrap();
     m.cli(&["storage", "repair", "second"]);
-    assert!(is_healthy(&m) && backups.iter().all(|backup| status(&m, backup) == "completed"));
+    assert!(is_healthy(&m));
+    assert!(backups.iter().all(|backup| status(&m, backup) == "completed"));
 }

@@ -31,14 +31,17 @@ fn what_is_asserted_is_proven_and_a_failure_has_consequences() {
     assert_eq!(m.cli(&["cluster", "assertions", "pg-one"])["assertions"], serde_json::json!([]), "a try keeps nothing");
     assert_eq!(say(add("--add", &["--dry-run"])).code, 0);
     let saved = say(add("--add", &[]));
-    assert!(saved.code == 0 && saved.err.contains("does not pass on the live data"), "{}", saved.err);
+    assert!(saved.code == 0, "{}", saved.err);
+    assert!(saved.err.contains("does not pass on the live data"), "{}", saved.err);
     assert_eq!(say(add("--add", &[])).code, 4, "there is one of that name");
     for query in ["selct 1", "delete from pg_class", "select no_such_function()"] {
         let invalid = m.say(&["cluster", "assertions", "pg-one", "--add", "bad", "--query", query, "--expect", "at least 1"]);
-        assert!(invalid.code == 2 && invalid.err.contains("not saved"), "{query}: {} {}", invalid.code, invalid.err);
+        assert!(invalid.code == 2, "{query}: {} {}", invalid.code, invalid.err);
+        assert!(invalid.err.contains("not saved"), "{query}: {} {}", invalid.code, invalid.err);
     }
     let bad = m.say(&["cluster", "assertions", "pg-one", "--add", "bad", "--query", "select 1", "--expect", "roughly 3"]);
-    assert!(bad.code == 2 && bad.err.contains("expect"), "{} {}", bad.code, bad.err);
+    assert!(bad.code == 2, "{} {}", bad.code, bad.err);
+    assert!(bad.err.contains("expect"), "{} {}", bad.code, bad.err);
 
     let drilled = m.cli(&["backup", "drill", &id]);
     assert_eq!(drilled["proof"], "drilled", "{drilled}");
@@ -51,7 +54,8 @@ fn what_is_asserted_is_proven_and_a_failure_has_consequences() {
     // Now it is not what the user says it has to be.
     m.cli(&["cluster", "assertions", "pg-one", "--set", "orders", "--query", orders[1], "--expect", "at least 3001"]);
     let failed = m.say(&["backup", "drill", &id]);
-    assert!(failed.code == 8 && failed.err.contains("at least 3001"), "{} {}", failed.code, failed.err);
+    assert!(failed.code == 8, "{} {}", failed.code, failed.err);
+    assert!(failed.err.contains("at least 3001"), "{} {}", failed.code, failed.err);
     let shown = m.cli(&["backup", "show", &id]);
     assert_eq!((shown["status"].as_str(), check(&shown, "assertion:orders")["ok"].as_bool()), (Some("failed"), Some(false)), "{shown}");
     let history = m.cli(&["backup", "drills", "pg-one"]);

@@ -69,7 +69,8 @@ fn under_load(m: &Mainstay) {
     is_good(&backup, 1);
     says(&backup, "read_back", "stored as shared disk blocks");
     assert_eq!(backup["method"], "Manual snapshot");
-    let (data, added) = (backup["data_bytes"].as_u64().unwrap(), backup["copies"][0]["added_bytes"].as_u64().unwrap());
+    let data = backup["data_bytes"].as_u64().unwrap();
+    let added = backup["copies"][0]["added_bytes"].as_u64().unwrap();
     assert!(added + SHARED <= data, "{added} bytes were written for {data}");
     let sentence = m.cli(&["cluster", "show", "shop"])["recoverability"]["three_two_one"].as_str().unwrap().to_string();
     assert!(sentence.contains("only snapshots on the same disk as the data"), "{sentence}");

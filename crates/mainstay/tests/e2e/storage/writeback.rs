@@ -55,10 +55,13 @@ fn backup_fails(m: &Mainstay, storage: &str, good: &serde_json::Value) {
     assert_eq!(said.code, 1, "{said:?}");
     let backups = m.cli(&["backup", "list", "shop"]);
     let failed = &backups[0];
-    assert!(failed["status"] == "failed" && failed["proof"] == "none" && failed["copies"][0]["status"] == "failed", "{failed}");
+    assert!(failed["status"] == "failed", "{failed}");
+    assert!(failed["proof"] == "none", "{failed}");
+    assert!(failed["copies"][0]["status"] == "failed", "{failed}");
     // The kernel reports a thin disk as full or as broken, depending on which write meets its end.
     assert!(["os error", "no space left"].iter().any(|cause| failed["error"].as_str().unwrap().contains(cause)), "{failed}");
-    assert!(backups[1]["id"] == good["id"] && backups[1]["status"] == "completed", "{backups}");
+    assert!(backups[1]["id"] == good["id"], "{backups}");
+    assert!(backups[1]["status"] == "completed", "{backups}");
     assert_eq!(m.cli(&["cluster", "show", "shop"])["recoverability"]["to"], before);
 }
 
@@ -95,7 +98,8 @@ fn a_restore_fails_if_its_data_does_not_reach_the_disk() {
     let failing = Failing::start(&m, "syncfs", &[]);
     for target in [&["--to", "shop", "--yes"][..], &["--new", "copy"]] {
         let said = m.say(&[&["restore", "run", &backup], target].concat());
-        assert!(said.code == 1 && said.err.contains("Input/output error"), "{target:?}: {said:?}");
+        assert!(said.code == 1, "{target:?}: {said:?}");
+        assert!(said.err.contains("Input/output error"), "{target:?}: {said:?}");
         assert_eq!(m.cli(&["restore", "list"])[0]["status"], "failed");
     }
     assert!(failing.has_failed());

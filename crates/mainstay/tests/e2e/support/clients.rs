@@ -117,14 +117,15 @@ impl Client {
     }
 
     pub fn sql(&self, sql: &str) -> Option<String> {
-        let (Credentials { user, password, host, port, .. }, mut client) = (&self.login, Command::new("curl"));
+        let Credentials { user, password, host, port, .. } = &self.login;
+        let mut client = Command::new("curl");
         client.args(["--silent", "--fail", "--noproxy", "*", "--data-binary", sql, &format!("http://{user}:{password}@{host}:{port}")]);
         Some(said(client.output().unwrap())).filter(|said| said.code == 0).map(|said| said.out.trim().into())
     }
 
     pub fn mysql(&self, sql: &str) -> Option<String> {
-        let (Credentials { user, password, host, port, database }, mut client) =
-            (&self.login, Command::new(project().join(".deps/mysql/usr/bin/mysql")));
+        let Credentials { user, password, host, port, database } = &self.login;
+        let mut client = Command::new(project().join(".deps/mysql/usr/bin/mysql"));
         client.args([
             "--no-defaults",
             "-N",

@@ -38,7 +38,8 @@ pub struct Cloud {
 
 pub fn http(url: &str, token: &str, body: Option<&Value>) -> Option<Value> {
     let (authority, path) = url.strip_prefix("http://")?.split_once('/')?;
-    let (mut stream, mut reply) = (TcpStream::connect(authority).ok()?, String::new());
+    let mut stream = TcpStream::connect(authority).ok()?;
+    let mut reply = String::new();
     let (method, body) = body.map_or(("GET", String::new()), |body| ("POST", body.to_string()));
     let head = format!("Host: {authority}\r\nAuthorization: Bearer {token}\r\nContent-Length: {}\r\nConnection: close", body.len());
     stream.write_all(format!("{method} /{path} HTTP/1.1\r\n{head}\r\n\r\n{body}").as_bytes()).ok()?;
@@ -48,7 +49,8 @@ pub fn http(url: &str, token: &str, body: Option<&Value>) -> Option<Value> {
 
 #[track_caller]
 pub fn refused(said: Said, texts: &[&str]) {
-    assert!(said.code != 0 && texts.iter().all(|text| said.err.contains(text)), "{texts:?}: {said:?}");
+    assert!(said.code != 0, "{texts:?}: {said:?}");
+    assert!(texts.iter().all(|text| said.err.contains(text)), "{texts:?}: {said:?}");
 }
 
 impl Cloud {
@@ -64,7 +66,8 @@ impl Cloud {
         let mut command = Command::new("python3");
         command.arg(project().join("tests/cloud/cloud.py")).args(["--kind", kind, "--dir"]).arg(dir.path());
         command.args(has_program.then_some(["--program", binary()]).into_iter().flatten()).env("MAINSTAY_ENGINE_DIRS", &etcd);
-        let (mut process, mut line) = (command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap(), String::new());
+        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut line = String::new();
         BufReader::new(process.stdout.take().unwrap()).read_line(&mut line).unwrap();
         let mock = Mock { process, outside: File::open("/proc/thread-self/ns/net").unwrap(), dir };
         let facts: Value = serde_json::from_str(&line).expect("the mock has started");
@@ -149,7 +152,8 @@ impl Cloud {
     /// So many machines run, Mainstay shows exactly those, and no request was wrong.
     #[track_caller]
     pub fn has(&self, count: usize) {
-        let (state, shown) = (self.state(), self.cli("provider machines"));
+        let state = self.state();
+        let shown = self.cli("provider machines");
         assert_eq!((&state["violations"], &state["touched_bystanders"]), (&json!([]), &json!([])));
         let ids = |all: &[Value], field: &str| {
             all.iter().map(|m| m[field].to_string().replace('"', "")).collect::<std::collections::BTreeSet<_>>()

@@ -73,7 +73,8 @@ impl Checked {
 
     /// Clients use only the endpoints of these of the hosts `a`, `b` and `c`.
     pub fn on_hosts(fleet: &Fleet, cluster: &'static str, is_direct: bool, on_b: Option<u16>, hosts: &[usize]) -> Checked {
-        let (c, namespaces) = (fleet.m.credentials(cluster), fleet.namespaces());
+        let c = fleet.m.credentials(cluster);
+        let namespaces = fleet.namespaces();
         let (engine, promise) = match cluster {
             "postgres" => (Engine::Postgres, Promise::Sync),
             "mariadb" | "mysql" => (Engine::Mysql, Promise::Async),
@@ -113,7 +114,8 @@ impl Checked {
 
     /// Of a cluster that is healed. Replicas are given time to catch up.
     pub fn report(self) -> Report {
-        let (history, began) = (self.load.stop().unwrap(), Instant::now());
+        let history = self.load.stop().unwrap();
+        let began = Instant::now();
         loop {
             let of = |place: &Place| read(&self.login, place, &history);
             let nodes = self.nodes.iter().map(|node| of(node).unwrap_or_default()).collect::<Vec<_>>();

@@ -255,7 +255,8 @@ impl Fleet {
             mainstay_testkit::skipped("several hosts: network namespaces need root, iproute2 and a kernel with bridges");
             return None;
         };
-        assert!(first.ip(&format!("address add {FIRST}/24 dev br0")) && first.ip("link set br0 up"));
+        assert!(first.ip(&format!("address add {FIRST}/24 dev br0")));
+        assert!(first.ip("link set br0 up"));
         let entered = Entered(File::open("/proc/thread-self/ns/net").unwrap(), first);
         move_into_link_name_space(File::open(entered.1.path()).unwrap().as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
         let m = Mainstay::start_through(
@@ -286,7 +287,8 @@ fn empty_machine(m: &Mainstay, first: &Namespace, (name, n): (&'static str, u8),
     let namespace = Namespace::new(disk).unwrap();
     assert!(first.ip(&format!("link add to-{name} type veth peer name eth0 netns {}", namespace.0.id())));
     assert!(first.ip(&format!("link set to-{name} master br0 up")));
-    assert!(namespace.ip(&format!("address add 10.77.0.{n}/24 dev eth0")) && namespace.ip("link set eth0 up"));
+    assert!(namespace.ip(&format!("address add 10.77.0.{n}/24 dev eth0")));
+    assert!(namespace.ip("link set eth0 up"));
     let data = disk.filter(|_| name == "b").unwrap_or(&m.dir).join(name);
     Machine { name, data, program: m.program.clone(), flags: flags.into(), namespace, agent: None }
 }

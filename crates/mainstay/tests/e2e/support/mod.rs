@@ -231,12 +231,9 @@ impl Mainstay {
 
     pub fn redis(&self, cluster: &str, args: &[&str]) -> String {
         let said = self.credentials(cluster).redis(args);
-        assert!(
-            said.code == 0 && !said.out.starts_with("ERR") && !said.out.contains("NOAUTH"),
-            "redis-cli {args:?}: {} {}",
-            said.out,
-            said.err
-        );
+        assert!(said.code == 0, "redis-cli {args:?}: {} {}", said.out, said.err);
+        assert!(!said.out.starts_with("ERR"), "redis-cli {args:?}: {} {}", said.out, said.err);
+        assert!(!said.out.contains("NOAUTH"), "redis-cli {args:?}: {} {}", said.out, said.err);
         said.out.trim().to_string()
     }
 
@@ -382,8 +379,10 @@ pub struct Load {
 
 impl Load {
     pub fn start(mut write: impl FnMut(u64) -> bool + Send + 'static) -> Self {
-        let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let (flag, counter) = (stop.clone(), count.clone());
+        let stop = Arc::new(AtomicBool::new(false));
+        let count = Arc::new(AtomicUsize::new(0));
+        let flag = stop.clone();
+        let counter = count.clone();
         let thread = std::thread::spawn(move || {
             let mut acked = Vec::new();
             for n in 0.. {

@@ -48,7 +48,8 @@ pub fn size(session: &mut Resp) -> u64 {
 /// A library's client, with verified TLS or without.
 pub fn library(m: &Mainstay, program: &str, with_tls: bool) -> impl Fn() -> Session + Send + 'static {
     let url = m.cli(&["cluster", "credentials", NAME])[if with_tls { "tls_url" } else { "url" }].as_str().unwrap().to_string();
-    let (program, ca) = (project().join(program), with_tls.then(|| m.data().join("tls/ca.pem")));
+    let program = project().join(program);
+    let ca = with_tls.then(|| m.data().join("tls/ca.pem"));
     move || {
         let mut client = Command::new(&program);
         client.env("CLIENT_URL", &url).envs(ca.iter().map(|ca| ("CLIENT_CA", ca)));
@@ -81,7 +82,8 @@ impl Follower {
 
     /// The first line of the reply, or the text of a string.
     pub fn try_call(&mut self, command: &[&str]) -> io::Result<String> {
-        let (mut at, mut is_asking) = (format!("{}:{}", self.login.host, self.login.port), false);
+        let mut at = format!("{}:{}", self.login.host, self.login.port);
+        let mut is_asking = false;
         loop {
             let (host, port) = at.rsplit_once(':').unwrap();
             let login = Credentials { host: host.into(), port: port.parse().unwrap(), ..self.login.clone() };
@@ -113,6 +115,7 @@ impl Follower {
     #[track_caller]
     pub fn has(&mut self, prefix: &str, written: &[u64]) {
         let lost: Vec<_> = written.iter().filter(|n| self.call(&["GET", &format!("{prefix}:{n}")]) != n.to_string()).collect();
-        assert!(lost.is_empty() && !written.is_empty(), "{prefix}: of {} acknowledged writes, these are lost: {lost:?}", written.len());
+        assert!(lost.is_empty(), "{prefix}: of {} acknowledged writes, these are lost: {lost:?}", written.len());
+        assert!(!written.is_empty(), "{prefix}: of {} acknowledged writes, these are lost: {lost:?}", written.len());
     }
 }

@@ -52,7 +52,8 @@ impl Bucket {
 
     /// The flags of `storage add` and of `recover`.
     pub fn flags(&self) -> Vec<String> {
-        let (endpoint, secret) = (format!("http://{}", self.door.address), self.secret.display().to_string());
+        let endpoint = format!("http://{}", self.door.address);
+        let secret = self.secret.display().to_string();
         ["--kind", "s3", "--endpoint", &endpoint, "--bucket", BUCKET, "--prefix", "deep/er", "--path-style", "on"]
             .into_iter()
             .chain(["--access-key", ACCESS, "--secret-key-file", &secret])
@@ -79,7 +80,9 @@ impl Door {
     fn open(to: SocketAddr) -> Door {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let door = Door { address: listener.local_addr().unwrap(), shut: Arc::default(), over: Arc::default(), passing: Arc::default() };
-        let (shut, over, passing) = (door.shut.clone(), door.over.clone(), door.passing.clone());
+        let shut = door.shut.clone();
+        let over = door.over.clone();
+        let passing = door.passing.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 if over.load(Ordering::SeqCst) {
@@ -147,7 +150,8 @@ impl SshHost {
 
     pub fn sftp_flags(&self) -> Vec<String> {
         let server = &self.0;
-        let (port, path) = (server.address.port().to_string(), server.file("attic"));
+        let port = server.address.port().to_string();
+        let path = server.file("attic");
         ["--kind", "sftp", "--host", "127.0.0.1", "--port", &port, "--user", &SshServer::user(), "--path", &path]
             .into_iter()
             .chain(["--host-key", &server.public_key("host"), "--ssh-key-file", &server.file("sftp")])

@@ -93,7 +93,8 @@ fn damaged_data_is_told_of_until_a_backup_without_it() {
         BackupSummary { doubtful: Some(Backup { facts, ..backup(BackupStatus::Completed, &[]) }), ..good(1) }
     };
     let told = conditions(&[watched(hours_ago(1), vec![], doubtful(vec![pages]))], &[], now());
-    assert!(told.len() == 1 && told[0].kind == AlertKind::DataDamaged, "{told:?}");
+    assert!(told.len() == 1, "{told:?}");
+    assert!(told[0].kind == AlertKind::DataDamaged, "{told:?}");
     for words in ["table shop.public.q, block 40", "shop-1", "Promote a replica", "REINDEX"] {
         assert!(told[0].sentence.contains(words), "{}", told[0].sentence);
     }
@@ -108,7 +109,8 @@ fn a_backup_from_the_future_is_named_with_the_clock() {
         assert_eq!(told.contains(&AlertKind::ClockBehind), behind, "{minutes}");
     }
     let told = conditions(&[watched(hours_ago(1), vec![], finished(60))], &[], now()).remove(0).sentence;
-    assert!(told.contains("timedatectl") && told.contains("`mainstay backup delete bk_"), "{told}");
+    assert!(told.contains("timedatectl"), "{told}");
+    assert!(told.contains("`mainstay backup delete bk_"), "{told}");
 }
 
 #[test]
@@ -153,7 +155,8 @@ fn an_hourly_one_hides_no_daily_one_that_fails() {
     assert!(with(Some(48), &far).is_empty());
     for hours in [Some(49), None] {
         let all = with(hours, &far);
-        assert!(all.len() == 1 && all[0].is(AlertKind::BackupOverdue, far.id.as_str()), "{all:?}");
+        assert!(all.len() == 1, "{all:?}");
+        assert!(all[0].is(AlertKind::BackupOverdue, far.id.as_str()), "{all:?}");
         assert!(all[0].sentence.contains("every 24 hours"), "{}", all[0].sentence);
     }
     let new = Schedule { created_at: hours_ago(40), ..far.clone() };
@@ -182,7 +185,8 @@ fn what_is_not_known_is_not_good() {
     unknown.backups = Err(Error::integrity("a backup in the store is not readable"));
     let all = conditions(&[unknown], &[], now());
     assert_eq!(all.len(), 1);
-    assert!(all[0].kind == AlertKind::BackupOverdue && all[0].sentence.contains("unknown"), "{}", all[0].sentence);
+    assert!(all[0].kind == AlertKind::BackupOverdue, "{}", all[0].sentence);
+    assert!(all[0].sentence.contains("unknown"), "{}", all[0].sentence);
     let nowhere = Timing { time_zone: "Mars/Olympus".into(), ..daily() };
     assert_eq!(kinds(&[watched(old, vec![schedule(nowhere, old)], good(1))]), [AlertKind::BackupOverdue]);
 }
@@ -221,7 +225,8 @@ fn a_group_is_watched_like_a_cluster() {
 
 #[test]
 fn drills() {
-    let (old, day) = (hours_ago(24 * 30), 24);
+    let old = hours_ago(24 * 30);
+    let day = 24;
     let found = |passed: Option<i64>| BackupSummary { last_passed_drill: passed.map(hours_ago), ..good(1) };
     assert_eq!(kinds(&[watched(old, vec![], found(None))]), [AlertKind::DrillOverdue]);
     assert_eq!(kinds(&[watched(old, vec![], found(Some(9 * day)))]), [AlertKind::DrillOverdue]);
@@ -248,17 +253,21 @@ fn a_failed_backup_and_a_missed_run() {
         group_backup: None,
         recorded_at: now(),
     };
-    let (missed, started) = (run(RunStatus::Missed), run(RunStatus::Started));
+    let missed = run(RunStatus::Missed);
+    let started = run(RunStatus::Started);
     late.schedules[0].1 = Some(missed);
     let all = conditions(std::slice::from_ref(&late), &[], now());
-    assert!(all.len() == 1 && all[0].kind == AlertKind::RunMissed && all[0].sentence.contains("not running"), "{all:?}");
+    assert!(all.len() == 1, "{all:?}");
+    assert!(all[0].kind == AlertKind::RunMissed, "{all:?}");
+    assert!(all[0].sentence.contains("not running"), "{all:?}");
     late.schedules[0].1 = Some(started);
     assert!(kinds(&[late]).is_empty());
 }
 
 #[test]
 fn a_storage_that_fails_everywhere_is_one_condition() {
-    let (near, far) = (StorageId::new(), StorageId::new());
+    let near = StorageId::new();
+    let far = StorageId::new();
     let one = || {
         let copies = [(&near, BackupStatus::Completed), (&far, BackupStatus::Failed)];
         watched(hours_ago(24), vec![], BackupSummary { newest: Some(backup(BackupStatus::Partial, &copies)), ..good(1) })
@@ -301,12 +310,14 @@ fn a_broken_storage_is_one_matter_under_the_kind_it_became_known_by() {
         name: "far".into(),
         last_check: Some(LastCheck { at: now(), ok: false, rows: rows.clone() }),
     };
-    let (both, other) = (conditions(&[lacking], &[place(&far), place(&StorageId::new())], now()), AlertKind::StorageUnwell);
+    let both = conditions(&[lacking], &[place(&far), place(&StorageId::new())], now());
+    let other = AlertKind::StorageUnwell;
     let told = |open: Option<AlertKind>| {
         let all = one_matter_each(both.clone(), |c| Some(c.kind) == open);
         assert_eq!(all.len(), 2, "{all:?}");
         let one = all.iter().find(|c| c.object == far.as_str()).unwrap();
-        assert!(one.sentence.contains("it is full") && one.sentence.contains("it is away"), "{}", one.sentence);
+        assert!(one.sentence.contains("it is full"), "{}", one.sentence);
+        assert!(one.sentence.contains("it is away"), "{}", one.sentence);
         one.kind
     };
     assert_eq!(

@@ -123,7 +123,8 @@ fn a_part_that_has_grown_is_taken_and_not_what_it_was() {
 #[test]
 fn a_gap_ends_a_window_and_a_backup_after_it_begins_another() {
     let parts = [part(&NEAR, "a", 0, 100), part(&NEAR, "a", 150, 300)];
-    let (first, second) = (base(10), base(200));
+    let first = base(10);
+    let second = base(200);
     assert_eq!(lacks_base(std::slice::from_ref(&first), &parts, &NEAR), Some(true));
     let bases = [first, second];
     let found = spans(&bases, &parts);
@@ -140,7 +141,8 @@ fn a_gap_ends_a_window_and_a_backup_after_it_begins_another() {
 /// Since a deletion or a restore the archive has another line, or none yet.
 #[test]
 fn a_moment_that_never_comes_is_in_a_gap_at_once() {
-    let (parts, bases) = ([part(&NEAR, "a", 0, 100)], [base(10)]);
+    let parts = [part(&NEAR, "a", 0, 100)];
+    let bases = [base(10)];
     let code = |bases: &[Backup], line: Option<&Line>, until| code(super::choose(bases, &parts, None, line, at(until), at(900)));
     assert_eq!(code(&bases, Some(&line("a", 0)), 101), "until_after_window");
     for ended in [None, Some(&line("b", 200))] {
@@ -153,7 +155,8 @@ fn a_moment_that_never_comes_is_in_a_gap_at_once() {
 
 #[test]
 fn what_the_window_waits_for() {
-    let (first, mut running) = (line("a", 0), base(20));
+    let first = line("a", 0);
+    let mut running = base(20);
     let waits = |bases: &[Backup], parts: &[Part], line: &Line| awaited(bases, parts, Some(line)).unwrap_or_default();
     assert!(waits(&[], &[], &first).contains("next good backup"));
     assert!(waits(&[base(10)], &[], &first).contains("in some seconds"), "the newcomer has just made it");
@@ -214,7 +217,8 @@ fn each_storage_has_its_own_log() {
 
 #[test]
 fn a_damaged_part_is_a_gap_that_another_storage_can_fill() {
-    let (here, there) = (StorageId::new(), StorageId::new());
+    let here = StorageId::new();
+    let there = StorageId::new();
     let damaged = Part { damage: Some("flipped".into()), ..part(&here, "a", 96, 200) };
     let mut parts = vec![part(&here, "a", 16, 100), damaged.clone(), part(&here, "a", 192, 300)];
     assert_eq!(stretches(&parts).iter().map(|s| (s.from, s.to)).collect::<Vec<_>>(), [(16, 100), (192, 300)]);
@@ -231,7 +235,8 @@ fn a_damaged_part_is_a_gap_that_another_storage_can_fill() {
 #[test]
 fn a_storage_whose_wal_has_no_base_gets_a_copy_of_the_newest() {
     let parts = [part(&NEAR, "a", 0, 300), part(&FAR, "a", 100, 300)];
-    let (early, late) = (base(50), base(200));
+    let early = base(50);
+    let late = base(200);
     assert_eq!(base_to_copy(&[early.clone(), late.clone()], &parts, &FAR), Some(&late));
     assert_eq!(base_to_copy(std::slice::from_ref(&early), &parts, &FAR), None, "the WAL there does not follow it");
     assert_eq!(base_to_copy(&[early, late], &parts, &NEAR), None);

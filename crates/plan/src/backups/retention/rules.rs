@@ -142,10 +142,12 @@ pub(crate) fn apply(items: &[&Item], lane: Lane, time_zone: Option<&str>, now: T
     let mut zone = Zone::new(time_zone);
     let generations = items.iter().any(|i| i.rules.gfs.is_some());
     let mut buckets = Buckets::default();
-    let (mut taken, mut bytes) = (0u32, 0u64);
+    let mut taken = 0u32;
+    let mut bytes = 0u64;
     let mut kept = Vec::with_capacity(items.len());
     for item in items {
-        let (rank, together) = (taken.saturating_add(1), bytes.saturating_add(item.bytes));
+        let rank = taken.saturating_add(1);
+        let together = bytes.saturating_add(item.bytes);
         let place = generations.then(|| buckets.place(zone.wall(item.created_at)));
         let why = match lane {
             Lane::Failed => failed(item, rank, now),

@@ -134,7 +134,9 @@ fn a_newer_one_in_doubt_stays_beside_the_last_good() {
     let mut items = [days("2026-01-01T03:00:00Z"), days("2026-01-02T03:00:00Z"), days("2026-01-03T03:00:00Z")];
     (items[1].lane, items[2].lane) = (Lane::Doubtful, Lane::Doubtful);
     let said = reasons(&one(), &items, "2026-02-01T00:00:00Z");
-    assert!(said[0].contains("newest good backup") && said[1].starts_with('(') && said[2].contains("suspicious"), "{said:?}");
+    assert!(said[0].contains("newest good backup"), "{said:?}");
+    assert!(said[1].starts_with('('), "{said:?}");
+    assert!(said[2].contains("suspicious"), "{said:?}");
 }
 
 #[test]

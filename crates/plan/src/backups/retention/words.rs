@@ -159,7 +159,9 @@ impl Period {
     /// Two times with the same key are in the same bucket. Weeks start on Monday, as in ISO 8601.
     pub(super) fn key(self, wall: civil::DateTime) -> i64 {
         let date = wall.date();
-        let (year, month, day) = (i64::from(date.year()), i64::from(date.month()), i64::from(date.day()));
+        let year = i64::from(date.year());
+        let month = i64::from(date.month());
+        let day = i64::from(date.day());
         match self {
             Period::Hour => ((year * 100 + month) * 100 + day) * 100 + i64::from(wall.hour()),
             Period::Day => (year * 100 + month) * 100 + day,

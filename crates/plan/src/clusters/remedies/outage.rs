@@ -32,7 +32,8 @@ pub(super) fn interrupted(facts: &Facts) -> Vec<Remedy> {
 }
 
 fn of_primary(facts: &Facts, primary: &NodeFacts) -> Vec<Remedy> {
-    let (seen, reason) = (&primary.seen, format!("the primary {}", primary.condition()));
+    let seen = &primary.seen;
+    let reason = format!("the primary {}", primary.condition());
     let mut all = Vec::from_iter(facts.wait(primary, facts.settle_seconds / 2.0, &reason).filter(|_| !seen.lacks_data()));
     if primary.silent_host.is_none() && !seen.lacks_data() && !seen.is_held_back() {
         all.extend(revive(facts, primary, &reason));

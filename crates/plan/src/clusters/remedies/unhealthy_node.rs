@@ -8,7 +8,8 @@ use mainstay_model::{
 };
 
 pub(super) fn remedies(facts: &Facts, node: &NodeFacts) -> Vec<Remedy> {
-    let (name, seen) = (&node.node.name, &node.seen);
+    let name = &node.node.name;
+    let seen = &node.seen;
     if facts.cluster.depends_on(&node.node.id) {
         return seen.trouble.iter().map(|_| facts.restart(node, &format!("a part of {name} does not work"))).collect();
     }

@@ -107,10 +107,13 @@ fn the_alert_about_the_off_site_restore_point_waits_for_the_first_upload() {
     let old = Cluster { created_at: NOW.plus_days(-9), ..cluster("shop") };
     let with_wal = |seconds: i64| Assessment { archives_offsite: true, ..offsite(NOW.plus_seconds(-seconds)) };
     let is_raised = |assessment: Assessment, cluster: &Cluster| assessment.alert(cluster, NOW).is_some();
-    assert!(!is_raised(offsite(NOW.plus_days(-1)), &old) && is_raised(offsite(NOW.plus_days(-3)), &old));
-    assert!(!is_raised(with_wal(60), &old) && is_raised(with_wal(400), &old));
+    assert!(!is_raised(offsite(NOW.plus_days(-1)), &old));
+    assert!(is_raised(offsite(NOW.plus_days(-3)), &old));
+    assert!(!is_raised(with_wal(60), &old));
+    assert!(is_raised(with_wal(400), &old));
     assert!(!is_raised(with_wal(400), &Cluster { wanted: Wanted::Stopped, ..old.clone() }));
-    assert!(is_raised(blocked(Obstacle::NoBackup).unwrap(), &old) && !is_raised(blocked(Obstacle::NoBackup).unwrap(), &cluster("new")));
+    assert!(is_raised(blocked(Obstacle::NoBackup).unwrap(), &old));
+    assert!(!is_raised(blocked(Obstacle::NoBackup).unwrap(), &cluster("new")));
 }
 
 fn no_backups(facts: &mut ClusterFacts) {

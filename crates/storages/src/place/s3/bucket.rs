@@ -66,7 +66,8 @@ struct Ranges {
 
 impl Read for Ranges {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let (s3, length) = (&self.s3, (self.size - self.at).min(buffer.len() as u64) as usize);
+        let s3 = &self.s3;
+        let length = (self.size - self.at).min(buffer.len() as u64) as usize;
         let bytes = s3.client.wait(s3.range(&self.key, self.at, length)).map_err(|e| io::Error::other(s3.reworded(e)))?;
         buffer[..length].copy_from_slice(&bytes);
         self.at += length as u64;

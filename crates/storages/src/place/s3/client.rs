@@ -305,7 +305,8 @@ impl Client {
         let mut response = request.send().await.map_err(plain)?;
         self.pace.meter.add(ask.billed());
         beat.touch();
-        let (status, headers) = (response.status().as_u16(), response.headers().clone());
+        let status = response.status().as_u16();
+        let headers = response.headers().clone();
         let is_large = |received: usize| received > LARGE || headers.get("content-length").and_then(length).is_some_and(|n| n > LARGE);
         let mut body = BytesMut::new();
         while let Some(piece) = response.chunk().await.map_err(plain)? {
@@ -355,9 +356,11 @@ fn moving(ask: &Ask, beat: &Beat, pace: &Arc<RateLimiter>) -> reqwest::Body {
         }
     }
     let lane = lane(ask.is_large());
-    let (beat, pace) = (beat.clone(), pace.clone());
+    let beat = beat.clone();
+    let pace = pace.clone();
     reqwest::Body::wrap_stream(stream::iter(small).then(move |piece| {
-        let (beat, pace) = (beat.clone(), pace.clone());
+        let beat = beat.clone();
+        let pace = pace.clone();
         async move {
             pace.pass_in(lane, piece.len(), || beat.touch()).await;
             beat.touch();

@@ -141,7 +141,8 @@ impl S3 {
     pub(super) async fn refuse_deleted(&self) -> Result<()> {
         match self.config_history().await {
             Ok(Some(Config { history, is_removed: false, .. })) if history.current().is_none() && history.changed_at().is_some() => {
-                let (at, name) = (self.shown(&self.prefix), &self.client.name);
+                let at = self.shown(&self.prefix);
+                let name = &self.client.name;
                 let message = format!(
                     "somebody deleted the repository {at}, and the bucket still has its objects. `mainstay storage check {name}` shows \
                      how to get them back. To start new backups instead: mainstay storage rekey {name}"
@@ -190,7 +191,8 @@ impl S3 {
     }
 
     async fn directory(&self, name: &str, noun: &'static str, pages: usize) -> Result<Directory> {
-        let (prefix, mut objects) = (format!("{}{name}/", self.prefix), Vec::new());
+        let prefix = format!("{}{name}/", self.prefix);
+        let mut objects = Vec::new();
         if !self.client.histories(&prefix, pages, |history| objects.push(history)).await? {
             // Among the markers of a busy WAL archive, the sample may have no current object at all.
             let mut current = Vec::new();
@@ -283,7 +285,9 @@ mod tests {
             let objects = objects.iter().map(|events| history("k", events)).collect();
             Directory { noun: "file", objects }.emptied().map(|(_, at)| at.as_second())
         };
-        let (expired, first, last) = ([(1, "a"), (50, "")], [(2, "b"), (100, "")], [(3, "c"), (101, "")]);
+        let expired = [(1, "a"), (50, "")];
+        let first = [(2, "b"), (100, "")];
+        let last = [(3, "c"), (101, "")];
         assert_eq!(emptied(&[&expired, &first, &last]), Some(100));
         assert_eq!(emptied(&[&expired, &first, &[(3, "c")]]), None);
         assert_eq!(emptied(&[&[(1, "replaced"), (98, "")], &[(99, "c"), (100, "")]]), Some(100));

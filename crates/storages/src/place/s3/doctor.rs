@@ -115,7 +115,8 @@ impl Probe<'_> {
     async fn run(&self, rows: &mut Vec<Check>) -> bool {
         let content: Bytes = (0..256 << 10).map(|_| rand::random::<u8>()).collect::<Vec<_>>().into();
         let wrote = self.s3.client.must("writing", &self.put(&content)).await.map(drop);
-        let (written, full) = (wrote.is_ok(), is_full(&wrote));
+        let written = wrote.is_ok();
+        let full = is_full(&wrote);
         rows.push(written_row("write", wrote, "a test object was written"));
         if !written {
             return full;
@@ -288,7 +289,8 @@ async fn rules(s3: &S3) -> Result<Rules, String> {
 
 /// Rules of the bucket that would take backups away behind everybody's back.
 fn lifecycle(s3: &S3, rules: &Result<Rules, String>) -> Check {
-    let (name, below) = ("lifecycle", below(&s3.client.place));
+    let name = "lifecycle";
+    let below = below(&s3.client.place);
     let unknown = |why: &str| {
         Check::absent(name, format!("unknown: {why}; make sure that no lifecycle rule of the bucket deletes objects in {below}"))
     };
@@ -329,6 +331,7 @@ mod tests {
         assert!(clock(Some(Timestamp::now())).ok);
         assert!(!clock(Some("2020-01-01T00:00:00Z".parse().unwrap())).ok);
         let unknown = clock(None);
-        assert!(!unknown.ok && unknown.optional);
+        assert!(!unknown.ok);
+        assert!(unknown.optional);
     }
 }

@@ -211,8 +211,10 @@ mod tests {
         .concat();
         let Rules { harmful, unknown, .. } = read(&text);
         assert_eq!((harmful.len(), unknown.len()), (3, 0), "{harmful:?} {unknown:?}");
-        assert!(harmful[0].contains("\"all\"") && harmful[0].contains("after 30 days"), "{harmful:?}");
-        assert!(harmful[1].contains("from 2027-01-01T00:00:00Z on") && harmful[2].contains("GLACIER"), "{harmful:?}");
+        assert!(harmful[0].contains("\"all\""), "{harmful:?}");
+        assert!(harmful[0].contains("after 30 days"), "{harmful:?}");
+        assert!(harmful[1].contains("from 2027-01-01T00:00:00Z on"), "{harmful:?}");
+        assert!(harmful[2].contains("GLACIER"), "{harmful:?}");
     }
 
     #[test]
@@ -221,8 +223,11 @@ mod tests {
             let act = format!("<NoncurrentVersionExpiration><NoncurrentDays>30</NoncurrentDays>{more}</NoncurrentVersionExpiration>");
             read(&amazons("old", status, prefix, &act)).expires_versions
         };
-        assert!(rule("Enabled", "", "") && rule("Enabled", "backups/", ""));
-        assert!(!rule("Disabled", "", "") && !rule("Enabled", "logs/", "") && !rule("Enabled", "backups/prj_1/", ""));
+        assert!(rule("Enabled", "", ""));
+        assert!(rule("Enabled", "backups/", ""));
+        assert!(!rule("Disabled", "", ""));
+        assert!(!rule("Enabled", "logs/", ""));
+        assert!(!rule("Enabled", "backups/prj_1/", ""));
         assert!(!rule("Enabled", "", "<NewerNoncurrentVersions>2</NewerNoncurrentVersions>"));
     }
 

@@ -98,7 +98,9 @@ mod tests {
         let open = || Notes::new(dir.path().join("uploads")).of(&storage);
         let first = open();
         assert!(first.left().is_empty());
-        let (a, b, c) = (first.note("p/a").unwrap(), first.note("p/b").unwrap(), first.note("p/c").unwrap());
+        let a = first.note("p/a").unwrap();
+        let b = first.note("p/b").unwrap();
+        let c = first.note("p/c").unwrap();
         assert!(first.left().is_empty(), "they are under way");
         a.done();
         b.undone();
@@ -110,7 +112,8 @@ mod tests {
         all.sort();
         assert_eq!(all, ["p/b", "p/c"]);
         second.left().into_iter().for_each(|(note, _)| note.done());
-        assert!(second.left().is_empty() && open().left().is_empty());
+        assert!(second.left().is_empty());
+        assert!(open().left().is_empty());
         assert!(Notes::new(dir.path().join("uploads")).of(&StorageId::new()).left().is_empty(), "of another storage");
     }
 }

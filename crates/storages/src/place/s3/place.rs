@@ -184,7 +184,8 @@ mod tests {
 
     #[test]
     fn endpoints_are_hosts_and_nothing_else() {
-        assert!(endpoint("https://s3.example.com").is_ok() && endpoint("http://127.0.0.1:9000/").is_ok());
+        assert!(endpoint("https://s3.example.com").is_ok());
+        assert!(endpoint("http://127.0.0.1:9000/").is_ok());
         for bad in ["s3.example.com", "ftp://a", "https://a/b", "https://u:p@a", "https://a?x=1", "https://", ""] {
             assert_eq!(endpoint(bad).unwrap_err().field.as_deref(), Some("endpoint"), "{bad}");
         }

@@ -11,7 +11,8 @@ impl Client {
     /// What a refusal means and what to do about it.
     pub fn refusal(&self, doing: &str, key: &str, reply: &Reply) -> Error {
         let code = reply.code();
-        let (bucket, name) = (&self.place.bucket, &self.name);
+        let bucket = &self.place.bucket;
+        let name = &self.name;
         let what = if key.is_empty() { format!("bucket {bucket}") } else { format!("{bucket}/{key}") };
         let head = format!("{doing} {what} in storage {name}");
         let answer = answer(reply);

@@ -32,7 +32,8 @@ impl S3 {
         if self.is_made_again(config, then).await? {
             return Ok(None);
         }
-        let (deletes_markers, mut count) = (AtomicBool::new(true), 0);
+        let deletes_markers = AtomicBool::new(true);
+        let mut count = 0;
         for part in ORDER {
             let lost = self.lost(part, time, progress).await?;
             let restore = |(history, wanted)| self.restore(history, wanted, &deletes_markers, progress);
@@ -57,8 +58,10 @@ impl S3 {
 
     /// The objects that are not what they were, each with the version that it had.
     async fn lost(&self, part: &str, time: Timestamp, progress: &Progress) -> Result<Vec<(History, Version)>> {
-        let (prefix, packs_since) = (format!("{}{part}", self.prefix), time.checked_sub(MARGIN).unwrap_or(time));
-        let (mut lost, mut seen) = (Vec::new(), 0u64);
+        let prefix = format!("{}{part}", self.prefix);
+        let packs_since = time.checked_sub(MARGIN).unwrap_or(time);
+        let mut lost = Vec::new();
+        let mut seen = 0u64;
         let compare = |history: History| {
             seen += 1;
             progress.say(&format!("{seen} objects compared in {prefix}"));

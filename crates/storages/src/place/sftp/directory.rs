@@ -191,7 +191,8 @@ impl Sftp {
 
     /// Depth first; what is a link is removed and not followed.
     pub async fn remove_tree(&self, top: &str) -> Result<()> {
-        let (mut open, mut dirs) = (vec![top.to_owned()], Vec::new());
+        let mut open = vec![top.to_owned()];
+        let mut dirs = Vec::new();
         while let Some(dir) = open.pop() {
             for entry in self.entries(&dir).await?.unwrap_or_default() {
                 let path = format!("{dir}/{}", entry.filename);

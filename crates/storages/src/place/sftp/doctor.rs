@@ -27,7 +27,8 @@ pub async fn check(sftp: &Sftp) -> Result<StorageReport> {
         return Ok(report);
     }
     let made = sftp.make_dirs(&format!("{}/tmp", sftp.root)).await;
-    let (usable, mut full) = (made.is_ok(), is_full(&made));
+    let usable = made.is_ok();
+    let mut full = is_full(&made);
     report.rows.push(written_row("directory", made, "the directory exists"));
     if usable {
         full = exercise(sftp, &mut report.rows).await;
@@ -60,7 +61,8 @@ async fn exercise(sftp: &Sftp, rows: &mut Vec<Check>) -> bool {
     let content: Bytes = (0..256 << 10).map(|_| rand::random::<u8>()).collect::<Vec<_>>().into();
     let path = format!("{}/.mainstay-probe-{:016x}", sftp.root, rand::random::<u64>());
     let wrote = sftp.put(&path, std::slice::from_ref(&content)).await.map(drop);
-    let (written, full) = (wrote.is_ok(), is_full(&wrote));
+    let written = wrote.is_ok();
+    let full = is_full(&wrote);
     rows.push(written_row("write", wrote, "a test file was written and renamed"));
     if !written {
         return full;

@@ -102,7 +102,8 @@ impl Link {
     /// Does `work`, again on a new connection where the one it had broke. What the server itself says
     /// of the request is an answer, good or bad.
     pub async fn with<T>(&self, work: impl AsyncFn(&Session) -> Outcome<T>) -> Result<Outcome<T>> {
-        let (patience, mut failing) = (self.patience(), None);
+        let patience = self.patience();
+        let mut failing = None;
         let mut pause = self.patience / 200;
         loop {
             let begun = Instant::now();
@@ -180,7 +181,8 @@ impl Link {
         let SftpPlace { host, port, user, host_key, .. } = &self.place;
         let login = Login::read(&self.secret)?;
         let pinned = self.known.get_or_try_init(|| host::pinned(Some(&self.name), host, *port, host_key)).await?;
-        let (to, wanted) = (outgoing::resolve(host, *port).await?, ssh::fingerprint(pinned));
+        let to = outgoing::resolve(host, *port).await?;
+        let wanted = ssh::fingerprint(pinned);
         let connected = ssh::connect(&to, Some(&wanted), Some(pinned.algorithm()), Some(self.patience / 4)).await;
         let (mut ssh, _) = connected.map_err(|e| host::not_connected(Some(&self.name), host, &wanted, e))?;
         self.sign_in(&mut ssh, user, login).await?;

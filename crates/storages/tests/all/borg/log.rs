@@ -130,7 +130,8 @@ async fn no_backup_prune_or_verification_holds_it_up() {
         second
     };
     let second = tokio::time::timeout(Duration::from_secs(120), uploads).await.expect("the archive waits");
-    assert!(!backup.is_finished() && !upkeep.is_finished());
+    assert!(!backup.is_finished());
+    assert!(!upkeep.is_finished());
     bed.storages.limit(&bed.reference.storage);
     drop(release);
     backup.await.unwrap().unwrap();
@@ -147,9 +148,11 @@ async fn a_recovery_key_finds_and_restores_it() {
     let stored = bed.storage.put(&label, wal(500_000), &quiet()).await.unwrap();
     assert_eq!(bed.storage.put(&label, wal(1), &quiet()).await.unwrap().snapshot, stored.snapshot, "a reply was lost");
     let export = keys.log_key_export().await.unwrap().unwrap();
-    assert!(export.reveal().starts_with("BORG_KEY ") && Some(export) != keys.key_export().await.unwrap());
+    assert!(export.reveal().starts_with("BORG_KEY "));
+    assert!(Some(export) != keys.key_export().await.unwrap());
     let usage = bed.storage.usage().await.unwrap();
-    assert!(usage.snapshots == 1 && usage.repository_bytes > 500_000, "{usage:?}");
+    assert!(usage.snapshots == 1, "{usage:?}");
+    assert!(usage.repository_bytes > 500_000, "{usage:?}");
 
     let far = tempfile::tempdir().unwrap();
     let stranger = storages(far.path());
@@ -221,7 +224,8 @@ async fn parts_beside_the_backups_are_read_and_deleted() {
     let storages = storages(server.dir.path());
     let storage = storages.open(&reference, true).await.unwrap();
     let new = upload(&*storage, 2000).await;
-    assert!(new.starts_with("log-") && !old.starts_with("log-"));
+    assert!(new.starts_with("log-"));
+    assert!(!old.starts_with("log-"));
     assert_eq!(ids(&*storage).await, [old.clone(), new.clone()]);
     assert_holds(&*storage, &old, 1000).await;
     let (release, backup) = endless_backup(&storage).await;

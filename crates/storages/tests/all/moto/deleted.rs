@@ -30,7 +30,8 @@ async fn own_deletions_raise_no_alarm() {
     server.bucket("plain", false);
     let storages = OpenStorages::with_keep_delete(Duration::ZERO);
     assert_eq!(storages.deletions(&server.reference("plain").storage, None).await.unwrap(), None);
-    let (reference, removed) = (server.reference("vault"), server.reference("vault"));
+    let reference = server.reference("vault");
+    let removed = server.reference("vault");
     storages.check(&reference.storage).await.unwrap();
     storages.open(&removed, true).await.unwrap().put(&label(), source(1), &quiet()).await.unwrap();
     storages.remove(&removed).await.unwrap();
@@ -56,7 +57,8 @@ async fn each_part_of_a_repository_is_missed_and_comes_back() {
     for (n, part) in parts.into_iter().enumerate() {
         let bucket = format!("vault{n}");
         server.bucket(&bucket, true);
-        let (storages, reference) = (OpenStorages::new(), server.reference(&bucket));
+        let storages = OpenStorages::new();
+        let reference = server.reference(&bucket);
         let storage = storages.open(&reference, true).await.unwrap();
         let older = storage.put(&label(), source(1), &quiet()).await.unwrap();
         let newest = storage.put(&label(), source(3), &quiet()).await.unwrap();
@@ -67,7 +69,8 @@ async fn each_part_of_a_repository_is_missed_and_comes_back() {
             server.ask("DELETE", &format!("{bucket}/{key}"));
         }
         for found in deletions(&reference, &[&older, &newest]).await {
-            assert!(!found.is_empty() && found.iter().all(|deletion| deletion.at > before), "{part}: {found:?}");
+            assert!(!found.is_empty(), "{part}: {found:?}");
+            assert!(found.iter().all(|deletion| deletion.at > before), "{part}: {found:?}");
         }
         if part == "/config" {
             let refused = storages.open(&reference, true).await.err().unwrap();

@@ -44,7 +44,8 @@ impl Log {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_upload_needs_as_few_requests_as_an_early_one() {
     let server = S3Server::start().await;
-    let (storages, reference) = (OpenStorages::new(), server.reference("", PAGES));
+    let storages = OpenStorages::new();
+    let reference = server.reference("", PAGES);
     let storage = storages.open(&reference, true).await.unwrap();
     storage.put(&label(), list([file("a", noise(1, 3 << 20))]), &quiet()).await.unwrap();
     let mut log = Log::new(&storage);
@@ -65,7 +66,8 @@ async fn a_late_upload_needs_as_few_requests_as_an_early_one() {
             requests.push(seen.len());
         }
     }
-    assert!(requests.iter().all(|count| *count <= requests[2]) && requests[2] <= 14, "{requests:?}");
+    assert!(requests.iter().all(|count| *count <= requests[2]), "{requests:?}");
+    assert!(requests[2] <= 14, "{requests:?}");
     log.assert_restores(&OpenStorages::new().open(&reference, false).await.unwrap()).await;
 }
 
@@ -100,7 +102,8 @@ async fn a_backup_and_a_waiting_prune_do_not_hold_the_archive_up() {
         resumed.recv().unwrap();
     };
     let source = list([file("a", noise(1, 1 << 20)), Step::Wait(Box::new(pause))]);
-    let (label, progress) = (label(), quiet());
+    let label = label();
+    let progress = quiet();
     let archive = async {
         begun.await.unwrap();
         let mut log = Log::new(&place.storage);

@@ -58,10 +58,12 @@ async fn a_changed_byte_is_found_and_named() {
     place.storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap();
     let name = pack.file_name().unwrap().to_str().unwrap();
     let found = place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err();
-    assert!(found.kind == Kind::Integrity && found.message.contains(name), "{found}");
+    assert!(found.kind == Kind::Integrity, "{found}");
+    assert!(found.message.contains(name), "{found}");
     let sink = Collect::default();
     let found = place.storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap_err();
-    assert!(found.kind == Kind::Integrity && found.message.contains(name), "{found}");
+    assert!(found.kind == Kind::Integrity, "{found}");
+    assert!(found.message.contains(name), "{found}");
     assert_eq!(sink.0.lock().unwrap().finished, 0);
 
     // The next backup does not build on the damaged pack, and what it stores mends the old one.
@@ -86,12 +88,15 @@ async fn missing_and_shortened_packs_are_found_without_reading() {
     let bytes = fs::read(&pack).unwrap();
     fs::write(&pack, &bytes[..1000]).unwrap();
     let found = place.storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap_err();
-    assert!(found.kind == Kind::Integrity && found.message.contains(&name), "{found}");
+    assert!(found.kind == Kind::Integrity, "{found}");
+    assert!(found.message.contains(&name), "{found}");
     fs::remove_file(&pack).unwrap();
     let found = place.storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap_err();
-    assert!(found.kind == Kind::Integrity && found.message.contains(&name), "{found}");
+    assert!(found.kind == Kind::Integrity, "{found}");
+    assert!(found.message.contains(&name), "{found}");
     let found = place.storage.get(&stored.snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap_err();
-    assert!(found.kind == Kind::Integrity && found.message.contains(&name), "{found}");
+    assert!(found.kind == Kind::Integrity, "{found}");
+    assert!(found.message.contains(&name), "{found}");
     // A backup does not build on what is lost; and what it stores mends the old one.
     let fresh = OpenStorages::new().open(&place.reference, false).await.unwrap();
     let again = fresh.put(&label(), list([file("b", noise(1, 20 << 20))]), &quiet()).await.unwrap();
@@ -207,10 +212,12 @@ async fn a_damaged_index_file_stops_no_restore_and_no_backup() {
     let index = files_in(&place, "index").remove(0);
     flip(&index, 40);
     let found = damage_of(&place.storage, &old, Depth::Structure).await;
-    assert!(found.message.contains(index.to_str().unwrap()) && found.message.contains("storage repair"), "{found}");
+    assert!(found.message.contains(index.to_str().unwrap()), "{found}");
+    assert!(found.message.contains("storage repair"), "{found}");
     assert!(restored(&place.storage, &old.snapshot, "a").await == noise(1, 2 << 20));
     let new = put_small(&place.storage).await;
-    assert!(new.added_bytes < 100_000 && new.checks.iter().any(|check| check.detail.contains("1 damaged index file")), "{new:?}");
+    assert!(new.added_bytes < 100_000, "{new:?}");
+    assert!(new.checks.iter().any(|check| check.detail.contains("1 damaged index file")), "{new:?}");
     place.storage.verify(&old.snapshot, Depth::Data, &quiet()).await.unwrap();
     assert_restic_finds_no_fault(&place);
 }
@@ -236,7 +243,9 @@ async fn a_damaged_record_hides_no_other_and_keeps_its_data_until_the_repair() {
     flip(&record, 40);
     place.storage.put(&label(), list([file("a", vec![2])]), &quiet()).await.unwrap();
     let Listing { snapshots, damaged } = place.storage.listing().await.unwrap();
-    assert!(snapshots.len() == 1 && damaged[0].kind == Kind::Integrity && damaged[0].message.contains(&stored.snapshot), "{damaged:?}");
+    assert!(snapshots.len() == 1, "{damaged:?}");
+    assert!(damaged[0].kind == Kind::Integrity, "{damaged:?}");
+    assert!(damaged[0].message.contains(&stored.snapshot), "{damaged:?}");
     for _ in 0..3 {
         assert_eq!(place.storage.prune().await.unwrap_err().kind, Kind::Integrity);
     }

@@ -23,14 +23,17 @@ async fn restic_does_not_prune_beside_a_backup() {
     let place = Arc::new(local(PAGES).await);
     let first = place.storage.put(&label(), list([file("z", noise(9, 900_000))]), &quiet()).await.unwrap();
     place.storage.delete(&[first.snapshot]).await.unwrap();
-    let (of, tell) = (place.clone(), mpsc::channel());
+    let of = place.clone();
+    let tell = mpsc::channel();
     let source = meanwhile(move || {
         let pruned = restic(&of, RECOVERY, &["prune", "--max-unused", "0"]);
         let _ = tell.0.send(pruned.map(|p| (p.status.success(), text(&p))));
     });
     let stored = place.storage.put(&label(), source, &quiet()).await.unwrap();
     let Some((pruned, said)) = tell.1.recv().unwrap() else { return };
-    assert!(!pruned && said.contains("already locked") && said.contains("mainstay"), "{said}");
+    assert!(!pruned, "{said}");
+    assert!(said.contains("already locked"), "{said}");
+    assert!(said.contains("mainstay"), "{said}");
     assert_eq!(locks(&place), Vec::<std::path::PathBuf>::new(), "the lock goes with the backup");
     place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
     let pruned = restic(&place, RECOVERY, &["prune"]).unwrap();
@@ -80,13 +83,15 @@ async fn a_backup_waits_for_restic_to_be_done() {
     }
     let Some(restic) = pruning(&place) else { return };
     assert_eq!(locks(&place).len(), 1, "it was stopped before its end");
-    let (of, progress) = (place.clone(), Progress::default());
+    let of = place.clone();
+    let progress = Progress::default();
     let seen = progress.clone();
     let backup = tokio::spawn(async move { of.storage.put(&label(), list([file("a", noise(7, 900_000))]), &progress).await });
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(!backup.is_finished(), "it did not wait");
     let said = seen.look().sentence;
-    assert!(said.contains("waiting for restic") && said.contains(" on "), "{said}");
+    assert!(said.contains("waiting for restic"), "{said}");
+    assert!(said.contains(" on "), "{said}");
     restic.signal(rustix::process::Signal::CONT);
     let stored = backup.await.unwrap().unwrap();
     place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
@@ -99,12 +104,15 @@ async fn a_lock_is_judged_by_its_owner() {
     let uploads = dir.path().join("uploads");
     let reference = reference(&dir.path().join("place"), PAGES);
     let open = |storages: OpenStorages| {
-        let (storages, reference) = (storages.with_patience(Duration::from_secs(1)), reference.clone());
+        let storages = storages.with_patience(Duration::from_secs(1));
+        let reference = reference.clone();
         async move { storages.open(&reference, true).await.unwrap() }
     };
     let first = open(OpenStorages::new().with_uploads(uploads.clone())).await;
-    let (at, kept) = (repository_path(&reference).join("locks"), dir.path().join("kept"));
-    let (from, to) = (at.clone(), kept.clone());
+    let at = repository_path(&reference).join("locks");
+    let kept = dir.path().join("kept");
+    let from = at.clone();
+    let to = kept.clone();
     let source = meanwhile(move || {
         let lock = fs::read_dir(from).unwrap().next().unwrap().unwrap().path();
         fs::create_dir(&to).unwrap();
@@ -116,7 +124,9 @@ async fn a_lock_is_judged_by_its_owner() {
     let left = at.join(lock.file_name().unwrap());
     fs::copy(&lock, &left).unwrap();
     let error = open(OpenStorages::new()).await.prune().await.unwrap_err();
-    assert!(error.code == "repository_in_use" && error.is_transient() && error.message.contains("another Mainstay"), "{error:?}");
+    assert!(error.code == "repository_in_use", "{error:?}");
+    assert!(error.is_transient(), "{error:?}");
+    assert!(error.message.contains("another Mainstay"), "{error:?}");
     assert!(left.exists());
     open(OpenStorages::new().with_uploads(uploads)).await.prune().await.unwrap();
     assert!(!left.exists(), "it was its own");

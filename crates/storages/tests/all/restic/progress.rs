@@ -4,10 +4,13 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn looking_up_the_chunks_of_a_snapshot_is_progress() {
-    let (place, progress) = (local(PAGES).await, Progress::default());
+    let place = local(PAGES).await;
+    let progress = Progress::default();
     let stored = place.storage.put(&label(), list([file("a", noise(1, 900_000))]), &progress).await.unwrap();
     let put = progress.look();
-    assert!(put.sentence == "verifying" && put.done == put.total && put.done >= 900_000, "{put:?}");
+    assert!(put.sentence == "verifying", "{put:?}");
+    assert!(put.done == put.total, "{put:?}");
+    assert!(put.done >= 900_000, "{put:?}");
     place.storage.verify(&stored.snapshot, Depth::Structure, &progress).await.unwrap();
     assert_eq!(progress.look().done, put.done);
 }
@@ -18,7 +21,8 @@ async fn traffic_is_progress_only_while_the_backup_waits_for_the_storage() {
     let mut slow = reference(&dir.path().join("place"), PAGES);
     slow.storage.limits.bandwidth = Some(500_000);
     let storage = OpenStorages::new().open(&slow, true).await.unwrap();
-    let (progress, (resume, resumed)) = (Progress::default(), mpsc::channel::<()>());
+    let progress = Progress::default();
+    let (resume, resumed) = mpsc::channel::<()>();
     let source = list([file("a", noise(1, 1_000_000)), Step::Wait(Box::new(move || resumed.recv().unwrap())), file("b", vec![1])]);
     let shows_traffic = || progress.look().sentence.contains("has transferred");
     let watch = async {

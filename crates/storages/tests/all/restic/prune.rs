@@ -43,10 +43,13 @@ async fn a_restore_follows_data_that_is_moved_while_it_runs() {
     let server = S3Server::start().await;
     let reference = server.reference("", PAGES);
     let open = async || OpenStorages::with_keep_delete(Duration::ZERO).open(&reference, true).await.unwrap();
-    let (reader, pruner) = (open().await, open().await);
+    let reader = open().await;
+    let pruner = open().await;
     let stored = half_used(&pruner, 1).await;
-    let (is_reading, is_pruned) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
-    let (reading, once) = (is_reading.clone(), AtomicBool::new(false));
+    let is_reading = Arc::new(AtomicBool::new(false));
+    let is_pruned = Arc::new(AtomicBool::new(false));
+    let reading = is_reading.clone();
+    let once = AtomicBool::new(false);
     let pruned = is_pruned.clone();
     // The first read of a pack is answered only after the prune.
     server.script(move |request| {
@@ -85,7 +88,8 @@ async fn the_archive_goes_on_during_prunes_and_loses_nothing() {
         place.storage.prune().await.unwrap();
     }
     log.assert_restores(&place.storage).await;
-    assert!(place.packs().len() < 30 && place.count("index") == 1, "{} packs", place.packs().len());
+    assert!(place.packs().len() < 30, "{} packs", place.packs().len());
+    assert!(place.count("index") == 1, "{} packs", place.packs().len());
     assert_restic_finds_no_fault(&place);
 }
 

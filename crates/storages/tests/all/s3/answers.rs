@@ -67,7 +67,8 @@ async fn a_redirect_is_named_and_not_followed() {
     let (_storages, _, storage) = impatient(&server).await;
     server.script(|_| Fault::Answer(307, ELSEWHERE));
     let error = storage.list().await.unwrap_err();
-    assert!(error.code == "storage_elsewhere" && error.message.contains("at bak.s3.eu-south-2.amazonaws.com"), "{error:?}");
+    assert!(error.code == "storage_elsewhere", "{error:?}");
+    assert!(error.message.contains("at bak.s3.eu-south-2.amazonaws.com"), "{error:?}");
 }
 
 /// What cannot be written to can be read, and is told as what it is.
@@ -130,7 +131,8 @@ async fn a_refusal_has_the_message_of_the_server() {
     for (answer, part) in [(CAP, "increase your cap"), (ARCHIVED, "archive tier")] {
         server.script(move |s| if s.is("GET", "/data/") { Fault::Answer(403, answer) } else { Fault::None });
         let error = storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err();
-        assert!(error.message.contains(part) && error.kind != Kind::Integrity, "{error:?}");
+        assert!(error.message.contains(part), "{error:?}");
+        assert!(error.kind != Kind::Integrity, "{error:?}");
     }
 }
 
@@ -152,14 +154,16 @@ async fn a_missing_object_may_answer_403() {
 async fn a_backup_waits_longer_for_a_server_that_answers_later() {
     let server = S3Server::start().await;
     let (_storages, _, storage) = impatient(&server).await;
-    let (first, count) = (std::sync::OnceLock::new(), AtomicUsize::new(0));
+    let first = std::sync::OnceLock::new();
+    let count = AtomicUsize::new(0);
     server.script(move |s| match s.is("PUT", "/data/") && first.get_or_init(Instant::now).elapsed() < Duration::from_secs(5) {
         true => Fault::Answer([503, 520, 524][count.fetch_add(1, Ordering::SeqCst) % 3], ""),
         false => Fault::None,
     });
     storage.put(&label(), source(), &quiet()).await.unwrap();
     server.script(|_| Fault::Answer(503, ""));
-    let (start, moved) = (Instant::now(), storage.moved());
+    let start = Instant::now();
+    let moved = storage.moved();
     assert!(storage.list().await.unwrap_err().is_transient());
     assert!(start.elapsed() < Duration::from_secs(9), "a question does not wait that long");
     assert!(storage.moved() > moved, "an answer is a sign of life");
@@ -182,11 +186,13 @@ async fn temporary_credentials_expire_and_are_replaced_in_an_open_repository() {
     reference.storage.secret = with("first-token");
     let storage = storages.open(&reference, true).await.unwrap();
     let commands = storage.manual_commands("s", "key", "out").join("\n");
-    assert!(commands.contains("AWS_SESSION_TOKEN") && !commands.contains("first-token"), "{commands}");
+    assert!(commands.contains("AWS_SESSION_TOKEN"), "{commands}");
+    assert!(!commands.contains("first-token"), "{commands}");
 
     accept("second-token");
     let error = storages.open(&reference, true).await.err().unwrap();
-    assert!(error.code == "destination_auth" && error.message.contains("have expired"), "{error:?}");
+    assert!(error.code == "destination_auth", "{error:?}");
+    assert!(error.message.contains("have expired"), "{error:?}");
     reference.storage.secret = with("second-token");
     storages.open(&reference, true).await.unwrap();
     storages.limit(&reference.storage);
@@ -205,7 +211,8 @@ async fn the_meter_agrees_with_the_server() {
     let (storages, reference, storage) = impatient(&server).await;
     storage.put(&label(), source(), &quiet()).await.unwrap();
     storages.remove(&reference).await.unwrap();
-    let (seen, total) = (server.seen(), storages.traffic()[0].total);
+    let seen = server.seen();
+    let total = storages.traffic()[0].total;
     let count = |is: &dyn Fn(&Seen) -> bool| seen.iter().filter(|s| is(s)).count() as u64;
     assert_eq!(total.writes + total.reads + total.deletes, seen.len() as u64);
     assert_eq!(total.deletes, count(&|s| s.method == "DELETE" || s.is("POST", "?delete")));

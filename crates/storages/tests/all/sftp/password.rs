@@ -49,7 +49,8 @@ impl Handler for Front {
         let (mut from, mut to) = tokio::io::split(self.channel.take().unwrap().into_stream());
         let mut server = tokio::process::Command::new("/usr/lib/openssh/sftp-server");
         let mut server = server.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
-        let (mut stdin, mut stdout) = (server.stdin.take().unwrap(), server.stdout.take().unwrap());
+        let mut stdin = server.stdin.take().unwrap();
+        let mut stdout = server.stdout.take().unwrap();
         tokio::spawn(async move {
             let _server = server;
             tokio::select! {
@@ -89,15 +90,16 @@ async fn a_password_logs_in() {
         let storages = OpenStorages::new().with_patience(Duration::from_secs(10));
         reference.storage.secret = Some(Secret::new("password:another"));
         let error = storages.open(&reference, true).await.err().unwrap();
-        assert!(
-            error.kind == Kind::Forbidden && error.message.contains("rejected the password") && !error.message.contains("another"),
-            "{error:?}"
-        );
+        assert!(error.kind == Kind::Forbidden, "{error:?}");
+        assert!(error.message.contains("rejected the password"), "{error:?}");
+        assert!(!error.message.contains("another"), "{error:?}");
         reference.storage.secret = Some(Secret::new(format!("password:{PASSWORD}")));
         let storage = storages.open(&reference, true).await.unwrap();
         let stored = storage.put(&label(), list([file("a", noise(1, 100_000))]), &quiet()).await.unwrap();
         storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
         let commands = storage.manual_commands(&stored.snapshot, "key", "out").join("\n");
-        assert!(commands.contains("ssh -p ") && !commands.contains("SSH_KEY_FILE") && !commands.contains("s3cret"), "{commands}");
+        assert!(commands.contains("ssh -p "), "{commands}");
+        assert!(!commands.contains("SSH_KEY_FILE"), "{commands}");
+        assert!(!commands.contains("s3cret"), "{commands}");
     }
 }

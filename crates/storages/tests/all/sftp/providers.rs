@@ -38,7 +38,8 @@ async fn slow_line(to: u16, rate: usize) -> u16 {
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
             let server = TcpStream::connect(("127.0.0.1", to)).await.unwrap();
-            let ((mut up, mut down), (mut back, mut there)) = (client.into_split(), server.into_split());
+            let (mut up, mut down) = client.into_split();
+            let (mut back, mut there) = server.into_split();
             tokio::spawn(async move { tokio::io::copy(&mut back, &mut down).await });
             tokio::spawn(async move {
                 let mut piece = vec![0; rate / 20];

@@ -69,7 +69,8 @@ pub async fn check(app: &App, cluster: &ClusterId) -> Result<()> {
 
 /// Into all usual storages. If one of them fails, nothing is deleted, unless it is an off-site storage of the cluster's list.
 async fn back_up(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> {
-    let (days, description) = (cx.world.options.final_backup_days, "final backup before the cluster was deleted".to_string());
+    let days = cx.world.options.final_backup_days;
+    let description = "final backup before the cluster was deleted".to_string();
     let storages = copies::all_places(&cx.world, cluster).await?;
     let row = store::clusters::get(&mut *cx.world.store.read().await?, cluster).await?;
     let optional = cluster_storages::offsite(&mut *cx.world.store.read().await?, &row).await?;

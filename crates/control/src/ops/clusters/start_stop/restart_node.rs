@@ -138,7 +138,8 @@ async fn check_settings(cx: &Cx<App>, s: &State) -> Result<()> {
 
 async fn take_own_user(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = topology::load(&cx.world, &s.cluster).await?;
-    let (node, protocol) = (topology.node(&s.node)?, since(TakeOwnUser::NAME));
+    let node = topology.node(&s.node)?;
+    let protocol = since(TakeOwnUser::NAME);
     if s.takes_own_user && cx.world.agent.require(node.host.as_ref(), protocol).is_ok() {
         act(cx, TakeOwnUser { plan: topology.plan(node)? }).await?;
     }

@@ -91,7 +91,8 @@ async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     for plan in topology::load(&cx.world, cluster).await?.plans()? {
         act(cx, ReclaimNode { plan: plan.clone() }).await?;
         if cx.world.observed(&plan.id).is_data_lost {
-            let (node, aside) = (topology.node(&plan.id)?, label("remains", &cx.operation));
+            let node = topology.node(&plan.id)?;
+            let aside = label("remains", &cx.operation);
             destroy::dispose(cx, node, aside.clone(), &Coverage::GivenUp).await?;
             act(cx, SwapData { plan, label: String::new(), aside }).await?;
         }

@@ -77,7 +77,8 @@ impl Operation for RehearseUpgrade {
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         let Some(window) = s.window.clone().filter(|_| end == End::Succeeded) else { return Ok(()) };
-        let (version, requested_by) = (s.to.version.clone(), cx.requested_by.clone());
+        let version = s.to.version.clone();
+        let requested_by = cx.requested_by.clone();
         let Some(mut row) = store::clusters::get(tx, &s.cluster).await.optional()? else { return Ok(()) };
         row.setup.planned_upgrade = Some(PlannedUpgrade { version, window, requested_by, pause_seconds: s.seconds });
         store::clusters::update(tx, &row).await
@@ -128,7 +129,8 @@ fn refuse_short(window: &Window, seconds: f64) -> Result<()> {
     if seconds <= (window.minutes * 60) as f64 {
         return Ok(());
     }
-    let (takes, has) = ((seconds / 60.0).ceil(), window.minutes);
+    let takes = (seconds / 60.0).ceil();
+    let has = window.minutes;
     Err(Error::conflict(
         ErrorCode::WindowTooShort,
         format!("clients would wait for {takes} minutes, but the window has only {has}; choose a longer one"),

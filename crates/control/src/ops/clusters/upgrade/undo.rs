@@ -87,7 +87,8 @@ impl Operation for UndoUpgrade {
             }
             Effect::Stop => replace_steps::stop(cx, &topology, &mut s.coverages).await,
             Effect::Swap => {
-                let (plan, aside) = (plan_with(plan, &s.old.release), s.old.label.clone());
+                let plan = plan_with(plan, &s.old.release);
+                let aside = s.old.label.clone();
                 act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside }).await.map(drop)
             }
             Effect::Start => replace_steps::start_restored(cx, plan).await,
@@ -120,7 +121,8 @@ impl Operation for UndoUpgrade {
             UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
             UndoEffect::Swap => {
-                let (plan, aside) = (plan_with(topology.plan_of(&s.old.node)?, &s.new), s.old.label.clone());
+                let plan = plan_with(topology.plan_of(&s.old.node)?, &s.new);
+                let aside = s.old.label.clone();
                 act(cx, SwapData { plan, label: label("undone", &cx.operation), aside }).await.map(drop)
             }
             UndoEffect::Start => act(cx, StopNode { node: s.old.node.clone() }).await.map(drop),

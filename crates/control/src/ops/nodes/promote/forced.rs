@@ -188,7 +188,8 @@ pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<
     let loss = estimate(app, topology, node).await?;
     let observed: Vec<_> = topology.replicas().map(|replica| (replica, app.observed(&replica.id))).collect();
     let replicas: Vec<_> = observed.iter().map(|(replica, seen)| (*replica, seen)).collect();
-    let (cluster, max_lag) = (topology.cluster.name.as_str(), app.options.promote_max_lag_bytes);
+    let cluster = topology.cluster.name.as_str();
+    let max_lag = app.options.promote_max_lag_bytes;
     candidate::no_better(cluster, (topology.node(node)?, &app.observed(node)), &replicas, max_lag).map(|()| loss)
 }
 
@@ -315,7 +316,8 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
     cluster.primary = Some(s.node.clone());
     if s.automatic {
-        let (old, new) = (store::nodes::get(tx, &s.old).await?, store::nodes::get(tx, &s.node).await?);
+        let old = store::nodes::get(tx, &s.old).await?;
+        let new = store::nodes::get(tx, &s.node).await?;
         let lost = s.lost.as_ref().unwrap_or(&s.expected).outcome();
         let cause = if s.was_held_back { "came back with less data than its replica" } else { "crashed and did not start again" };
         let outcome = failover::outcome(cluster.name.as_str(), (&old.name, cause), &new.name, &lost);

@@ -21,7 +21,8 @@ pub(super) async fn verifiers(app: &App, primary: NodePlan) -> Option<Verifiers>
 
 /// Returns the hosts that will count their sessions: all that answer, or none.
 pub(super) async fn pause(app: &App, cluster: &ClusterId, verifiers: Verifiers) -> Vec<Option<HostId>> {
-    let (hosts, verb) = (app.agent.answering(), PauseSessions { cluster: cluster.clone(), verifiers, within_ms: FOR_TRANSACTIONS_MS });
+    let hosts = app.agent.answering();
+    let verb = PauseSessions { cluster: cluster.clone(), verifiers, within_ms: FOR_TRANSACTIONS_MS };
     let answers = join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).look(&verb))).await;
     logged(cluster, answers.into_iter().collect::<Result<Vec<_>>>()).map_or(vec![], |_| hosts)
 }

@@ -120,7 +120,8 @@ impl Operation for ConvertToShards {
         match step {
             Db::Mark => node_steps::set_phase(tx, &id, Some((ClusterStatus::Updating, "being converted to shards"))).await,
             Db::Record => {
-                let (mut cluster, nodes) = (store::clusters::get(tx, &id).await?, store::nodes::of_cluster(tx, &id).await?);
+                let mut cluster = store::clusters::get(tx, &id).await?;
+                let nodes = store::nodes::of_cluster(tx, &id).await?;
                 let primary = cluster.primary.clone().ok_or_else(|| Error::internal("the cluster has no primary"))?;
                 cluster.set_shards(vec![Shard { number: 1, primary, nodes: nodes.iter().map(|node| node.id.clone()).collect() }]);
                 cluster.setup.converted_at = Some(cx.world.now());

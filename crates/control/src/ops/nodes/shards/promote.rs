@@ -77,7 +77,8 @@ impl Operation for PromoteInShard {
 
 /// By the latest probes. Without `force`, returns how many bytes the node lags behind.
 pub fn check(app: &App, topology: &Topology, node: &NodeId, force: bool) -> Result<u64> {
-    let (candidate, primary) = (topology.node(node)?, topology.primary_of(node)?);
+    let candidate = topology.node(node)?;
+    let primary = topology.primary_of(node)?;
     state::hosts::shutdowns::refuse_promotion(app, candidate)?;
     match force {
         true => shards::may_force(&topology.cluster, candidate, &state::nodes::shards::looks(app, &topology.nodes)).map(|()| 0),

@@ -170,7 +170,8 @@ impl Operation for Reshard {
 }
 
 pub(super) async fn safety_backup(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> {
-    let (description, days) = ("before the number of shards was changed".into(), Some(cx.world.options.final_backup_days));
+    let description = "before the number of shards was changed".into();
+    let days = Some(cx.world.options.final_backup_days);
     child_backup::child(cx, cluster, "safety", BackupKind::PreRestore, description, days, ReadFrom::Primary).await
 }
 
@@ -180,8 +181,11 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
     for (shard, nodes) in &s.new {
         for (id, host) in nodes.iter().cloned() {
-            let (number, address, phase) = (cluster.next_node, s.placing.address_of(&id)?, Some(NodeStatus::Seeding));
-            let (name, created_at) = (format!("{}-{number}", cluster.name), cx.world.now());
+            let number = cluster.next_node;
+            let address = s.placing.address_of(&id)?;
+            let phase = Some(NodeStatus::Seeding);
+            let name = format!("{}-{number}", cluster.name);
+            let created_at = cx.world.now();
             store::nodes::insert(tx, &Node { id, cluster: s.cluster.clone(), name, number, host, address, phase, created_at }).await?;
             cluster.next_node += 1;
         }
@@ -219,7 +223,8 @@ async fn set_phase(tx: &mut Tx, s: &State, phase: Option<NodeStatus>) -> Result<
 }
 
 async fn perform(cx: &Cx<App>, topology: &Topology, Move { from, to, slots }: Move) -> Result<()> {
-    let (plan, target) = (topology.plan(topology.shard_primary(from)?)?, topology.peer(topology.shard_primary(to)?)?);
+    let plan = topology.plan(topology.shard_primary(from)?)?;
+    let target = topology.peer(topology.shard_primary(to)?)?;
     let verb = MoveSlots { plan, target, slots };
     // Each report is about other keys, so the loop ends.
     loop {
@@ -251,7 +256,8 @@ async fn finish_moves(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     for (to, target) in &states {
         let incoming = act(cx, IncomingSlots { plan: topology.plan(topology.shard_primary(*to)?)? }).await?;
         for (from, source) in states.iter().filter(|(from, _)| *from != to) {
-            let (begun, arrived) = (incoming.intersection(&source.slots), source.open.intersection(&target.slots));
+            let begun = incoming.intersection(&source.slots);
+            let arrived = source.open.intersection(&target.slots);
             if !begun.is_empty() || !arrived.is_empty() {
                 perform(cx, &topology, Move { from: *from, to: *to, slots: begun.iter().chain(arrived.iter()).collect() }).await?;
             }

@@ -39,7 +39,8 @@ impl Catalogue {
     pub async fn load(conn: &mut Tx, id: &ClusterId, now: Time) -> Result<Catalogue> {
         let mut own = Catalogue::alone(conn, id, now).await?;
         let wanted: BTreeSet<GroupBackupId> = own.backups.iter().filter_map(|b| b.part_of.clone()).collect();
-        let (mut parts, mut clusters) = (BTreeMap::new(), BTreeSet::new());
+        let mut parts = BTreeMap::new();
+        let mut clusters = BTreeSet::new();
         for group in wanted {
             let Some(view) = group_backups::find_backup(conn, &group).await? else { continue };
             if view.parts.iter().all(|(_, b)| b.as_ref().is_some_and(counts)) {

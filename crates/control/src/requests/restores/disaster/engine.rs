@@ -17,7 +17,8 @@ use mainstay_rpc::verbs::CheckEngine;
 /// The version to restore with: the cluster's own if it reads the backup and can be had, else the one that made the backup.
 pub(super) async fn provide(app: &App, cluster: &Cluster, backup: &Backup, options: &Options, watcher: &dyn Watcher) -> Result<String> {
     let is_pinned = engines::facts(app, &cluster.engine).await?.is_some_and(|facts| facts.pinned);
-    let (own, made) = (plain(&cluster.version), plain(&backup.engine_version));
+    let own = plain(&cluster.version);
+    let made = plain(&backup.engine_version);
     let reads_it = if is_pinned { own == made } else { own.split('.').next() == made.split('.').next() };
     if reads_it && cluster.version != backup.engine_version {
         match install(app, cluster, &cluster.version, options, watcher).await {

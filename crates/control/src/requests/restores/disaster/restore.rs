@@ -142,13 +142,17 @@ impl Recovery<'_> {
             Action::NoBackup(why) | Action::Wait(why) => (Outcome::Failed, None, Some(why.clone())),
         };
         let Cluster { name, engine, read_write, .. } = &plan.cluster;
-        let (project, cluster, engine, endpoint) = (plan.project.clone(), name.to_string(), engine.clone(), read_write.to_string());
+        let project = plan.project.clone();
+        let cluster = name.to_string();
+        let engine = engine.clone();
+        let endpoint = read_write.to_string();
         ClusterResult { project, cluster, engine, result, data_as_of, endpoint, reason, notes }
     }
 
     /// Other ways to the same time are tried at once. Less data than the plan has shown needs a new plan.
     async fn restore(&self, plan: &ClusterPlan, notes: &mut Vec<String>) -> Result<Time> {
-        let (mut plan, mut tried) = (plan.clone(), vec![]);
+        let mut plan = plan.clone();
+        let mut tried = vec![];
         let mut point = plan.best().ok_or_else(|| Error::internal("the plan has no restore point"))?.0.clone();
         loop {
             let Err(e) = self.restore_to(&plan, &point).await else { break };
@@ -173,7 +177,8 @@ impl Recovery<'_> {
     }
 
     async fn restore_to(&self, plan: &ClusterPlan, point: &RestorePoint) -> Result<()> {
-        let (app, cluster) = (self.app, &plan.cluster);
+        let app = self.app;
+        let cluster = &plan.cluster;
         let backup = plan.backup(point).ok_or_else(|| Error::not_found("backup", point.backup.as_str()))?;
         let version = engine::provide(app, cluster, backup, self.options, self.watcher).await?;
         wait_until_free(app, &cluster.id).await?;
@@ -205,7 +210,8 @@ impl Recovery<'_> {
 
     /// `before` is the cluster as it was lost. The WAL archive asks for its base backup by itself.
     async fn after_restore(&self, before: &Cluster) -> Result<()> {
-        let (app, by) = (self.app, Actor::mainstay());
+        let app = self.app;
+        let by = Actor::mainstay();
         let cluster = store::clusters::get(&mut *app.store.read().await?, &before.id).await?;
         if before.wanted == Wanted::Stopped {
             let stop = async { finish(app, self.watcher, &requests::clusters::stop(app, &by, &cluster).await?).await };

@@ -44,7 +44,9 @@ pub(super) async fn check(app: &App, plan: &ClusterPlan, watcher: &dyn Watcher, 
     };
     let names: Vec<String> = lost_nodes(app, &view).map(|node| node.name.clone()).collect();
     if !names.is_empty() {
-        let (cluster, listed, by) = (&view.cluster, names.join(", "), Actor::mainstay());
+        let cluster = &view.cluster;
+        let listed = names.join(", ");
+        let by = Actor::mainstay();
         watcher.note(&format!("rebuilding {listed}"));
         let rebuilt = run(app, cluster, watcher, || requests::nodes::resync(app, &by, cluster, &names, Some(cluster.name.as_str()))).await;
         notes.push(match rebuilt {

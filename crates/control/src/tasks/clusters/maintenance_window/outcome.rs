@@ -75,7 +75,8 @@ impl Outcome {
 
     /// `operation` has failed, is stuck, or was cancelled.
     pub(super) fn failed(cluster: &Cluster, run: &MaintenanceRun, operation: &View) -> Outcome {
-        let (what, id) = (&run.what, &operation.id);
+        let what = &run.what;
+        let id = &operation.id;
         if operation.status == Status::Cancelled {
             return Outcome::new(MaintenanceResult::Skipped, format!("{what} was cancelled ({id})"));
         }

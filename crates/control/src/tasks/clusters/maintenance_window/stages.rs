@@ -98,7 +98,8 @@ async fn check_ready(app: &App, cluster: &Cluster) -> Result<()> {
 
 /// With the version that the cluster gets, if that changes. `done` is the last stage that has ended.
 async fn choose(app: &App, topology: &Topology, span: Span, work: &Work, done: Option<MaintenanceStage>) -> Result<(Next, Option<String>)> {
-    let (cluster, by) = (&topology.cluster, Actor::mainstay().name);
+    let cluster = &topology.cluster;
+    let by = Actor::mainstay().name;
     if let Work::NewBuild(version) = work {
         let on: Vec<Option<HostId>> = topology.nodes.iter().map(|node| node.host.clone()).collect();
         match builds::require(app, version, &on).await {
@@ -137,7 +138,8 @@ async fn is_backed_up(app: &App, cluster: &Cluster, span: Span) -> Result<bool> 
 /// The version that the nodes have after their restart; `None` if it is the same. Every restart starts the package that a host has
 /// now, so each host is asked, and none may have more than a patch.
 async fn target(app: &App, topology: &Topology, work: &Work) -> Result<Option<Release>> {
-    let (name, from) = (&topology.cluster.name, &topology.cluster.version);
+    let name = &topology.cluster.name;
+    let from = &topology.cluster.version;
     let version = match work {
         Work::NewBuild(version) => version,
         _ if is_pinned(from) => return Ok(None),

@@ -114,7 +114,8 @@ impl Databases {
             let (checked, unchecked): (Vec<usize>, Vec<usize>) = qualifiers(statement, &old).into_iter().partition(|at| *at < code);
             places.extend(checked);
             if !unchecked.is_empty() {
-                let (old, home) = (shown(&old), &self.home);
+                let old = shown(&old);
+                let home = &self.home;
                 notes.add(&format!("stored code names the database {old}, which is called {home} here, and fails until you change that"));
             }
         }

@@ -51,7 +51,8 @@ pub(super) fn put_to_sleep(statement: &mut Statement<'_>, replica: &str) -> bool
     let Some(schedule) = statement.position(&["ON", "SCHEDULE"]) else { return false };
     let is_next = |at: &usize| *at > schedule && statement.token(*at).is_any(&["ENABLE", "DISABLE", "COMMENT", "DO"]);
     let Some(at) = statement.outermost().into_iter().find(is_next) else { return false };
-    let (asleep, was_asleep) = (format!("DISABLE ON {replica}"), statement.has(at, &["DISABLE", "ON"]));
+    let asleep = format!("DISABLE ON {replica}");
+    let was_asleep = statement.has(at, &["DISABLE", "ON"]);
     if was_asleep {
         statement.replace(at + 2..at + 3, replica);
     } else if statement.has(at, &["ENABLE"]) {

@@ -47,7 +47,8 @@ impl Ending {
     }
 
     pub fn statement(&mut self, statement: &Statement<'_>) {
-        let (verb, next) = (statement.token(0), statement.token(1));
+        let verb = statement.token(0);
+        let next = statement.token(1);
         self.has_statements |= !verb.text.is_empty();
         if statement.has(0, &["START", "TRANSACTION"]) || verb.is("BEGIN") && !next.is("NOT") {
             (self.is_begun, self.has_uncommitted_rows) = (true, false);

@@ -90,10 +90,12 @@ mod tests {
     #[tokio::test]
     async fn lines_come_whole_whatever_the_blocks_are() {
         let text: String = (0..50_000).map(|n| format!("line {n}\n")).collect::<String>() + "end";
-        let (mut lines, mut all) = (Lines::read(std::io::Cursor::new(text.clone())), vec![]);
+        let mut lines = Lines::read(std::io::Cursor::new(text.clone()));
+        let mut all = vec![];
         while let Some(line) = lines.next().await.unwrap() {
             all.extend(line);
         }
-        assert!(all == text.as_bytes() && lines.number == 50_001);
+        assert!(all == text.as_bytes());
+        assert!(lines.number == 50_001);
     }
 }

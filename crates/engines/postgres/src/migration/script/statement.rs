@@ -320,8 +320,10 @@ mod tests {
 
     #[test]
     fn rows_follow_a_copy_from_the_input_only() {
-        assert!(read("COPY public.a (id, \"from\") FROM stdin;").takes_rows() && read("copy a from STDIN (FORMAT csv);").takes_rows());
-        assert!(!read("COPY public.a TO stdout;").takes_rows() && !read("COPY (SELECT * FROM stdin) TO 'a';").takes_rows());
+        assert!(read("COPY public.a (id, \"from\") FROM stdin;").takes_rows());
+        assert!(read("copy a from STDIN (FORMAT csv);").takes_rows());
+        assert!(!read("COPY public.a TO stdout;").takes_rows());
+        assert!(!read("COPY (SELECT * FROM stdin) TO 'a';").takes_rows());
     }
 
     #[test]

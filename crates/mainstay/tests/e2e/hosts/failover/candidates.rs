@@ -12,7 +12,8 @@ use std::{fs::Permissions, os::unix::fs::PermissionsExt, process::Command, threa
 #[test]
 fn a_replica_that_is_cut_off_is_not_preferred_to_one_that_has_every_write() {
     let Some(mut fleet) = open(&["postgres"], None) else { return };
-    let (Fleet { m, b, .. }, shop) = (&mut fleet, "postgres");
+    let Fleet { m, b, .. } = &mut fleet;
+    let shop = "postgres";
     is_ready(m, shop, 2);
     m.psql(shop, "create table w(n int)");
     let through_c = Credentials { host: "10.77.0.3".into(), ..m.credentials(shop) };
@@ -28,19 +29,23 @@ fn a_replica_that_is_cut_off_is_not_preferred_to_one_that_has_every_write() {
 
     for last in ["--dry-run", "--yes"] {
         let refused = m.say(&["node", "promote", shop, "postgres-3", "--allow-data-loss", last]);
-        assert!(refused.code == 4 && refused.err.contains("The better choice in postgres is postgres-2"), "{}", refused.err);
+        assert!(refused.code == 4, "{}", refused.err);
+        assert!(refused.err.contains("The better choice in postgres is postgres-2"), "{}", refused.err);
     }
     let plan = m.cli(&["node", "promote", shop, "postgres-2", "--allow-data-loss", "--dry-run"]);
-    assert!(plan["numbers"]["bytes_lost"].is_null() && plan["warnings"].to_string().contains("unknown"), "{plan}");
+    assert!(plan["numbers"]["bytes_lost"].is_null(), "{plan}");
+    assert!(plan["warnings"].to_string().contains("unknown"), "{plan}");
 }
 
 #[test]
 fn a_replica_that_has_stopped_applying_does_not_take_over() {
     let Some(mut fleet) = open(&["mariadb"], None) else { return };
-    let (Fleet { m, b, c, .. }, shop) = (&mut fleet, "mariadb");
+    let Fleet { m, b, c, .. } = &mut fleet;
+    let shop = "mariadb";
     m.cli(&["node", "remove", shop, "mariadb-3", "--yes"]);
     is_ready(m, shop, 1);
-    let (login, client) = (m.credentials(shop), unpacked_dir("mariadb").unwrap().join("usr/bin/mariadb"));
+    let login = m.credentials(shop);
+    let client = unpacked_dir("mariadb").unwrap().join("usr/bin/mariadb");
     let sql = |statement: &str| {
         let mut command = Command::new(&client);
         command.args(["--no-defaults", "--connect-timeout=12", "-N", "-h", &login.host, "-P", &login.port.to_string(), "-u", &login.user]);
@@ -56,7 +61,8 @@ fn a_replica_that_has_stopped_applying_does_not_take_over() {
     sleep(lease() * 2);
     assert!(placed(m, shop).contains("mariadb-1@b*"), "{}", placed(m, shop));
     let plan = m.cli(&["node", "promote", shop, "mariadb-2", "--allow-data-loss", "--dry-run"]);
-    assert!(plan["numbers"]["bytes_lost"].is_null() && plan["warnings"].to_string().contains("stopped applying"), "{plan}");
+    assert!(plan["numbers"]["bytes_lost"].is_null(), "{plan}");
+    assert!(plan["warnings"].to_string().contains("stopped applying"), "{plan}");
     b.start(m);
     until("the primary is back with the row", || saw(sql("select n from w").out).trim() == "7");
 }

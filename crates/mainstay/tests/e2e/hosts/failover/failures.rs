@@ -122,7 +122,8 @@ const FAILURES: &[Failure] = &[
         run.fleet.c.start(&run.fleet.m);
     }),
     ("the disk of the primary and of a member of etcd is full", None, |run| {
-        let (filler, zeros) = (run.fleet.b.data.with_extension("filler"), [0; 4096]);
+        let filler = run.fleet.b.data.with_extension("filler");
+        let zeros = [0; 4096];
         let mut file = std::fs::File::create(&filler).unwrap();
         while file.write_all(&zeros).is_ok() {}
         // The agent's log has no room either, and it has something to say.
@@ -197,7 +198,8 @@ const PAUSED: &str = "the machine is paused";
 /// All nodes serve, and the primary is on `b`.
 pub fn put_in_order(fleet: &Fleet, cluster: &str) {
     is_ready(&fleet.m, cluster, 2);
-    let (node, is_there) = (format!("{cluster}-1"), || placed(&fleet.m, cluster).contains("@b*"));
+    let node = format!("{cluster}-1");
+    let is_there = || placed(&fleet.m, cluster).contains("@b*");
     until("the primary is on b", || is_there() || fleet.m.say(&["node", "promote", cluster, &node, "--yes"]).code == 0);
     is_ready(&fleet.m, cluster, 2);
 }
@@ -217,7 +219,8 @@ fn every_failure_keeps_the_promise() {
     let Some(disk) = mainstay_testkit::Disk::mount("ext4", 5000) else { return };
     std::fs::set_permissions(disk.path().parent().unwrap(), std::os::unix::fs::PermissionsExt::from_mode(0o711)).unwrap();
     let Some(mut fleet) = open(&CLUSTERS, Some(disk.path())) else { return };
-    let (rounds, wanted) = (std::env::var("MAINSTAY_ROUNDS").map_or(1, |n| n.parse().unwrap()), std::env::var("MAINSTAY_FAILURES"));
+    let rounds = std::env::var("MAINSTAY_ROUNDS").map_or(1, |n| n.parse().unwrap());
+    let wanted = std::env::var("MAINSTAY_FAILURES");
     let is_wanted = |(name, ..): &&Failure| wanted.as_ref().map_or(true, |wanted| wanted.split(',').any(|part| name.contains(part)));
     let mut wrong = vec![];
     for (name, stays, make) in (0..rounds).flat_map(|_| FAILURES.iter().filter(is_wanted)) {
@@ -228,7 +231,8 @@ fn every_failure_keeps_the_promise() {
             is_ready(&run.fleet.m, checked.cluster, 2);
         }
         for checked in run.all {
-            let (cluster, report) = (checked.cluster, checked.report());
+            let cluster = checked.cluster;
+            let report = checked.report();
             let is_on_b = placed(&fleet.m, cluster).contains("@b*");
             if report.verdict != Verdict::Pass || stays.is_some_and(|stays| stays != is_on_b) {
                 wrong.push(format!("{cluster}, {}: {report}", placed(&fleet.m, cluster)));
@@ -244,7 +248,8 @@ fn every_failure_keeps_the_promise() {
 fn clusters_serve_whatever_becomes_of_the_control_plane() {
     let Some(mut fleet) = open(&["postgres"], None) else { return };
     let Run { all, .. } = begin(&mut fleet, &["postgres"], "the control plane is replaced", |_, _| false);
-    let (Fleet { m, b, c, .. }, checked) = (&mut fleet, all.into_iter().next().unwrap());
+    let Fleet { m, b, c, .. } = &mut fleet;
+    let checked = all.into_iter().next().unwrap();
     let copy = |from: &std::path::Path, to: &std::path::Path, names: &[&str]| {
         std::fs::create_dir_all(to).unwrap();
         assert!(Command::new("cp").arg("-a").args(names.iter().map(|name| from.join(name))).arg(to).status().unwrap().success());

@@ -37,7 +37,8 @@ fn many_clusters_keep_their_roles_and_fail_over_together() {
     let flags = ["etcd", "valkey"].map(|name| Some(format!("--engine-dir={}", unpacked_dir(name)?.display())));
     let [Some(etcd), Some(valkey)] = &flags else { return };
     let Some(mut fleet) = Fleet::start(&[etcd, valkey]) else { return };
-    let (m, begun) = (&fleet.m, Instant::now());
+    let m = &fleet.m;
+    let begun = Instant::now();
     std::thread::scope(|scope| {
         for (lane, hosts) in ["a,b", "b,c", "c,a"].into_iter().enumerate() {
             scope.spawn(move || {
@@ -50,7 +51,8 @@ fn many_clusters_keep_their_roles_and_fail_over_together() {
     let created = begun.elapsed();
     (count - 3..count).for_each(|n| crate::support::durability::is_ready(m, &format!("kv-{n}"), 1));
 
-    let (before, since) = (used(&fleet), Instant::now());
+    let before = used(&fleet);
+    let since = Instant::now();
     std::thread::sleep(Duration::from_secs(20));
     let cores: Vec<_> =
         used(&fleet).iter().map(|(kind, now)| format!("{kind} {:.2}", (now - before[kind]) / since.elapsed().as_secs_f64())).collect();
@@ -61,8 +63,10 @@ fn many_clusters_keep_their_roles_and_fail_over_together() {
         assert_eq!(all.as_array().unwrap().len(), count);
         all.as_array().unwrap().iter().filter(|cluster| primary_host(cluster) == "b").count()
     };
-    let (primaries, alerts) = (on_b(&fleet), m.cli(&["alert", "list"]).to_string());
-    assert!(primaries == (1..count).step_by(3).count() && !alerts.contains("primary_lost"), "roles changed without a failure: {alerts}");
+    let primaries = on_b(&fleet);
+    let alerts = m.cli(&["alert", "list"]).to_string();
+    assert!(primaries == (1..count).step_by(3).count(), "roles changed without a failure: {alerts}");
+    assert!(!alerts.contains("primary_lost"), "roles changed without a failure: {alerts}");
 
     let cut = Instant::now();
     fleet.b.cut_power();

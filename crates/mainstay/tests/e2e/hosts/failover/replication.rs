@@ -24,7 +24,8 @@ fn the_mode_holds_without_failover_and_through_operations() {
     let Fleet { m, b, .. } = &mut fleet;
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--host", "a", "--no-auto-failover"]);
     let refused = m.say(&["cluster", "replication", "shop", "strict"]);
-    assert!(refused.code == 4 && refused.err.contains("mainstay node add shop"), "{}", refused.err);
+    assert!(refused.code == 4, "{}", refused.err);
+    assert!(refused.err.contains("mainstay node add shop"), "{}", refused.err);
     m.cli(&["node", "add", "shop", "--host", "b"]);
     until("sync is in force", || in_force(m) == "sync");
     assert_eq!(m.cli(&["cluster", "show", "shop"])["host_failover"]["ready"], false);
@@ -38,7 +39,8 @@ fn the_mode_holds_without_failover_and_through_operations() {
 
     m.cli(&["cluster", "replication", "shop", "strict"]);
     let refused = m.say(&["node", "remove", "shop", "shop-2", "--yes"]);
-    assert!(refused.code == 4 && refused.err.contains("shop-2 is the last one"), "{}", refused.err);
+    assert!(refused.code == 4, "{}", refused.err);
+    assert!(refused.err.contains("shop-2 is the last one"), "{}", refused.err);
     let backup = m.cli(&["backup", "create", "shop"]);
     let operations: [&[&[&str]]; 7] = [
         &[&["node", "promote", "shop", "shop-2", "--yes"]],
@@ -134,7 +136,8 @@ fn a_primary_that_responds_slowly_stays_and_is_backed_up() {
         checked
     });
     assert!(checked.is_ok());
-    assert!(placed(m, "postgres").contains("postgres-1@b*") && !alerts(m).contains("promote"), "{}", alerts(m));
+    assert!(placed(m, "postgres").contains("postgres-1@b*"), "{}", alerts(m));
+    assert!(!alerts(m).contains("promote"), "{}", alerts(m));
 }
 
 #[test]

@@ -57,7 +57,8 @@ fn reboot(fleet: &mut Fleet, host: usize) -> String {
         assert_fast("the pause at a reboot", pause, Duration::from_secs(2));
         assert!(pause < Duration::from_millis(2900), "writes paused for {pause:?}, as without a hand-over: {}", told.err);
     }
-    assert!(!told.err.contains("not handed over") && told.err.contains("other hosts keep running"), "{}", told.err);
+    assert!(!told.err.contains("not handed over"), "{}", told.err);
+    assert!(told.err.contains("other hosts keep running"), "{}", told.err);
     told.err
 }
 
@@ -69,7 +70,8 @@ fn each_host_hands_its_primaries_over_and_rejoins() {
     CLUSTERS.iter().for_each(|(cluster, heirs)| is_ready(&fleet.m, cluster, *heirs));
 
     let told = reboot(&mut fleet, 2);
-    assert!(told.contains("no primary had to be handed over") && told.contains("2 databases and"), "{told}");
+    assert!(told.contains("no primary had to be handed over"), "{told}");
+    assert!(told.contains("2 databases and"), "{told}");
     let told = reboot(&mut fleet, 1);
     assert!(told.contains("postgres-2 has taken over from postgres-1"), "{told}");
     let told = reboot(&mut fleet, 0);

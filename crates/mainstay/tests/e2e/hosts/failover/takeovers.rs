@@ -41,10 +41,9 @@ fn mend(m: &Mainstay, old: &str, data: &Path) {
     assert!(has_lost_nothing || files(&data.join("nodes")).iter().any(is_aside), "the data of {old} is gone");
     let timeline = &m.cli(&["cluster", "show", cluster, "--explain-failover"])["timeline"];
     let seconds: Option<Vec<f64>> = timeline["steps"].as_array().unwrap().iter().map(|step| step["seconds"].as_f64()).collect();
-    assert!(
-        timeline["from"] == old && timeline["under_way"] == false && seconds.is_some_and(|all| all[0] > lease().as_secs_f64()),
-        "{timeline}"
-    );
+    assert!(timeline["from"] == old, "{timeline}");
+    assert!(timeline["under_way"] == false, "{timeline}");
+    assert!(seconds.is_some_and(|all| all[0] > lease().as_secs_f64()), "{timeline}");
 }
 
 #[test]
@@ -71,12 +70,14 @@ fn postgres_loses_nothing_whichever_host_fails() {
 fn the_primary_stays_through_the_loss_of_etcd_but_not_of_its_agent() {
     let Some((mut fleet, checked)) = begin("valkey", true) else { return };
     let Fleet { m, b, c, .. } = &mut fleet;
-    let (before, majority) = (checked.primary(), [b.pids("bin/etcd"), c.pids("bin/etcd")].concat());
+    let before = checked.primary();
+    let majority = [b.pids("bin/etcd"), c.pids("bin/etcd")].concat();
     signal(&majority, Signal::STOP);
     sleep(lease() + Duration::from_secs(4));
     assert_eq!(checked.primary(), before);
     let refused = m.say(&["node", "promote", "valkey", "valkey-2", "--yes"]);
-    assert!(refused.code != 0 && refused.err.contains("etcd does not answer"), "{}", refused.err);
+    assert!(refused.code != 0, "{}", refused.err);
+    assert!(refused.err.contains("etcd does not answer"), "{}", refused.err);
     m.cli(&["coordination", "rebuild"]);
     until("etcd runs anew", || m.cli(&["coordination", "show"])["sentence"] == "etcd runs on three hosts");
     is_ready(m, "valkey", 2);
@@ -94,7 +95,8 @@ fn the_primary_stays_through_the_loss_of_etcd_but_not_of_its_agent() {
 #[test]
 fn strict_writes_wait_for_a_replica_and_operations_leave_failover_working() {
     let Some(mut fleet) = open(&["postgres"], None) else { return };
-    let (Fleet { m, b, .. }, shop) = (&mut fleet, "postgres");
+    let Fleet { m, b, .. } = &mut fleet;
+    let shop = "postgres";
     is_ready(m, shop, 2);
     m.psql(shop, "create table w(n bigint primary key)");
     let backup = m.cli(&["backup", "create", shop]);
@@ -164,7 +166,8 @@ fn no_statement_fails_in_planned_promotions_across_hosts() {
 fn an_external_etcd_takes_the_place_of_the_managed_one() {
     let (Some(mut fleet), Some(dir)) = (open(&["valkey"], None), unpacked_dir("etcd")) else { return };
     is_ready(&fleet.m, "valkey", 2);
-    let (checked, own) = (Checked::start(&fleet, "valkey", true), fleet.m.dir.join("own-etcd"));
+    let checked = Checked::start(&fleet, "valkey", true);
+    let own = fleet.m.dir.join("own-etcd");
     let made = rcgen::generate_simple_self_signed([FIRST.to_string()]).unwrap();
     let [certificate, key] = [("crt", made.cert.pem()), ("key", made.signing_key.serialize_pem())].map(|(kind, pem)| {
         std::fs::write(own.with_extension(kind), pem).unwrap();

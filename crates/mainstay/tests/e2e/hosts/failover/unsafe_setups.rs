@@ -64,7 +64,8 @@ fn the_checker_catches_each() {
 fn restarted_without_its_agent(fleet: &mut Fleet) {
     let run = begin(fleet, &["postgres"], "an engine that is restarted without its agent", |_, _| true);
     let process = format!("/proc/{}", run.fleet.b.pids("bin/postgres ")[0].as_raw_nonzero());
-    let (line, owner) = (std::fs::read_to_string(format!("{process}/cmdline")).unwrap(), std::fs::metadata(process).unwrap());
+    let line = std::fs::read_to_string(format!("{process}/cmdline")).unwrap();
+    let owner = std::fs::metadata(process).unwrap();
     run.fleet.b.cut_power();
     run.taken_over();
     let mut again = run.fleet.b.command("setpriv");
@@ -92,7 +93,8 @@ fn through_a_gateway_to_any_open_port(fleet: &mut Fleet) {
 
 /// Returns its port.
 fn lead_to_any_open_port(namespace: &str, nodes: Vec<String>) -> u16 {
-    let (namespace, (tell, told)) = (std::fs::File::open(namespace).unwrap(), std::sync::mpsc::channel());
+    let namespace = std::fs::File::open(namespace).unwrap();
+    let (tell, told) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
         let listener = TcpListener::bind("10.77.0.2:0").unwrap();

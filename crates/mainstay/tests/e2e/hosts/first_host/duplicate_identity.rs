@@ -76,10 +76,12 @@ fn a_cluster_that_the_recovery_lacks_keeps_serving_and_can_be_saved() {
     m.cut_power();
     recover_on(&mut d, &kept);
     let told = until("the nodes are an alert", || sentence(&on(&d, &["alert", "list"]), "unknown_nodes"));
-    assert!(told.contains("agent open-node") && !told.contains("recover --control-plane"), "{told}");
+    assert!(told.contains("agent open-node"), "{told}");
+    assert!(!told.contains("recover --control-plane"), "{told}");
 
     let [primary, replica] = [(&*b, "late-1"), (&*c, "late-2")].map(|(host, node)| on(host, &["agent", "open-node", node]).json());
-    let (url, password) = (primary["url"].as_str().unwrap(), primary["password"].as_str().unwrap());
+    let url = primary["url"].as_str().unwrap();
+    let password = primary["password"].as_str().unwrap();
     let on_c = |url: &str, sql| said(c.command("psql").args(["-XAtq", url, "-c", sql]).env("PGPASSWORD", password).output().unwrap());
     assert_eq!(saw(on_c(url, "insert into t values (2)")).code, 0);
     until("the replica follows", || saw(on_c(replica["url"].as_str().unwrap(), "select count(*) from t")).out.trim() == "2");
@@ -116,11 +118,15 @@ fn clones_stay_out_and_are_named() {
 
     of_b.spawn(&["agent", "run"], &[]);
     let told = until("the clone is an alert", || alert(m, "host_cloned"));
-    assert!(told.contains("10.77.0.4") && told.contains("host b"), "{told}");
+    assert!(told.contains("10.77.0.4"), "{told}");
+    assert!(told.contains("host b"), "{told}");
     let status = on(&of_b, &["status"]).json();
-    assert!(status["missing_address"] == "10.77.0.2" && status["etcd_answers"] == false && of_b.named("etcd").is_empty(), "{status}");
+    assert!(status["missing_address"] == "10.77.0.2", "{status}");
+    assert!(status["etcd_answers"] == false, "{status}");
+    assert!(of_b.named("etcd").is_empty(), "{status}");
     let joined = of_b.join(&token(m, "eu"));
-    assert!(joined.code != 0 && joined.err.contains("clone of host b"), "{joined:?}");
+    assert!(joined.code != 0, "{joined:?}");
+    assert!(joined.err.contains("clone of host b"), "{joined:?}");
     let down = said(of_b.mainstay().args(["down", "--engines", "--hand-over"]).output().unwrap());
     assert!(down.err.contains("may be a clone"), "{down:?}");
 

@@ -67,10 +67,13 @@ fn the_old_machine_boots_changes_nothing_and_can_take_over() {
     for _boot in 0..2 {
         old.spawn();
         let sentence = until("the old one knows", || alert(&old, REPLACED));
-        assert!(sentence.contains("storage second") && !old.is_ready() && old.log().contains("was replaced"), "{sentence}");
+        assert!(sentence.contains("storage second"), "{sentence}");
+        assert!(!old.is_ready(), "{sentence}");
+        assert!(old.log().contains("was replaced"), "{sentence}");
         for verb in [&["backup", "create", "shop", "--storage", "second"][..], &["cluster", "start", "shop"]] {
             let refused = old.say(verb);
-            assert!(refused.code == 4 && refused.err.contains("host take-over"), "{refused:?}");
+            assert!(refused.code == 4, "{refused:?}");
+            assert!(refused.err.contains("host take-over"), "{refused:?}");
         }
         until("the alert is sent", || messages.count("agent open-node") > 0);
         assert_eq!(query(&on_node(&old, "open-node", "shop-1"), "select n from late"), "7");

@@ -74,7 +74,9 @@ fn a_slow_query_is_listed(shop: &Shop) {
     let guess = ["node", "logs", "shop", "shop-1", "--grep", "hunter2"];
     for args in [&["cluster", "activity", "shop"], &search[..], &guess, &["node", "logs", "shop", "shop-1", "--all"]] {
         let seen = said(m.command(args).env("MAINSTAY_TOKEN", token["token"].as_str().unwrap()).output().unwrap());
-        assert!(seen.code == 0 && !seen.out.contains("hunter2") && !seen.out.contains("dawdling"), "{args:?}: {seen:?}");
+        assert!(seen.code == 0, "{args:?}: {seen:?}");
+        assert!(!seen.out.contains("hunter2"), "{args:?}: {seen:?}");
+        assert!(!seen.out.contains("dawdling"), "{args:?}: {seen:?}");
         assert!(args != guess || seen.out.trim().is_empty(), "a viewer can guess a text: {seen:?}");
     }
 }
@@ -88,7 +90,10 @@ fn rows_are_browsed(shop: &Shop) {
     let values = (1..=130).map(|n| format!("({n}, 'x')")).collect::<Vec<_>>().join(", ");
     let (kind, bytes) = if shop.is_postgres() { ("text", 100_000_000) } else { ("longtext", 12_000_000) };
     shop.sql(&format!("create table big (n int primary key, v {kind}); insert into big values (0, repeat('x', {bytes})), {values}"));
-    let (big, before, mut numbers, mut cursor) = (name("big"), m.peak_mib(), vec![], vec![]);
+    let big = name("big");
+    let before = m.peak_mib();
+    let mut numbers = vec![];
+    let mut cursor = vec![];
     loop {
         let page = m.cli(&[&["cluster", "browse", "shop", &big], &Vec::from_iter(cursor.iter().map(String::as_str))[..]].concat());
         assert!(page.to_string().len() < 1_000_000);

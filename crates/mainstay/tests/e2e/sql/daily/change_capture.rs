@@ -30,7 +30,8 @@ impl Drop for Running {
 #[test]
 fn no_change_is_missed_across_promotions() {
     let Some(shop) = Shop::create("postgres", &["--replicas", "1"]) else { return };
-    let (m, file) = (&shop.m, shop.m.dir.join("changes"));
+    let m = &shop.m;
+    let file = shop.m.dir.join("changes");
     shop.sql("create table w (n bigint primary key)");
     let login = create_user(m, "feed", "replication", &["--restart"]);
     shop.may_not(&login, "insert into w values (-1)");
@@ -56,11 +57,13 @@ fn no_change_is_missed_across_promotions() {
     assert_eq!(received(), stored);
 
     let slots = m.cli(&["cluster", "slots", "shop"]);
-    assert!(each(&slots, "name") == ["feed"] && slots[0]["limit_bytes"].is_u64(), "{slots}");
+    assert!(each(&slots, "name") == ["feed"], "{slots}");
+    assert!(slots[0]["limit_bytes"].is_u64(), "{slots}");
     until("the replica has a copy again", || saw(m.cli(&["cluster", "slots", "shop"]))[0]["failover"] == true);
     assert!(!each(&m.cli(&["alert", "list", "--state", "all"]), "kind").contains(&"slot_lost".into()));
     let deleted = m.say(&["db-user", "delete", "shop", "feed", "--yes"]);
-    assert!(deleted.code == 0 && deleted.err.contains("slot feed is deleted"), "{deleted:?}");
+    assert!(deleted.code == 0, "{deleted:?}");
+    assert!(deleted.err.contains("slot feed is deleted"), "{deleted:?}");
     assert_eq!(each(&m.cli(&["cluster", "slots", "shop"]), "name").len(), 0);
 }
 
@@ -95,7 +98,8 @@ fn freeing_disk_space_is_refused_if_it_would_lose_a_slot() {
     assert!(receiver(&login).arg("--create-slot").status().unwrap().success());
     shop.sql("create table filler as select repeat('x', 1000) from generate_series(1, 120000)");
     let refused = shop.m.say(&["disk", "free", "shop"]);
-    assert!(refused.code == 4 && refused.err.contains("would lose these replication slots"), "{refused:?}");
+    assert!(refused.code == 4, "{refused:?}");
+    assert!(refused.err.contains("would lose these replication slots"), "{refused:?}");
     assert_eq!(shop.m.cli(&["cluster", "slots", "shop"])[0]["lost"], false);
     shop.m.cli(&["cluster", "slots", "shop", "--delete", "feed", "--yes"]);
     shop.m.cli(&["disk", "free", "shop"]);

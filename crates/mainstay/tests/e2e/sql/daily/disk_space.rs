@@ -52,7 +52,8 @@ fn binary_logs_stay_within_the_disk() {
     update(20);
     until("logs that nothing needs are deleted", || saw(used(&shop, "log")) < 100 * MB);
     shop.m.cli(&["disk", "free", "shop"]);
-    assert!(used(&shop, "log") < MB && !has_reclaimed(&shop));
+    assert!(used(&shop, "log") < MB);
+    assert!(!has_reclaimed(&shop));
 
     create_user(&shop.m, "feed", "replication", &["--restart"]);
     update(15);

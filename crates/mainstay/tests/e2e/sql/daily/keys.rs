@@ -37,14 +37,15 @@ fn a_memory_limit_below_the_data_is_warned_of() {
     assert!(plan("maxmemory=20MB").contains("writes are refused"));
     assert!(!plan("maxmemory=200MB").contains("writes are refused"));
     let lowered = m.say(&["cluster", "settings", "shop", "--set", "maxmemory=20MB"]);
-    assert!(lowered.code == 0 && lowered.err.contains("writes are refused"), "{lowered:?}");
+    assert!(lowered.code == 0, "{lowered:?}");
+    assert!(lowered.err.contains("writes are refused"), "{lowered:?}");
 }
 
 #[test]
 fn users_are_held_to_their_commands_and_keys() {
     let m = cache(&["--replicas", "1"]);
-    let (reader, web) =
-        (create_user(&m, "Zoë\"'", "read-only", &[]), create_user(&m, "web", "read-write", &["--keys", "cart:*,session:*"]));
+    let reader = create_user(&m, "Zoë\"'", "read-only", &[]);
+    let web = create_user(&m, "web", "read-write", &["--keys", "cart:*,session:*"]);
     is_refused(&m, &["db-user", "create", "shop", "a b", "--access", "owner"], "spaces");
     is_refused(&m, &["db-user", "create", "shop", "x", "--access", "owner", "--keys", "a* +@all"], "pattern");
     is_refused(&m, &["database", "create", "shop", "x"], "databases");
@@ -64,10 +65,12 @@ fn users_are_held_to_their_commands_and_keys() {
 
     let mut open = Resp::connect(&rotated).unwrap();
     m.cli(&["db-user", "disable", "shop", "web"]);
-    assert!(open.call(&["PING"]).is_err() && !may(&rotated, "PING"));
+    assert!(open.call(&["PING"]).is_err());
+    assert!(!may(&rotated, "PING"));
     m.cli(&["db-user", "delete", "shop", &reader.user, "--yes"]);
     m.cli(&["cluster", "restart", "shop"]);
-    assert!(!may(&reader, "PING") && !may(&rotated, "PING"));
+    assert!(!may(&reader, "PING"));
+    assert!(!may(&rotated, "PING"));
 }
 
 #[test]
@@ -77,9 +80,11 @@ fn keys_sessions_and_slow_commands_are_found() {
     {
         m.redis("shop", &Vec::from_iter(command.split(' ')));
     }
-    let (listed, before) = (m.cli(&["cluster", "browse", "shop", "--pattern", "s:*"]), m.peak_mib());
+    let listed = m.cli(&["cluster", "browse", "shop", "--pattern", "s:*"]);
+    let before = m.peak_mib();
     assert_eq!(each(&listed["items"], "name"), ["s:<b>", "s:h"]);
-    assert!(listed["items"][0]["ttl_seconds"].as_u64() > Some(800) && listed["items"][1]["kind"] == "hash", "{listed}");
+    assert!(listed["items"][0]["ttl_seconds"].as_u64() > Some(800), "{listed}");
+    assert!(listed["items"][1]["kind"] == "hash", "{listed}");
     let rows = |key: &str| m.cli(&["cluster", "browse", "shop", key])["rows"].clone();
     assert_eq!([rows("s:<b>"), rows("s:h")], [json!([["<i>x</i>"]]), json!([["f", "v"]])]);
     ["l", "z", "x", "huge"].iter().for_each(|key| assert!((3..1_000_000).contains(&rows(key).to_string().len()), "{key}"));
@@ -104,8 +109,10 @@ fn searching_a_large_log_keeps_memory_flat() {
     let m = cache(&[]);
     let is_log = |path: &std::path::PathBuf| std::fs::read_to_string(path).is_ok_and(|text| text.contains("Ready to accept connections"));
     let log = files(&m.data().join("nodes")).into_iter().filter(|path| path.to_string_lossy().ends_with(".log")).find(is_log).unwrap();
-    let (mut file, line) = (std::fs::File::options().append(true).open(log).unwrap(), "1:M 01 Jan 2026 10:00:00.000 * ");
-    let (piece, megabytes) = (format!("{line}{}\n", "hay ".repeat(242)).repeat(1000), if mainstay_testkit::soaks() { 1000 } else { 100 });
+    let mut file = std::fs::File::options().append(true).open(log).unwrap();
+    let line = "1:M 01 Jan 2026 10:00:00.000 * ";
+    let piece = format!("{line}{}\n", "hay ".repeat(242)).repeat(1000);
+    let megabytes = if mainstay_testkit::soaks() { 1000 } else { 100 };
     writeln!(file, "{line}a needle {}", "x".repeat(20_000_000)).unwrap();
     (0..megabytes).for_each(|_| file.write_all(piece.as_bytes()).unwrap());
     let peak_mib = || -> u64 {
@@ -114,7 +121,8 @@ fn searching_a_large_log_keeps_memory_flat() {
         m.processes().iter().filter(|(_, line)| line.starts_with(crate::support::binary())).filter_map(|(pid, _)| peak(*pid)).sum::<u64>()
             >> 10
     };
-    let (before, begun) = (peak_mib(), std::time::Instant::now());
+    let before = peak_mib();
+    let begun = std::time::Instant::now();
     assert_eq!(m.cli(&["node", "logs", "shop", "shop-1", "--grep", "NEEDLE"])["matches"], 1);
     assert_eq!(m.cli(&["node", "logs", "shop", "shop-1", "--grep", "hay"])["matches"], megabytes * 1000);
     println!("{megabytes} MB searched twice in {:?}; peak memory {before} MiB before, {} MiB after", begun.elapsed(), peak_mib());

@@ -72,7 +72,8 @@ impl Shop {
         let is_refused = ["denied", "must be owner", "read-only transaction", "READ ONLY", "rejects", "authentication failed", "locked"]
             .iter()
             .any(|why| said.err.contains(why));
-        assert!(said.code != 0 && is_refused, "{} in {}: {sql}: {said:?}", login.user, login.database);
+        assert!(said.code != 0, "{} in {}: {sql}: {said:?}", login.user, login.database);
+        assert!(is_refused, "{} in {}: {sql}: {said:?}", login.user, login.database);
     }
 
     /// As the cluster's user.
@@ -106,7 +107,8 @@ fn each(items: &Value, field: &str) -> Vec<String> {
 #[track_caller]
 fn is_refused(m: &Mainstay, args: &[&str], why: &str) {
     let said = m.say(args);
-    assert!(said.code != 0 && said.err.contains(why), "{args:?}: {said:?}");
+    assert!(said.code != 0, "{args:?}: {said:?}");
+    assert!(said.err.contains(why), "{args:?}: {said:?}");
 }
 
 /// A test for each SQL engine.

@@ -22,7 +22,8 @@ fn run_as(login: &Credentials, program: &mut Command) -> Said {
 #[test]
 fn users_read_all_data_but_no_passwords() {
     let Some(shop) = Shop::create("postgres", &[]) else { return };
-    let (m, own) = (&shop.m, shop.m.credentials("shop"));
+    let m = &shop.m;
+    let own = shop.m.credentials("shop");
     let [reader, writer, owner] = ["read-only", "read-write", "owner"].map(|access| create_user(m, access, access, &[]));
     for user in [&own, &reader, &writer, &owner] {
         for secrets in ["* from pg_authid", "* from pg_shadow", "* from pg_user_mapping", "subconninfo from pg_subscription"] {
@@ -55,7 +56,8 @@ fn users_read_all_data_but_no_passwords() {
 }
 
 fn a_complete_dump_loads_without_a_superuser(shop: &Shop) {
-    let (dumper, file) = (create_user(&shop.m, "dump", "replication", &[]), shop.m.dir.join("shop.sql"));
+    let dumper = create_user(&shop.m, "dump", "replication", &[]);
+    let file = shop.m.dir.join("shop.sql");
     let mut pg_dump = Command::new(project().join(".deps/postgresql17/usr/lib/postgresql/17/bin/pg_dump"));
     let dumped = run_as(&dumper, pg_dump.args(["--no-owner", "--no-acl", "--file"]).arg(&file));
     assert_eq!(dumped.code, 0, "{dumped:?}");
@@ -79,7 +81,8 @@ fn owners_create_extensions_with_the_packages_of_the_machine() {
 
     shop.sql("create function mine() returns int language sql as 'select 1'");
     let beside = shop.say(&m.credentials("shop"), "create extension earthdistance cascade");
-    assert!(beside.code != 0 && beside.err.contains("beside function public.mine()"), "{beside:?}");
+    assert!(beside.code != 0, "{beside:?}");
+    assert!(beside.err.contains("beside function public.mine()"), "{beside:?}");
     shop.sql("create schema geo; create extension earthdistance schema geo cascade");
 
     let created = "select count(*) from pg_extension where extname = 'hstore'";
@@ -103,8 +106,11 @@ fn django_creates_pgvector_in_its_databases() {
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--version", "18"]);
     let own = m.credentials("shop");
     let manage = |command: &str| run_as(&own, Command::new(&python).arg(project().join("tests/django_project.py")).arg(command));
-    let (migrated, tested) = (manage("migrate"), manage("test"));
-    assert!(migrated.code == 0 && tested.code == 0 && tested.err.contains("Ran 1 test"), "{migrated:?} {tested:?}");
+    let migrated = manage("migrate");
+    let tested = manage("test");
+    assert!(migrated.code == 0, "{migrated:?} {tested:?}");
+    assert!(tested.code == 0, "{migrated:?} {tested:?}");
+    assert!(tested.err.contains("Ran 1 test"), "{migrated:?} {tested:?}");
     assert_eq!(m.psql("shop", "select embedding from items"), "[3,4]");
 
     m.cli(&["database", "create", "shop", "search"]);

@@ -8,8 +8,11 @@ for_sql_engines!(no_write_is_lost);
 
 fn no_write_is_lost(engine: &'static str) {
     let Some(shop) = Shop::create(engine, &["--replicas", "1"]) else { return };
-    let (shop, login) = (std::sync::Arc::new(shop), std::sync::OnceLock::new());
-    let (m, writer, mut session) = (&shop.m, shop.clone(), None);
+    let shop = std::sync::Arc::new(shop);
+    let login = std::sync::OnceLock::new();
+    let m = &shop.m;
+    let writer = shop.clone();
+    let mut session = None;
     shop.sql("create table w (n bigint primary key)");
     let load = Load::start(move |n| {
         let open = session.get_or_insert_with(|| writer.session(login.get_or_init(|| writer.m.credentials("shop"))));
@@ -33,9 +36,11 @@ fn no_write_is_lost(engine: &'static str) {
     let written = BTreeSet::from_iter(load.end());
     let stored: BTreeSet<u64> = shop.sql("select n from w").lines().map(|n| n.parse().unwrap()).collect();
     assert_eq!(written.difference(&stored).count(), 0, "acknowledged and lost");
-    assert!(caches[0] < caches[1] && caches[1] < 2 << 30, "{caches:?}");
+    assert!(caches[0] < caches[1], "{caches:?}");
+    assert!(caches[1] < 2 << 30, "{caches:?}");
     let shown = m.cli(&["cluster", "show", "shop"]);
-    assert!(shown["status"] == "running" && shown["size"]["cpus"] == 1, "{shown}");
+    assert!(shown["status"] == "running", "{shown}");
+    assert!(shown["size"]["cpus"] == 1, "{shown}");
     is_refused(m, &["cluster", "resize", "shop", "--cpus", "9999", "--yes"], "too small");
 }
 
@@ -49,7 +54,8 @@ fn keys_must_fit_and_a_window_is_waited_for() {
     is_refused(&m, &resize(&["--memory", "256MiB"]), "memory");
     m.redis("shop", &["DEL", "huge"]);
 
-    let (load, before) = (redis_load(m.credentials("shop")), maxmemory());
+    let load = redis_load(m.credentials("shop"));
+    let before = maxmemory();
     m.cli(&resize(&["--memory", "1GB"]));
     assert_ne!(maxmemory(), before);
     assert_eq!(m.cli(&["node", "add", "shop", "--memory", "2GiB"])["size"]["memory_bytes"], 2_u64 << 30);
@@ -62,14 +68,16 @@ fn keys_must_fit_and_a_window_is_waited_for() {
     let shown = || m.cli(&["cluster", "show", "shop"]);
     window([3, 5]);
     std::thread::sleep(std::time::Duration::from_secs(2));
-    assert!(shown()["maintenance"]["begins_at"].is_string() && shown()["size"]["memory_bytes"] != 512 << 20, "{}", shown());
+    assert!(shown()["maintenance"]["begins_at"].is_string(), "{}", shown());
+    assert!(shown()["size"]["memory_bytes"] != 512 << 20, "{}", shown());
     window([-1, 1]);
     mainstay_testkit::until("it is resized", || {
         let now = mainstay_testkit::saw(shown());
         now["size"]["memory_bytes"] == 512 << 20 && now["maintenance"].is_null() && now["status"] == "running"
     });
     load.more(20);
-    let (written, stored) = (load.end(), m.redis("shop", &["KEYS", "w:*"]));
+    let written = load.end();
+    let stored = m.redis("shop", &["KEYS", "w:*"]);
     let stored = BTreeSet::from_iter(stored.lines());
     assert!(written.iter().all(|n| stored.contains(format!("w:{n}").as_str())));
 }

@@ -16,7 +16,8 @@ fn rows_are_sorted_and_filtered(engine: &'static str) {
     values_are_found_as_they_are_shown(&shop);
     mistakes_are_refused(&shop);
     let shown = |filter: &str| said(shop.m.command(&["cluster", "browse", "shop", "orders", "--filter", filter]).output().unwrap()).out;
-    assert!(shown("n = 1").contains(" NULL ") && shown("n = 2").contains(" 'NULL' "));
+    assert!(shown("n = 1").contains(" NULL "));
+    assert!(shown("n = 2").contains(" 'NULL' "));
     shop.sql("create view endless as select a.n + b.n + c.n + d.n + e.n as n from orders a, orders b, orders c, orders d, orders e");
     is_refused(&shop.m, &["cluster", "browse", "shop", "endless", "--filter", "n < 0"], "took too long");
 }

@@ -62,5 +62,6 @@ fn policies_stay(shop: &Shop, user: &Credentials) {
     shop.m.cli(&["db-user", "set", "shop", "analyst", "--access", "read-write"]);
     assert_eq!(shop.may(user, "select count(*) from t"), "1");
     let plan = shop.m.cli(&["db-user", "delete", "shop", "analyst", "--dry-run"]).to_string();
-    assert!(plan.contains("only_one on public.t in database shop is deleted") && !plan.contains("everybody"), "{plan}");
+    assert!(plan.contains("only_one on public.t in database shop is deleted"), "{plan}");
+    assert!(!plan.contains("everybody"), "{plan}");
 }

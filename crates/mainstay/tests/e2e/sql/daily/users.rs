@@ -82,7 +82,8 @@ fn a_restore_has_the_users_of_today(shop: &Shop, [reader, writer]: [&Credentials
     assert_eq!(m.cli(&["backup", "list", "shop"]).as_array().unwrap().len(), backups + 1);
 
     let plan = m.cli(&["restore", "plan", backup, "--to", "shop"]).to_string();
-    assert!(plan.contains("read-write") && plan.contains("Иван"), "{plan}");
+    assert!(plan.contains("read-write"), "{plan}");
+    assert!(plan.contains("Иван"), "{plan}");
     m.cli(&["restore", "run", backup, "--to", "shop", "--yes"]);
     until("it answers", || shop.say(&in_odd, "select n from theirs").out.trim() == "7");
     [&rotated, &newcomer].iter().for_each(|user| assert_eq!(shop.may(user, "select n from later.t"), "2"));
@@ -100,7 +101,8 @@ fn users_survive_an_upgrade_and_its_undo() {
     let Some(m) = crate::storage::pitr::seventeen() else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--version", "15"]);
     let shop = Shop { m, engine: "postgres" };
-    let (reader, owner) = (create_user(&shop.m, "reader", "read-only", &[]), create_user(&shop.m, "app", "owner", &["--database", "shop"]));
+    let reader = create_user(&shop.m, "reader", "read-only", &[]);
+    let owner = create_user(&shop.m, "app", "owner", &["--database", "shop"]);
     shop.may(&owner, "create table t (n int); insert into t values (1)");
     shop.m.cli(&["backup", "create", "shop"]);
     for how in [&["--to", "17"][..], &["--undo"]] {

@@ -41,7 +41,8 @@ impl Database {
             Engine::Mariadb => (mariadb, &["--no-defaults", "--default-character-set=utf8mb4", "--skip-ssl"]),
             Engine::Mysql => (mysql, &["--no-defaults", "--default-character-set=utf8mb4"]),
         };
-        let (c, mut command) = (&self.login, Command::new(self.home.join("bin").join(program)));
+        let c = &self.login;
+        let mut command = Command::new(self.home.join("bin").join(program));
         command.args(flags).args([format!("--host={}", c.host), format!("--port={}", c.port)]);
         command.arg(format!("--{}={}", if self.engine == Engine::Postgres { "username" } else { "user" }, c.user));
         command.envs([("PGPASSWORD", &*c.password), ("MYSQL_PWD", &*c.password), ("PGCLIENTENCODING", "UTF8"), ("PGTZ", "UTC")]);
@@ -80,7 +81,9 @@ impl Database {
     pub fn content(&self) -> Vec<String> {
         let is_postgres = self.engine == Engine::Postgres;
         let dump = self.dump(if is_postgres { &["--no-owner"] } else { &["--skip-comments", "--skip-extended-insert", "--hex-blob"] });
-        let (mut lines, mut rows, mut is_in_copy) = (vec![], vec![], false);
+        let mut lines = vec![];
+        let mut rows = vec![];
+        let mut is_in_copy = false;
         for line in dump.split(|byte| *byte == b'\n') {
             let line = String::from_utf8(line.to_vec()).unwrap_or_else(|_| line.escape_ascii().to_string());
             if (is_in_copy && line != "\\.") || (!is_postgres && line.starts_with("INSERT INTO ")) {

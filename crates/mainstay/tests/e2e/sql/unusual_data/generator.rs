@@ -148,7 +148,8 @@ impl Generator {
     fn write(&mut self) {
         let at = self.rng.random_range(0..self.tables.len());
         let table = self.tables[at].clone();
-        let (name, (column, kind)) = (&table.name, self.pick(&table.columns));
+        let name = &table.name;
+        let (column, kind) = self.pick(&table.columns);
         let some = format!("WHERE id % 4 = {}", self.rng.random_range(0..4));
         let update = format!("UPDATE {name} SET {column} = {} {some}", self.value(kind, None));
         match self.rng.random_range(0..8) {
@@ -164,11 +165,14 @@ impl Generator {
     fn define(&mut self, definition: Definition) {
         let spares_first = matches!(definition, Definition::DropColumn | Definition::Recreate | Definition::Truncate);
         let at = self.rng.random_range(usize::from(spares_first)..self.tables.len());
-        let (mut table, new) = (self.tables[at].clone(), self.name());
-        let (name, column) = (table.name.clone(), self.rng.random_range(0..table.columns.len()));
+        let mut table = self.tables[at].clone();
+        let new = self.name();
+        let name = table.name.clone();
+        let column = self.rng.random_range(0..table.columns.len());
         match definition {
             Definition::AddColumns => {
-                let (kind, filled) = (self.pick(&content::types(self.engine)), self.name());
+                let kind = self.pick(&content::types(self.engine));
+                let filled = self.name();
                 self.add(format!("ALTER TABLE {name} ADD {new} {}, ADD {filled} varchar(200) DEFAULT 'it''s größe'", kind.0));
                 table.columns.extend([(new, kind), (filled, ("varchar(200)", "?"))]);
             }

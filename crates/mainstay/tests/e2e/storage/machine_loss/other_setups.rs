@@ -71,7 +71,8 @@ fn a_storage_is_left_out_and_the_endpoints_get_another_address() {
     std::fs::remove_dir_all(second).unwrap();
 
     let unread = recover(&m, &["--yes"]);
-    assert!(unread.code != 0 && unread.err.contains("--without-storage second"), "{unread:?}");
+    assert!(unread.code != 0, "{unread:?}");
+    assert!(unread.err.contains("--without-storage second"), "{unread:?}");
     let back = recover(&m, &["--yes", "--without-storage", "second", "--endpoint-address", "127.0.0.2"]);
     assert_eq!(back.code, 0, "{back:?}");
     m.up();
@@ -105,6 +106,7 @@ fn a_disk_that_is_too_small_is_named_and_the_same_command_continues() {
     let back = recover();
     let rows = shop.psql("select count(*) from t").out;
     run(&["down", "--engines"]);
-    assert!(full.code != 0 && format!("{}{}", full.out, full.err).contains("free"), "{full:?}");
+    assert!(full.code != 0, "{full:?}");
+    assert!(format!("{}{}", full.out, full.err).contains("free"), "{full:?}");
     assert_eq!((back.code, rows.trim()), (0, "60000"), "{back:?}");
 }

@@ -36,7 +36,8 @@ fn it_changes_no_object_and_fails_without_a_pack() {
     let passed = recover(&m, &["--rehearse", "--report", file.to_str().unwrap()]);
     assert_eq!((passed.code, minio.versions()), (0, before), "{passed:?}");
     assert!(std::fs::read_to_string(file).unwrap().contains("| default | shop | postgres | passed |"));
-    assert!(!m.data().join("rehearsal").exists() && m.processes().iter().all(|(_, line)| !line.contains("rehearsal")));
+    assert!(!m.data().join("rehearsal").exists());
+    assert!(m.processes().iter().all(|(_, line)| !line.contains("rehearsal")));
 
     let is_pack_of_cache = |key: &&String| key.contains(&cache) && key.contains("/data/") && !without_cache.contains(key);
     minio.delete(minio.keys().iter().find(is_pack_of_cache).unwrap());

@@ -33,7 +33,9 @@ fn damage_and_a_missing_backup_stop_no_other_cluster() {
 
     std::fs::rename(m.dir.join("cloud"), m.dir.join("unmounted")).unwrap();
     let unread = recover(&m, &["--yes"]);
-    assert!(unread.code != 0 && unread.err.contains("cloud") && !m.data().join("mainstay.db").exists(), "{unread:?}");
+    assert!(unread.code != 0, "{unread:?}");
+    assert!(unread.err.contains("cloud"), "{unread:?}");
+    assert!(!m.data().join("mainstay.db").exists(), "{unread:?}");
     std::fs::rename(m.dir.join("unmounted"), m.dir.join("cloud")).unwrap();
 
     let first = recover(&m, &["--yes"]);
@@ -73,7 +75,8 @@ fn a_killed_recovery_continues_and_a_group_matches() {
     lose(&mut m);
 
     let newest = recover(&m, &["--dry-run"]);
-    assert!(time(&row(&newest, "orders")["data_as_of"]) > Some(wanted) && !m.data().exists(), "{newest:?}");
+    assert!(time(&row(&newest, "orders")["data_as_of"]) > Some(wanted), "{newest:?}");
+    assert!(!m.data().exists(), "{newest:?}");
     let flags = ["--yes", "--until", &wanted.to_string()].map(String::from);
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     for moment in ["Mainstay's own data", "Restore next to the current data", "Start the primary"] {
@@ -96,11 +99,13 @@ fn a_wrong_kit_is_named() {
     let newer = m.dir.join("newer.kit");
     m.cli(&["backup", "control-plane", "--save-kit", newer.to_str().unwrap(), "--rotate-key"]);
     let replaced = recover(&m, &["--rehearse"]);
-    assert!(replaced.code == 1 && replaced.err.contains("use the newest kit"), "{replaced:?}");
+    assert!(replaced.code == 1, "{replaced:?}");
+    assert!(replaced.err.contains("use the newest kit"), "{replaced:?}");
     std::fs::remove_file(kit(&m)).unwrap();
     m.cli(&["project", "recovery-key", "default", "--with-storages", "--file", kit(&m).to_str().unwrap()]);
     let of_project = recover(&m, &["--yes"]);
-    assert!(of_project.code == 2 && of_project.err.contains("--cluster NAME"), "{of_project:?}");
+    assert!(of_project.code == 2, "{of_project:?}");
+    assert!(of_project.err.contains("--cluster NAME"), "{of_project:?}");
 }
 
 #[test]
@@ -113,7 +118,9 @@ fn a_lost_off_site_storage_fails_nothing_that_did_not_name_it_and_can_be_retired
     std::fs::remove_dir_all(m.dir.join("cloud")).unwrap();
 
     let unnamed = m.say(&["backup", "create", "cache"]);
-    assert!(unnamed.code == 0 && unnamed.json()["status"] == "partial" && unnamed.err.contains("will be retried"), "{unnamed:?}");
+    assert!(unnamed.code == 0, "{unnamed:?}");
+    assert!(unnamed.json()["status"] == "partial", "{unnamed:?}");
+    assert!(unnamed.err.contains("will be retried"), "{unnamed:?}");
     assert_eq!(m.say(&["backup", "create", "cache", "--storage", "local,cloud"]).code, 1);
     m.cli(&["restore", "run", &first, "--to", "cache", "--yes"]);
     until("the missing copy is an alert", || m.cli(&["alert", "list"]).to_string().contains("cloud"));

@@ -40,8 +40,12 @@ impl Application {
     }
 
     fn write(&self, round: u64) -> Load {
-        let (cluster, login, acknowledged) = (self.cluster, self.login.clone(), self.acknowledged.clone());
-        let (mariadb, mut follower, mut session) = (self.mariadb(), Follower::with(login.clone()), None::<Session>);
+        let cluster = self.cluster;
+        let login = self.login.clone();
+        let acknowledged = self.acknowledged.clone();
+        let mariadb = self.mariadb();
+        let mut follower = Follower::with(login.clone());
+        let mut session = None::<Session>;
         Load::start(move |n| {
             let n = round * 1_000_000 + n;
             let is_acknowledged = match cluster {
@@ -123,7 +127,8 @@ fn write_until_loss(m: &mut Mainstay, applications: &mut [Application], round: u
     let points = CLUSTERS.map(point);
     let ages = points.map(|point| lost_at.seconds_since(point));
     eprintln!("round {round}: the off-site restore points of {CLUSTERS:?} were {ages:.1?} s old");
-    assert!(ages[0] <= 60.0 && ages[1] <= 60.0);
+    assert!(ages[0] <= 60.0);
+    assert!(ages[1] <= 60.0);
     applications.iter_mut().zip(points).for_each(|(application, point)| application.promise(point));
     points
 }
